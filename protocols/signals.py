@@ -17,6 +17,16 @@ TENANT_MARK = "#"
 
 DigestField = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 
+LABELS_LIMIT, LABEL_LIMIT = 64, 64
+"""The most labels of a peer or a worker, and the most characters of one."""
+Labels = tuple[str, ...]
+LabelsField = Annotated[
+    tuple[Annotated[str, msgspec.Meta(max_length=LABEL_LIMIT)], ...],
+    msgspec.Meta(max_length=LABELS_LIMIT),
+]
+Group = Labels | None
+"""Whose slots are meant: the remote workers with exactly these labels, or None for a peer's own."""
+
 
 class SkillAdvert(msgspec.Struct, frozen=True, array_like=True):
     """One skill that a peer hosts: name, version, and the digest of its schemas."""
@@ -26,6 +36,8 @@ class SkillAdvert(msgspec.Struct, frozen=True, array_like=True):
     digest: DigestField
     sick: bool = False
     """Its agent says that it cannot work now; the peer itself is well."""
+    label_sets: tuple[LabelsField, ...] = ()
+    """If remote workers run it, the labels of each group that does. They replace the peer's."""
 
     @property
     def key(self) -> tuple[str, str]:
@@ -180,6 +192,7 @@ class SlotsGranted(msgspec.Struct, frozen=True, tag="auction.slots-granted"):
     skill: str
     version: str
     slots: int
+    group: Group = None
 
 
 class SlotsWanted(msgspec.Struct, frozen=True, tag="tasks.slots-wanted"):
@@ -230,6 +243,7 @@ class WorkObserved(msgspec.Struct, frozen=True, tag="tasks.work-observed"):
     direct: int = 0
     """Those of them that hold no slot: they came without a lot, or theirs has ended. No bid
     offers their places."""
+    group: Group = None
 
 
 class PeerBarred(msgspec.Struct, frozen=True, tag="tasks.peer-barred"):
@@ -247,6 +261,7 @@ class CapacityChanged(msgspec.Struct, frozen=True, tag="tasks.capacity-changed")
     skill: str
     version: str
     slots: int
+    group: Group = None
 
 
 class CompletionObserved(msgspec.Struct, frozen=True, tag="tasks.completion-observed"):

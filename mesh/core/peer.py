@@ -66,6 +66,7 @@ from protocols.identity import Keyring
 from protocols.machine import NEVER, Instant, Now
 from protocols.partitions.store import Store
 from protocols.signals import CredentialRenewed, MemberDown, MemberForgotten, MemberUp, SkillAdvert
+from protocols.tasks.adverts import advertised
 from protocols.tasks.commands import HostSkills, StopStartingJobs
 from protocols.versions import INTRODUCED, ActiveVersion, Software
 from protocols.voting.disclosure import WITH_INPUT, may_disclose
@@ -577,12 +578,3 @@ class PeerCore:
         """Start no more work from this step on. The process takes a while longer to end."""
         if self.peer in self.trust.outcasts:
             self._enqueue([(TASKS, StopStartingJobs())])
-
-
-def advertised(command: HostSkills) -> tuple[SkillAdvert, ...]:
-    """The skills of a peer, as gossip spreads them."""
-    sick = frozenset(command.sick)
-    return tuple(
-        SkillAdvert(spec.name, spec.version, spec.digest(), (spec.name, spec.version) in sick)
-        for spec, _ in command.skills
-    )

@@ -269,6 +269,7 @@ COMMANDS: dict[type[msgspec.Struct], str] = {
     invitation_commands.OpenInvitation: INVITATIONS,
     invitation_commands.Redeem: INVITATIONS,
     auction_commands.SetPrice: AUCTION,
+    auction_commands.SetGroupPrices: AUCTION,
     blob_commands.KeepBlob: BLOBS,
     blob_commands.FetchBlob: BLOBS,
     blob_commands.HoldBlob: BLOBS,

@@ -123,6 +123,8 @@ class Auction:
                 self._bidder.observe(command, now)
             case commands.SetPrice():
                 self._bidder.supply.price(command)
+            case commands.SetGroupPrices():
+                self._bidder.supply.price_group(command)
             case CompletionObserved():
                 skill = (command.skill, command.version)
                 self._issuer.reputations.observe(
@@ -207,8 +209,7 @@ class Auction:
 
     def granted(self, skill: str, version: str) -> int:
         """How many slots of a skill hosted here are granted."""
-        hosted = self._bidder.supply.exact(skill, version)
-        return 0 if hosted is None else hosted.granted
+        return sum(hosted.granted for hosted in self._bidder.supply.fitting(skill, version))
 
     # Who is there.
 
@@ -226,29 +227,31 @@ class Auction:
     def _member_up(self, command: MemberUp, now: Now) -> None:
         peer = command.peer
         if peer == self._me:
-            gained = frozenset(command.labels) - self._candidates.own_labels
-            self._candidates.own_labels = frozenset(command.labels)
+            gained = frozenset(command.labels).difference(self._bidder.supply.own_labels)
+            self._bidder.supply.own_labels = command.labels
             if gained:
                 self._issuer.retry(now, tuple(skill.key for skill in command.skills))
             return
-        skills = tuple(skill.key for skill in command.skills if not skill.sick)
+        skills = {
+            each.key: each.label_sets or (command.labels,)
+            for each in command.skills
+            if not each.sick
+        }
         boot = self._candidates.boot(peer)
         if boot is not None and command.boot < boot:
             return
         known = self._candidates.skills(peer)
-        if not self._candidates.labels(peer).issuperset(command.labels):
-            known = ()  # it may be fit now for what it was not fit for before
         if boot is not None and command.boot > boot:
             self._candidates.remove(peer)
             self._issuer.reputations.renew(peer)
             self._bidder.reputations.renew(peer)
             self._issuer.gone(peer, "it has restarted", is_back=True, now=now)
-            known = ()
+            known = {}
         if boot != command.boot:
             # What an earlier boot had opened is void, also where this peer never heard of it.
             self._bidder.gone(peer, command.boot, now)
-        if self._candidates.put(peer, command.boot, skills, command.labels):
-            new = tuple(skill for skill in skills if skill not in known)
+        if self._candidates.put(peer, command.boot, skills):
+            new = tuple(skill for skill in skills if skills[skill] != known.get(skill))
             self._issuer.retry(now, new)
 
     def _member_down(self, command: MemberDown, now: Now) -> None:

@@ -9,7 +9,7 @@ import enum
 from collections.abc import Callable
 
 from protocols.auction import messages
-from protocols.auction.clearing import NONCE_BYTES, commitment, contradiction, opens
+from protocols.auction.clearing import NONCE_BYTES, commitment, contradiction, opens, score
 from protocols.auction.messages import lot_boot
 from protocols.auction.parameters import (
     AFTERLIFE_NS,
@@ -26,7 +26,7 @@ from protocols.auction.parameters import (
 from protocols.auction.reputation import Reputations
 from protocols.auction.supply import Grants, HostedSkill, Supply
 from protocols.auction.timers import Timers
-from protocols.auction.waiting import Waiting
+from protocols.auction.waiting import Ask, Waiting
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, Instant, Now
 from protocols.outbox import Outbox
@@ -173,11 +173,11 @@ class Bidder:
         """
         if command.slots < 0:
             raise Refused("BadCapacity", "slots must not be negative")
-        hosted = self.supply.exact(command.skill, command.version)
+        hosted = self.supply.exact(command.skill, command.version, command.group)
         if hosted is None:
             if not command.slots:
                 return
-            hosted = self.supply.add(command.skill, command.version)
+            hosted = self.supply.add(command.skill, command.version, command.group)
         self._cut(hosted, command.slots)
         hosted.slots = command.slots
         if not hosted.slots:
@@ -211,7 +211,7 @@ class Bidder:
 
     def observe(self, command: WorkObserved, now: Now) -> None:
         """Takes how busy a skill is. Numbers out of range are brought into it."""
-        hosted = self.supply.exact(command.skill, command.version)
+        hosted = self.supply.exact(command.skill, command.version, command.group)
         if hosted is not None:
             hosted.queued = min(max(command.queued, 0), 2**31)
             hosted.mean_us = min(max(command.mean_us, 0), 2**62)
@@ -230,22 +230,22 @@ class Bidder:
             return
         if message.lot in self.grants or not self._is_sound(link, message):
             return
-        hosted = self.supply.find(message.skill, message.version)
-        reason = self._objection(link, hosted, now)
-        ask = (link, message.skill, message.version)
+        groups = self.supply.fitting(message.skill, message.version, message.requires)
+        reason = self._objection(link, now) if groups else NO_SKILL
+        ask = ((link, message.requires), message.skill, message.version)
         mono = now.monotonic_ns
-        waited = self._waiting.waited(ask, mono)
-        schedule: tuple[messages.Unit, ...] = ()
-        if hosted is not None and not reason:
-            schedule = hosted.offer(message, waited, self._waiting.kept_from(hosted, link, mono))
-        if hosted is None or not schedule:
-            if hosted is not None and not reason:
+        offers = [] if reason else self._offers(groups, ask, message, mono)
+        if not offers:
+            if not reason:
                 reason = BUSY
-                self._waiting.turned_away(hosted, ask, message, mono)
-            retry_us = 0 if hosted is None else hosted.mean_us  # until the next task here ends
+                self._waiting.turned_away(groups, ask, message, mono)
+            retry_us = groups[0].mean_us if groups else 0  # until the next task here ends
             self._outbox.send(link, messages.Decline(message.lot, reason, retry_us))
             return
+        hosted, schedule = offers[0]
         self._waiting.served(hosted, ask)
+        if len(offers) > 1 and len(schedule) < message.units:
+            self._waiting.wants_more(ask, mono)
         bid = Bid(self._me, link, message, hosted, schedule, self._entropy(NONCE_BYTES))
         self._make_room()
         self._bids[bid.lot] = bid
@@ -254,6 +254,31 @@ class Bidder:
         window_ns = min(message.window_us * MICROSECOND_NS, WINDOW_MOST_NS)
         self._timers.put(bid.lot, now.monotonic_ns + 2 * window_ns + RESERVATION_SLACK_NS)
         self._seal(bid)
+
+    def _offers(
+        self, groups: list[HostedSkill], ask: Ask, invite: messages.Invite, now: Instant
+    ) -> list[tuple[HostedSkill, tuple[messages.Unit, ...]]]:
+        """Return the schedules of the groups that have room, the cheapest first.
+
+        Of two that cost the same, the one with more labels is kept for the work that needs them.
+        """
+
+        def score_of(unit: messages.Unit) -> int:
+            return score(unit, me.multiplier, me.delay_us)
+
+        me = next(each for each in invite.candidates if each.peer == self._me)
+        waited, offers = self._waiting.waited(ask, now), []
+        for hosted in groups:
+            if units := hosted.offer(invite, waited, self._waiting.kept_from(hosted, ask[0], now)):
+                # A schedule is valid only if its scores never fall, under this lot's multiplier.
+                offers.append(
+                    (hosted, tuple(sorted(units, key=score_of)) if hosted.prices else units)
+                )
+        if len(offers) > 1:
+            offers.sort(
+                key=lambda each: (score_of(each[1][0]), len(self.supply.labels_of(each[0])))
+            )
+        return offers
 
     def _seal(self, bid: Bid) -> None:
         """Sends the commitment; in a pair, where the issuer's is known, the bid with it."""
@@ -272,9 +297,7 @@ class Bidder:
             return False
         return self._me in peers
 
-    def _objection(self, link: bytes, hosted: HostedSkill | None, now: Now) -> str:
-        if hosted is None:
-            return NO_SKILL
+    def _objection(self, link: bytes, now: Now) -> str:
         if self.reputations.of(link).shunned(now.monotonic_ns):
             return DISTRUSTED
         is_crowded = sum(self._open.values()) >= BIDS_LIMIT or not self.grants.has_room()
@@ -372,7 +395,9 @@ class Bidder:
         if taken:
             lease_ns = bid.invite.lease_us * MICROSECOND_NS
             lease_ns = min(max(lease_ns, LEASE_LEAST_NS), LEASE_MOST_NS)
-            self.grants.give(bid.lot, bid.issuer, bid.hosted, taken, lease_ns, now)
+            self.grants.give(
+                bid.lot, bid.issuer, bid.hosted, taken, lease_ns, now, bid.invite.requires
+            )
         grant = self.grants.of(bid.lot, bid.issuer)
         if won and (taken < wanted or grant is None):
             kept = 0 if grant is None else grant.slots

@@ -5,19 +5,20 @@ import random
 from protocols.auction.parameters import BARRED_LIMIT, CANDIDATES_LIMIT
 from protocols.auction.reputation import Reputations
 from protocols.machine import Instant
+from protocols.signals import Labels
+
+Skills = dict[tuple[str, str], tuple[Labels, ...]]
+"""By skill and version, the labels of each group that runs it at a member."""
 
 
 class Member:
     """One candidate: its boot, skills and labels, and a hint of its load in milliseconds."""
 
-    __slots__ = ("boot", "labels", "load", "skills")
+    __slots__ = ("boot", "load", "skills")
 
-    def __init__(
-        self, boot: int, skills: tuple[tuple[str, str], ...], labels: tuple[str, ...]
-    ) -> None:
+    def __init__(self, boot: int, skills: Skills) -> None:
         self.boot = boot
         self.skills = skills
-        self.labels = frozenset(labels)
         self.load = 0
 
 
@@ -26,7 +27,6 @@ class Candidates:
 
     def __init__(self, me: bytes, rng: random.Random) -> None:
         self.me = me
-        self.own_labels: frozenset[str] = frozenset()
         self._rng = rng
         self._members: dict[bytes, Member] = {}
         self._hosts: dict[tuple[str, str], dict[bytes, None]] = {}
@@ -40,36 +40,27 @@ class Candidates:
         member = self._members.get(peer)
         return None if member is None else member.boot
 
-    def skills(self, peer: bytes) -> tuple[tuple[str, str], ...]:
+    def skills(self, peer: bytes) -> Skills:
         """What the peer is known to host."""
         member = self._members.get(peer)
-        return () if member is None else member.skills
+        return {} if member is None else member.skills
 
-    def labels(self, peer: bytes) -> frozenset[str]:
-        """What work the peer is known to be fit for, beside its skills."""
-        if peer == self.me:
-            return self.own_labels
-        member = self._members.get(peer)
-        return frozenset() if member is None else member.labels
+    def has(self, peer: bytes, key: tuple[str, str], requires: Labels) -> bool:
+        """Return whether one group that runs a skill at another peer has all of these labels."""
+        return not requires or any(
+            any(map(set(requires).issubset, groups))
+            for (skill, version), groups in self.skills(peer).items()
+            if key in ((skill, version), (skill, ""))
+        )
 
-    def has(self, peer: bytes, requires: tuple[str, ...]) -> bool:
-        """Whether a peer, perhaps the issuer itself, has all of these labels."""
-        return not requires or self.labels(peer).issuperset(requires)
-
-    def put(
-        self,
-        peer: bytes,
-        boot: int,
-        skills: tuple[tuple[str, str], ...],
-        labels: tuple[str, ...] = (),
-    ) -> bool:
+    def put(self, peer: bytes, boot: int, skills: Skills) -> bool:
         """Adds or replaces a member; False if the table is full."""
         known = self._members.get(peer)
         if known is None and len(self._members) >= CANDIDATES_LIMIT:
             return False
         load = 0 if known is None else known.load
         self.remove(peer)
-        member = self._members[peer] = Member(boot, skills, labels)
+        member = self._members[peer] = Member(boot, skills)
         member.load = load
         for skill, version in skills:
             self._hosts.setdefault((skill, version), {})[peer] = None
@@ -131,7 +122,7 @@ class Candidates:
         hosts = self._hosts.get(key, ())
         known = [peer for peer in hosts if peer not in avoid and peer not in barred]
         if requires:
-            known = [peer for peer in known if self.has(peer, requires)]
+            known = [peer for peer in known if self.has(peer, key, requires)]
         pool = [peer for peer in known if not reputations.of(peer).shunned(now)]
         if not pool:
             pool = known

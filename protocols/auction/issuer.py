@@ -68,7 +68,7 @@ class Issuer:
         parameters: AuctionParameters,
         candidates: Candidates,
         entropy: Callable[[int], bytes],
-        hosts: Callable[[str, str], bool],
+        hosts: Callable[[str, str, tuple[str, ...]], bool],
         outbox: Outbox,
     ) -> None:
         """Takes the peer's own id and boot; `hosts` says whether it hosts a skill itself."""
@@ -222,6 +222,7 @@ class Issuer:
             self._entropy(SEED_BYTES),
             tuple(self._candidate(peer, demand) for peer in invited),
             self.holdings.sum(demand.key),
+            requires=demand.requires,
         )
         return Lot(self._me, invite, demand.key, demand.trace, now)
 
@@ -235,9 +236,8 @@ class Issuer:
 
     def _invited(self, demand: Demand, most: int, now: Instant) -> list[bytes]:
         for avoid in self._avoided(demand, now):
-            is_mine = self._hosts(*demand.skill) and self._me not in avoid
+            is_mine = self._hosts(*demand.key) and self._me not in avoid
             is_mine = is_mine and not self._candidates.is_barred(demand.skill, self._me)
-            is_mine = is_mine and self._candidates.has(self._me, demand.requires)
             mine = [self._me] if is_mine else []
             room = most - len(mine)
             others = self._choose(demand, room, now, avoid)
@@ -336,7 +336,7 @@ class Issuer:
         if link != self._me and not self._candidates.hosts(skill, link):
             return
         for demand in self._of(skill):
-            if not self._candidates.has(link, demand.requires):
+            if link != self._me and not self._candidates.has(link, skill, demand.requires):
                 continue
             if demand.lot is not None:
                 demand.has_vacancy = True

@@ -6,6 +6,7 @@ from typing import Annotated
 import msgspec
 
 from protocols.identity import text_id
+from protocols.signals import LabelsField
 from protocols.wire import CountField, Message, NameField, PeerIdField
 
 BIDDERS_PER_LOT_LIMIT = 64
@@ -60,6 +61,8 @@ class Invite(Message, frozen=True, array_like=True, tag="auction.invite"):
     """How many slots of the skill the issuer holds already, at whomever."""
     seal: Annotated[bytes, msgspec.Meta(max_length=32)] = b""
     """In a pair, the issuer's own commitment; empty where it does not bid."""
+    requires: LabelsField = ()
+    """The labels that the offered slots must have."""
 
 
 class Commit(Message, frozen=True, array_like=True, tag="auction.commit"):

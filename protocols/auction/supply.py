@@ -1,11 +1,13 @@
 """What a bidder has to give: the slots of each skill hosted here, granted, reserved or free.
 
+A skill has separate slots for the peer's own agents and for each group of remote workers.
+
 Invariant, of every skill at all times: granted + reserved <= slots.
 """
 
 from collections.abc import Iterator
 
-from protocols.auction.commands import SetPrice
+from protocols.auction.commands import PricedSlots, SetGroupPrices, SetPrice
 from protocols.auction.messages import UNITS_PER_BID_LIMIT, Invite, Unit
 from protocols.auction.parameters import (
     ESTIMATE_UNKNOWN_US,
@@ -17,10 +19,10 @@ from protocols.auction.timers import Timers
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.signals import SlotsGranted
+from protocols.signals import Group, Labels, SlotsGranted
 
-MOST = 2**62
-"""Numbers of a price above this one count as it."""
+Holder = tuple[bytes, Labels]
+"""An issuer, and the labels that it requires. Slots are shared fairly between these."""
 
 
 def schedule(
@@ -60,7 +62,7 @@ def schedule(
 
 
 class HostedSkill:
-    """One skill hosted here.
+    """One skill hosted here, in one group.
 
     Attributes:
         slots: in all.
@@ -69,13 +71,16 @@ class HostedSkill:
         queued, mean_us: what bids are made from (`WorkObserved`).
         direct: places taken by tasks that hold no slot (`WorkObserved`).
         price: what the skill's agent asks, where it asks for anything.
+        prices: what the remote workers of its group ask instead, the cheapest first.
     """
 
     __slots__ = (
         "direct",
         "granted",
+        "group",
         "mean_us",
         "price",
+        "prices",
         "queued",
         "reserved",
         "skill",
@@ -83,7 +88,11 @@ class HostedSkill:
         "version",
     )
 
-    def __init__(self, skill: str, version: str, price: SetPrice | None = None) -> None:
+    def __init__(
+        self, skill: str, version: str, price: SetPrice | None = None, group: Group = None
+    ) -> None:
+        self.group = group
+        self.prices: tuple[PricedSlots, ...] = ()
         self.skill = skill
         self.version = version
         self.slots = 0
@@ -117,23 +126,34 @@ class HostedSkill:
         offered = min(invite.units, free - kept, UNITS_PER_BID_LIMIT)
         if offered <= 0:
             return ()
-        price = self.price
-        return schedule(
-            offered,
-            self.slots,
-            self.queued,
-            price.duration_us or self.mean_us,
-            invite.estimate_us,
-            price.cost,
-            price.confidence,
+        units: list[Unit] = []
+        # Jobs go to the cheapest workers, so those are the ones whose slots are taken.
+        taken = self.slots - free
+        own = PricedSlots(
+            self.slots, self.price.duration_us, self.price.cost, self.price.confidence
         )
+        for price in self.prices or (own,):
+            count = min(price.slots - taken, offered - len(units))
+            taken = max(0, taken - price.slots)
+            if count > 0:
+                units += schedule(
+                    count,
+                    self.slots,
+                    self.queued + len(units),
+                    price.duration_us or self.mean_us,
+                    invite.estimate_us,
+                    price.cost,
+                    price.confidence,
+                )
+        return tuple(units)
 
 
 class Supply:
     """All skills hosted here, found by name and version, or by name alone."""
 
     def __init__(self) -> None:
-        self._hosts: dict[str, dict[str, HostedSkill]] = {}
+        self.own_labels: Labels = ()
+        self._hosts: dict[str, dict[tuple[str, Group], HostedSkill]] = {}
         self._prices: dict[tuple[str, str], SetPrice] = {}
         """Kept while a skill has no slots for a while, as when its backend is down."""
 
@@ -141,16 +161,21 @@ class Supply:
         for versions in self._hosts.values():
             yield from versions.values()
 
-    def exact(self, skill: str, version: str) -> HostedSkill | None:
-        """The skill in exactly this version."""
-        return self._hosts.get(skill, {}).get(version)
+    def exact(self, skill: str, version: str, group: Group = None) -> HostedSkill | None:
+        """The skill in exactly this version and group."""
+        return self._hosts.get(skill, {}).get((version, group))
 
-    def add(self, skill: str, version: str) -> HostedSkill:
-        """The skill in exactly this version, made where there was none."""
-        price = self._prices.get((skill, version))
+    def add(self, skill: str, version: str, group: Group = None) -> HostedSkill:
+        """The skill in exactly this version and group, made where there was none."""
+        price = self._prices.get((skill, version)) if group is None else None
         return self._hosts.setdefault(skill, {}).setdefault(
-            version, HostedSkill(skill, version, price)
+            (version, group), HostedSkill(skill, version, price, group)
         )
+
+    def price_group(self, command: SetGroupPrices) -> None:
+        """Take the prices of a group of remote workers. They are forgotten with the group."""
+        if (hosted := self.exact(command.skill, command.version, command.group)) is not None:
+            hosted.prices = command.prices
 
     def price(self, command: SetPrice) -> None:
         """Takes what an agent asks. Numbers out of range are brought into it.
@@ -159,12 +184,8 @@ class Supply:
             Refused: too many skills have a price.
         """
         key = (command.skill, command.version)
-        price = SetPrice(
-            *key,
-            min(max(command.duration_us, 0), MOST),
-            min(max(command.cost, 0), MOST),
-            min(max(command.confidence, 0), 1_000_000),
-        )
+        asked = PricedSlots(0, command.duration_us, command.cost, command.confidence).bounded()
+        price = SetPrice(*key, asked.duration_us, asked.cost, asked.confidence)
         if price == SetPrice(*key):
             self._prices.pop(key, None)
         elif key not in self._prices and len(self._prices) >= PRICES_LIMIT:
@@ -182,32 +203,40 @@ class Supply:
         """Forgets a skill that has nothing granted or reserved."""
         assert hosted.granted + hosted.reserved == 0, "a skill is withdrawn when nobody uses it"
         versions = self._hosts[hosted.skill]
-        del versions[hosted.version]
+        del versions[hosted.version, hosted.group]
         if not versions:
             del self._hosts[hosted.skill]
 
-    def find(self, skill: str, version: str) -> HostedSkill | None:
-        """The skill for a lot; for version "" the one with most room, the latest of equals."""
-        versions = self._hosts.get(skill)
-        if versions is None:
-            return None
-        if version:
-            return versions.get(version)
-        return max(versions.values(), key=lambda hosted: (hosted.free, hosted.version))
+    def labels_of(self, hosted: HostedSkill) -> Labels:
+        """Return the labels that a group's slots have."""
+        return self.own_labels if hosted.group is None else hosted.group
 
-    def hosts(self, skill: str, version: str) -> bool:
+    def fitting(self, skill: str, version: str, requires: Labels = ()) -> list[HostedSkill]:
+        """Return the groups that can serve a lot: those with most room first, then the latest."""
+        found = [
+            hosted
+            for hosted in self._hosts.get(skill, {}).values()
+            if version in ("", hosted.version)
+            and (not requires or set(requires).issubset(self.labels_of(hosted)))
+        ]
+        if len(found) > 1:
+            found.sort(key=lambda hosted: (hosted.free, hosted.version), reverse=True)
+        return found
+
+    def hosts(self, skill: str, version: str, requires: Labels = ()) -> bool:
         """Whether a skill for such a lot is hosted here."""
-        return self.find(skill, version) is not None
+        return bool(self.fitting(skill, version, requires))
 
 
 class Grant:
     """Slots of one lot that an issuer may fill, under a lease."""
 
-    __slots__ = ("asked_at", "given_at", "hosted", "issuer", "lease_ns", "lot", "slots")
+    __slots__ = ("asked_at", "given_at", "holder", "hosted", "issuer", "lease_ns", "lot", "slots")
 
-    def __init__(self, lot: str, issuer: bytes, hosted: HostedSkill, lease_ns: int) -> None:
+    def __init__(self, lot: str, holder: Holder, hosted: HostedSkill, lease_ns: int) -> None:
         self.lot = lot
-        self.issuer = issuer
+        self.holder = holder
+        self.issuer = holder[0]
         self.hosted = hosted
         self.lease_ns = lease_ns
         self.given_at = 0
@@ -243,12 +272,19 @@ class Grants:
         return len(self._grants) < GRANTS_LIMIT
 
     def give(
-        self, lot: str, issuer: bytes, hosted: HostedSkill, slots: int, lease_ns: int, now: Now
+        self,
+        lot: str,
+        issuer: bytes,
+        hosted: HostedSkill,
+        slots: int,
+        lease_ns: int,
+        now: Now,
+        requires: Labels = (),
     ) -> None:
         """Grants slots, beside those of the same lot that are granted already."""
         grant = self._grants.get(lot)
         if grant is None:
-            grant = self._grants[lot] = Grant(lot, issuer, hosted, lease_ns)
+            grant = self._grants[lot] = Grant(lot, (issuer, requires), hosted, lease_ns)
         grant.slots += slots
         grant.given_at = now.monotonic_ns
         hosted.granted += slots
@@ -284,7 +320,9 @@ class Grants:
     def _tell(self, grant: Grant) -> None:
         hosted = grant.hosted
         self._outbox.emit(
-            SlotsGranted(grant.lot, grant.issuer, hosted.skill, hosted.version, grant.slots)
+            SlotsGranted(
+                grant.lot, grant.issuer, hosted.skill, hosted.version, grant.slots, hosted.group
+            )
         )
 
     def check(self) -> None:

@@ -15,12 +15,12 @@ from protocols.auction.parameters import (
     WAITED_NS,
     WAITING_LIMIT,
 )
-from protocols.auction.supply import Grants, HostedSkill, Supply
+from protocols.auction.supply import Grants, Holder, HostedSkill, Supply
 from protocols.machine import NEVER, Instant
 from protocols.outbox import Outbox
 
-Ask = tuple[bytes, str, str]
-"""An issuer, and the skill and version of its lot."""
+Ask = tuple[Holder, str, str]
+"""An issuer with the labels that it requires, and the skill and version of its lot."""
 
 
 class Claim:
@@ -28,7 +28,7 @@ class Claim:
 
     __slots__ = ("again_at", "issuer", "slots", "until")
 
-    def __init__(self, issuer: bytes, slots: int, now: Instant) -> None:
+    def __init__(self, issuer: Holder, slots: int, now: Instant) -> None:
         self.issuer = issuer
         self.slots = slots
         self.until = now + WAITED_NS
@@ -54,7 +54,7 @@ class Waiting:
         first, last = self._spans.get(ask, (now, now))
         return now - first if now - last <= WAITED_NS else 0
 
-    def kept_from(self, hosted: HostedSkill, issuer: bytes, now: Instant) -> int:
+    def kept_from(self, hosted: HostedSkill, issuer: Holder, now: Instant) -> int:
         """How many slots are kept for somebody else."""
         claim = self._claims.get(hosted)
         if claim is None or claim.issuer == issuer or now >= claim.until:
@@ -62,12 +62,18 @@ class Waiting:
         return claim.slots
 
     def turned_away(
-        self, hosted: HostedSkill, ask: Ask, invite: messages.Invite, now: Instant
+        self, groups: list[HostedSkill], ask: Ask, invite: messages.Invite, now: Instant
     ) -> None:
         """An issuer finds no room: it waits, and others may have to give some back."""
         self._add(ask, now)
-        self._recall(hosted, ask, invite, now)
-        self.recall_idle(hosted, now)
+        if self.waited(ask, now) >= TENURE_NS:
+            self._recall(groups, ask[0], invite, now)
+        for hosted in groups:
+            self.recall_idle(hosted, now)
+
+    def wants_more(self, ask: Ask, now: Instant) -> None:
+        """Note that an issuer is to hear of room in other groups than the one that has bid."""
+        self._add(ask, now)
 
     def _add(self, ask: Ask, now: Instant) -> None:
         """Remembers who was turned away; the longest wait is forgotten when there are too many."""
@@ -78,28 +84,29 @@ class Waiting:
         self._untold[ask] = None
         self._spans[ask] = (first, now)
 
-    def _recall(self, hosted: HostedSkill, ask: Ask, invite: messages.Invite, now: Instant) -> None:
-        """After the issuer's patience, whoever holds most gives some back."""
-        claim = self._claims.get(hosted)
-        if self.waited(ask, now) < TENURE_NS or (claim is not None and now < claim.again_at):
+    def _recall(
+        self, groups: list[HostedSkill], issuer: Holder, invite: messages.Invite, now: Instant
+    ) -> None:
+        """Have whoever holds most in these groups give some back."""
+        if any(now < self._claims[each].again_at for each in groups if each in self._claims):
             return
-        issuer = ask[0]
-        held: dict[bytes, int] = {issuer: 0}
-        for grant in self._grants:
-            if grant.hosted is hosted:
-                held[grant.issuer] = held.get(grant.issuer, 0) + grant.slots
+        held = {issuer: 0}
+        grants = [grant for grant in self._grants if grant.hosted in groups]
+        for grant in grants:
+            held[grant.holder] = held.get(grant.holder, 0) + grant.slots
         most = max(held, key=lambda holder: held[holder])
         surplus = held[most] - held[issuer]
         if surplus <= 0:
             return
         count = min(invite.units, max(1, surplus // 2))
+        hosted = next(grant.hosted for grant in grants if grant.holder == most)
         self._claims[hosted] = Claim(issuer, count, now)
-        for grant in reversed(tuple(self._grants)):
-            if grant.hosted is hosted and grant.issuer == most and count > 0:
+        for grant in reversed(grants):
+            if grant.hosted is hosted and grant.holder == most and count > 0:
                 slots = min(count, grant.slots)
                 count -= slots
                 recall = messages.Recall(grant.lot, slots, invite.held)
-                self._outbox.send(most, recall)
+                self._outbox.send(grant.issuer, recall)
 
     def recall_idle(self, hosted: HostedSkill, now: Instant) -> None:
         """Whoever holds slots that nothing runs in gives them back at once, where others wait.
@@ -110,7 +117,7 @@ class Waiting:
         if not self._untold or hosted.queued or not hosted.granted:
             return
         for grant in self._grants:
-            if grant.hosted is not hosted or not self._others_wait(hosted, grant.issuer):
+            if grant.hosted is not hosted or not self._others_wait(hosted, grant.holder):
                 continue
             due = grant.given_at + USED_WITHIN_NS
             if grant.asked_at:
@@ -123,10 +130,13 @@ class Waiting:
                 recall = messages.Recall(grant.lot, grant.slots, 0, if_idle=True)
                 self._outbox.send(grant.issuer, recall)
 
-    def _others_wait(self, hosted: HostedSkill, issuer: bytes) -> bool:
+    def _others_wait(self, hosted: HostedSkill, issuer: Holder) -> bool:
         """Whether somebody else than this issuer waits for room at a skill."""
         return any(
-            ask[0] != issuer and ask[1] == hosted.skill and ask[2] in ("", hosted.version)
+            ask[0] != issuer
+            and ask[1] == hosted.skill
+            and ask[2] in ("", hosted.version)
+            and set(ask[0][1]).issubset(self._supply.labels_of(hosted))
             for ask in self._untold
         )
 
@@ -143,7 +153,7 @@ class Waiting:
 
     def forget(self, issuer: bytes) -> None:
         """The issuer is gone."""
-        for ask in [ask for ask in self._spans if ask[0] == issuer]:
+        for ask in [ask for ask in self._spans if ask[0][0] == issuer]:
             self._forget_ask(ask)
 
     def withdrawn(self, hosted: HostedSkill) -> None:
@@ -155,18 +165,19 @@ class Waiting:
         told = []
         for ask in self._untold:
             issuer, skill, version = ask
-            hosted = self._supply.find(skill, version)
-            if hosted is not None and hosted.free > self.kept_from(hosted, issuer, now):
+            groups = self._supply.fitting(skill, version, issuer[1])
+            hosted = next((g for g in groups if g.free > self.kept_from(g, issuer, now)), None)
+            if hosted is not None:
                 told.append(ask)
                 self._told(hosted, issuer, now)
                 vacancy = messages.Vacancy(skill, version, hosted.free)
-                self._outbox.send(issuer, vacancy)
+                self._outbox.send(issuer[0], vacancy)
                 if len(told) == VACANCIES_PER_STEP:
                     break
         for ask in told:
             del self._untold[ask]
 
-    def _told(self, hosted: HostedSkill, issuer: bytes, now: Instant) -> None:
+    def _told(self, hosted: HostedSkill, issuer: Holder, now: Instant) -> None:
         """The one that waits hears of room: it has a moment to come for it."""
         claim = self._claims.get(hosted)
         if claim is not None and claim.issuer == issuer:

@@ -16,7 +16,8 @@ import msgspec
 
 from protocols.hosting import HostingLimit, allows_skill
 from protocols.identity import text_id
-from protocols.signals import LoadChanged, MemberUp, SkillAdvert
+from protocols.signals import Labels, LoadChanged, MemberUp, SkillAdvert
+from protocols.tasks.adverts import advertised
 from protocols.tasks.bounds import ActorTerms, SubscriptionTerms
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.messages import DescribeSkill, SkillDescribed
@@ -85,7 +86,8 @@ class Catalogue:
         """The peers that have left in an orderly way, and have not come back."""
         self._hosts: dict[tuple[str, str], dict[bytes, bytes]] = {}
         self._own: dict[tuple[str, str], SkillSpec] = {}
-        self._labels: frozenset[str] = frozenset()
+        self._labels: dict[tuple[bytes, tuple[str, str]], tuple[Labels, ...]] = {}
+        """By host and skill, the labels of each group that runs it there."""
         self.labels_seen: dict[str, None] = {}
         """The labels that members have had, up to a limit. They are stored on disk."""
         self._sick: dict[tuple[str, str], dict[bytes, None]] = {}
@@ -121,7 +123,7 @@ class Catalogue:
             oldest = next(iter(self._names))
             del self._names[oldest]
             self._departed.discard(oldest)
-        self._see(member.labels)
+        self._label(member.peer, member.labels, member.skills)
         for skill in member.skills:
             self._hosts.setdefault(skill.key, {})[member.peer] = skill.digest
             self.want(skill.digest, now)
@@ -184,9 +186,9 @@ class Catalogue:
     def host(self, command: HostSkills) -> None:
         """Replace the set of skills that this peer hosts."""
         specs = [spec for spec, _ in command.skills]
-        self._labels = frozenset(command.labels)
-        self._see(command.labels)
+        adverts = advertised(command)
         self._unhost(self._me, tuple(self._own))
+        self._label(self._me, command.labels, adverts)
         self._own = {(spec.name, spec.version): spec for spec in specs}
         for key, spec in self._own.items():
             digest = spec.digest()
@@ -196,7 +198,14 @@ class Catalogue:
                 self.keep(spec)
                 self._outbox.persist(SpecRecorded(spec))
             self._hosts.setdefault(key, {})[self._me] = digest
-        self._ail(self._me, command.sick)
+        self._ail(self._me, tuple(skill.key for skill in adverts if skill.sick))
+
+    def _label(self, peer: bytes, own: Labels, adverts: tuple[SkillAdvert, ...]) -> None:
+        self._see(own)
+        for advert in adverts:
+            self._labels[peer, advert.key] = advert.label_sets or (own,)
+            for labels in advert.label_sets:
+                self._see(labels)
 
     def _see(self, labels: Iterable[str]) -> None:
         if new := tuple([label for label in labels if label not in self.labels_seen]):
@@ -216,6 +225,7 @@ class Catalogue:
 
     def _unhost(self, peer: bytes, keys: tuple[tuple[str, str], ...]) -> None:
         for key in keys:
+            self._labels.pop((peer, key), None)
             hosts = self._hosts.get(key)
             if hosts is not None and hosts.pop(peer, None) is not None and not hosts:
                 del self._hosts[key]
@@ -259,20 +269,19 @@ class Catalogue:
     def hosts(self, skill: str, version: str, requires: tuple[str, ...] = ()) -> list[bytes]:
         """Return the live peers that host a skill and have these labels."""
         hosts = self._hosts.get((skill, version), ())
-        return [peer for peer in hosts if not self.lacks(peer, requires)]
+        return [peer for peer in hosts if not self.lacks(peer, (skill, version), requires)]
 
     def able(self, skill: str, version: str, requires: tuple[str, ...] = ()) -> list[bytes]:
         """Return the hosts with these labels at which the skill is healthy."""
         sick = self._sick.get((skill, version), ())
         return [peer for peer in self.hosts(skill, version, requires) if peer not in sick]
 
-    def lacks(self, peer: bytes, requires: tuple[str, ...]) -> list[str]:
-        """Return the required labels that a peer does not have."""
+    def lacks(self, peer: bytes, key: tuple[str, str], requires: Labels) -> list[str]:
+        """Return the required labels that are missing in a host's closest group for a skill."""
         if not requires:
             return []
-        member = self.members.get(peer)
-        labels = self._labels if peer == self._me else member.labels if member is not None else ()
-        return [label for label in requires if label not in labels]
+        groups = self._labels.get((peer, key), ((),))
+        return min(([label for label in requires if label not in has] for has in groups), key=len)
 
     # Skills.
 
@@ -287,7 +296,11 @@ class Catalogue:
         found: list[tuple[bool, Order, str]] = []
         for version in versions:
             hosts = self._hosts[skill, version]
-            fit = [p for p in hosts if peer in (b"", p) and not self.lacks(p, requires)]
+            fit = [
+                p
+                for p in hosts
+                if peer in (b"", p) and not self.lacks(p, (skill, version), requires)
+            ]
             if fit:
                 sick = self._sick.get((skill, version), {})
                 is_well = any(each not in sick for each in fit)

@@ -15,7 +15,7 @@ from protocols.tasks.messages import (
     Step,
 )
 from protocols.tasks.options import TaskSpec as TaskSpec
-from protocols.tasks.skills import SkillSpec
+from protocols.tasks.skills import SkillSpec, SlotGroup
 
 NOBODY = bytes(PEER_ID_BYTES)
 """Stands in `TaskSpec.to` for a name that the submitting peer does not know."""
@@ -162,6 +162,8 @@ class HostSkills(msgspec.Struct, frozen=True):
     """The (name, version) of unhealthy skills. Their attempts go on, but no new one starts."""
     labels: tuple[str, ...] = ()
     """This peer's labels, which tasks and skills can require."""
+    groups: tuple[SlotGroup, ...] = ()
+    """The slots of remote workers. A skill that only they run has no slots in `skills`."""
 
 
 class JobsEnded(msgspec.Struct, frozen=True):

@@ -685,10 +685,15 @@ class RunJob(msgspec.Struct, frozen=True):
     scheduled_ms: int = 0
     event: TopicEvent | None = None
     keyed_ms: int = 0
+    group: tuple[str, ...] | None = None
+    """The labels of the remote workers that are to run it, or None for the peer's own agents."""
 
 
 class RunJobs(msgspec.Struct, frozen=True, tag="tasks.run-jobs"):
-    """A `Perform`: hand these to the workers of this peer. Their ends come as `JobsEnded`."""
+    """A `Perform`: hand these to the workers of this peer. Their ends come as `JobsEnded`.
+
+    They are all for the same skill and group.
+    """
 
     jobs: tuple[RunJob, ...]
 

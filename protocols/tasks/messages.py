@@ -11,6 +11,7 @@ import msgspec
 
 from mesh.limits import DEFERRED_BYTES, TAG_NAME_LIMIT, TAG_VALUE_LIMIT, TAGS_LIMIT, VALUE_LIMIT
 from mesh.topic_format import TopicEvent
+from protocols.signals import LabelsField
 from protocols.tasks.bounds import Amount, Amounts, Duration
 from protocols.tasks.ids import LOCAL
 from protocols.trace_context import TRACESTATE_LIMIT
@@ -152,6 +153,8 @@ class Assign(Message, frozen=True, array_like=True, tag="tasks.assign"):
     skill: NameField
     version: VersionField
     jobs: Annotated[tuple[Job, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+    requires: LabelsField = ()
+    """The labels that the jobs need. Without a lot, they decide which workers may run them."""
 
 
 class JobKey(msgspec.Struct, frozen=True, array_like=True):
@@ -206,7 +209,8 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     `status`: ``ok`` | ``failed`` (the handler raised, retry may help) | ``rejected`` (its
     output or input broke the schema, or the handler said that no retry can help) |
     ``timeout`` | ``crashed`` (its process ended) | ``cancelled`` | `AWAY` | `ANEW` | `SPENT` |
-    `COMPENSATED`. `value` is the encoded result for ``ok``, else empty.
+    `COMPENSATED` | ``lost`` (its remote worker has gone, and may still be running it).
+    `value` is the encoded result for ``ok``, else empty.
     """
 
     task: TaskId

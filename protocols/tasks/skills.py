@@ -56,6 +56,15 @@ class SkillSpec(msgspec.Struct, frozen=True, array_like=True):
         return hashlib.blake2b(encode(said), digest_size=16).digest()
 
 
+class SlotGroup(msgspec.Struct, frozen=True):
+    """The slots for one skill at a peer's remote workers with these labels; 0 if all are sick."""
+
+    skill: str
+    version: str
+    labels: tuple[str, ...]
+    slots: int
+
+
 VERSIONS_REMEMBERED = 1024
 _NUMBER, _END, _TEXT = 2, 1, 0
 

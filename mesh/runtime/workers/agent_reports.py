@@ -1,7 +1,7 @@
 """What workers say of their agents beside their jobs: what they ask, and whether they can work.
 
 A price holds for as long as its worker said, so that one that says nothing more does
-not bind the peer for ever. Where several workers price one skill, its slots are offered
+not bind the peer for ever. Where several local workers price one skill, its slots are offered
 at the least favourable of what they ask, for nobody knows which of them will serve.
 """
 
@@ -95,8 +95,7 @@ class AgentReports:
 
     def _price(self, worker: WorkerLink, message: Price) -> None:
         priced = self._priced.setdefault((worker, message.agent), _Priced())
-        valid_ms = min(max(message.valid_ms, VALID_LEAST_MS), VALID_MOST_MS)
-        priced.holds_until = trio.current_time() + valid_ms / 1000
+        priced.holds_until = trio.current_time() + valid_s(message)
         prices = message.prices[:PRICES_LIMIT] if not message.fault else []
         priced.prices = {(price.name, price.version): price for price in prices}
         if message.fault:
@@ -129,6 +128,11 @@ class AgentReports:
                     event = {"event": "agent.bid-refused", "skill": key[0], "version": key[1]}
                     self._show({**event, "reason": refused.message})
                 self._told[key] = command
+
+
+def valid_s(message: Price) -> float:
+    """Return for how many seconds reported prices hold."""
+    return min(max(message.valid_ms, VALID_LEAST_MS), VALID_MOST_MS) / 1000
 
 
 def _command(price: SkillPrice) -> SetPrice:

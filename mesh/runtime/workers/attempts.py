@@ -3,7 +3,8 @@
 Jobs come from the core by (custodian, task, attempt) and go to workers under numbers.
 Invariant: every job that was taken ends exactly once, as its worker says, as
 ``crashed`` when its process dies, as its stop's reason when it was killed for not
-stopping, or as ``cancelled`` when its process was killed for another one.
+stopping, or as ``cancelled`` when its process was killed for another one. The jobs of a
+remote worker that has gone are ``lost``, like those of a peer, and so use up no retry.
 """
 
 from collections.abc import Callable, Iterable
@@ -31,6 +32,7 @@ from protocols.tasks.messages import (
     Outcome,
     WorkflowReport,
 )
+from protocols.tasks.state.task import LOST
 from protocols.trace_context import below, carried, run_span
 
 RUN_BYTES = 8 * 1024 * 1024
@@ -51,6 +53,7 @@ STATUSES = frozenset(
         "cancelled",
         "crashed",
         RETURNED,
+        LOST,
     }
 )
 
@@ -65,6 +68,7 @@ class WorkerLink:
     def __init__(self, connection: LocalConnection, process: WorkerProcess | None) -> None:
         self.connection = connection
         self.process = process
+        self.is_remote = connection.is_remote
         self.jobs: dict[int, None] = {}
         self.memory: list[int] = []
         """What its agents may hold, in bytes."""
@@ -330,6 +334,9 @@ def _lost(job: RunningJob, worker: WorkerLink) -> JobEnd:
             error_kind="Killed",
             error_message=f"its worker was killed, because it did not stop ({stopped})",
         )
+    if worker.is_remote:
+        why = f"its worker {worker.connection.name} has gone"
+        return JobEnd(job=number, status=LOST, error_message=why)
     if worker.is_killed:
         return JobEnd(
             job=number,

@@ -1,4 +1,4 @@
-"""The skills of this peer and who runs them: worker processes, or the peer itself.
+"""The skills of this peer and who runs them: worker processes, remote workers, or the peer.
 
 What runs at this moment, and how it ended, is kept by `attempts`.
 """
@@ -37,14 +37,18 @@ from mesh.local.slots import host_here
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import LocalConnection
 from mesh.runtime.log import get_logger
-from mesh.runtime.workers.agent_reports import AgentReports
+from mesh.runtime.ticks import next_tick
+from mesh.runtime.workers.agent_reports import LOOK_S, AgentReports
 from mesh.runtime.workers.attempts import Attempts, JobId, WorkerLink, send_jobs, stop_status
+from mesh.runtime.workers.fleet import Fleet, GroupKey
 from mesh.runtime.workers.forked_worker import ForkedWorker
 from mesh.runtime.workers.hosted_skills import HostedSkills, SkillConflict
 from mesh.runtime.workers.inline import InlineHost, InlinePort, SendInside, inline_skills
 from mesh.runtime.workers.replacing import Replacements
 from mesh.runtime.workers.worker_process import WorkerProcess
+from protocols import errors
 from protocols.hosting import HostingLimit
+from protocols.tasks.commands import HostSkills
 from protocols.tasks.events import ResumeJobs, ReturnJobs, RunJobs, StopJobs
 from protocols.tasks.messages import RETURNED
 
@@ -89,6 +93,10 @@ class WorkerHost:
         self._memory = memory
         self._python = python
         self._skills: HostedSkills[WorkerLink] = HostedSkills(labels)
+        self.fleet: Fleet[WorkerLink] = Fleet()
+        self._own = HostSkills((), labels=labels)
+        """What this peer hosts without its remote workers."""
+        self._declared: HostSkills | None = None
         self.forbidden: dict[str, str] = {}
         """Why each skill of the user's agents that the hosting limit excludes is not offered."""
         self._built_in: set[str] = set()
@@ -103,7 +111,7 @@ class WorkerHost:
         self._log = get_logger("mesh.workers")
         self._port = InlinePort(self._inline_said, name, labels)
         self._inline = InlineHost(self._ended_inline, self._port)
-        self._attempts = Attempts(driver, show, self._port.forget)
+        self._attempts = Attempts(driver, show, self._forget)
         self._reports = AgentReports(driver, self._skills, show, self._declare)
         self._replacements = Replacements(self, self._skills, self._reports, show)
 
@@ -176,6 +184,7 @@ class WorkerHost:
             nursery.start_soon(self._inline.run)
             nursery.start_soon(self._kill_overdue)
             nursery.start_soon(self._reports.run)
+            nursery.start_soon(self._expire_prices)
             for process in self._processes:
                 nursery.start_soon(self._run_process, process)
             self._declare()
@@ -185,7 +194,8 @@ class WorkerHost:
         """The connections of the workers that are given the jobs of a skill."""
         if f"{skill}@{version}" in self.forbidden:
             return []
-        return [link.connection for link in self._skills.links(skill, version)]
+        links = self._skills.links(skill, version) or self.fleet.hosts(skill, version)
+        return [link.connection for link in links]
 
     # What a replacement needs.
 
@@ -261,11 +271,25 @@ class WorkerHost:
 
     def _declare(self) -> None:
         self._report_forbidden()
-        skills = self._skills.changed()
-        if skills is not None and self._nursery is not None:
+        if (own := self._skills.changed()) is not None:
+            self._own = own
+            for worker in self.fleet.displaced_by(own):
+                worker.connection.close()  # It is told why when it registers again.
+        skills = self.fleet.added_to(self._own)
+        if self._nursery is not None and skills != self._declared:
+            self._declared = skills
             self._driver.submit(skills)
-        elif skills is not None:
-            self._skills.forget_declared()
+        self._declare_prices()
+
+    def _declare_prices(self) -> None:
+        for prices in self.fleet.changed_prices() if self._declared is not None else ():
+            self._driver.submit(prices)
+
+    async def _expire_prices(self) -> None:
+        while True:
+            await next_tick(LOOK_S)
+            self.fleet.expire_prices(trio.current_time())
+            self._declare_prices()
 
     # Jobs from the core.
 
@@ -273,7 +297,11 @@ class WorkerHost:
         """Takes a `RunJobs`, `StopJobs`, `ReturnJobs` or `ResumeJobs`."""
         match job:
             case RunJobs():
-                self._place([self._attempts.take(run) for run in job.jobs])
+                jobs, first = [self._attempts.take(run) for run in job.jobs], job.jobs[0]
+                if first.group is None:
+                    self._place(jobs)
+                else:
+                    self._place_remotely((first.skill, first.version, first.group), jobs)
             case StopJobs():
                 for job_id in job.jobs:
                     self._stop(job_id, job.reason)
@@ -311,6 +339,19 @@ class WorkerHost:
             send_jobs(link.connection, batch)
         if homeless:
             self._attempts.end(homeless)
+
+    def _place_remotely(self, group: GroupKey, jobs: list[LocalJob]) -> None:
+        links = self.fleet.place(group, [job.job for job in jobs])
+        if not links:
+            self._attempts.end([JobEnd(job=job.job, status=RETURNED) for job in jobs])
+            return
+        batches: dict[WorkerLink, list[LocalJob]] = {}
+        for job, link in zip(jobs, links, strict=True):
+            link.jobs[job.job] = None
+            self._attempts.running[job.job].link = link
+            batches.setdefault(link, []).append(job)
+        for link, batch in batches.items():
+            send_jobs(link.connection, batch)
 
     def _place_waiting(self) -> None:
         waiting, self._waiting = self._waiting, []
@@ -387,7 +428,9 @@ class WorkerHost:
     def joined(self, link: LocalConnection) -> None:
         """A worker said hello; its pid tells whether it is one of ours."""
         process = next((p for p in self._processes if p.pid and p.pid == link.pid), None)
-        self._links[link] = WorkerLink(link, process)
+        worker = self._links[link] = WorkerLink(link, process)
+        if worker.is_remote:
+            self.fleet.attach(worker, link.name)
 
     def received(self, link: LocalConnection, message: LocalMessage) -> None:
         """A message of a worker."""
@@ -397,6 +440,8 @@ class WorkerHost:
                 self._attempts.ended_by(worker, message.ends)
             case Park() | Progress() | Log():
                 if self._attempts.are_of(worker, message.job):
+                    if isinstance(message, Park):
+                        self.fleet.set_parked(message.job, message.waiting)
                     self._attempts.said(message)
             case Waiting():
                 self._attempts.wait_at(worker, message.jobs)
@@ -405,6 +450,8 @@ class WorkerHost:
                     job = self._attempts.running[message.job]
                     job.stuck = message.message
                     self._kill(worker, job.id[1], "stuck")
+            case Register() | Price() | Health() | Goodbye() if worker.is_remote:
+                self._heard_remote(worker, message)
             case Register():
                 self._register(worker, message)
             case Price() | Health():
@@ -421,7 +468,26 @@ class WorkerHost:
         worker = self._links.pop(link)
         self._skills.remove(worker)
         self._reports.left(worker)
+        if worker.is_remote:
+            self.fleet.detach(worker)
+            self._declare()  # Its slots go first, so that they are not filled again.
         self._attempts.lost_with(worker)
+        self._declare()
+
+    def _heard_remote(
+        self, worker: WorkerLink, message: Register | Price | Health | Goodbye
+    ) -> None:
+        if isinstance(message, Goodbye):
+            self.fleet.drain(worker)
+        elif isinstance(message, Register):
+            worker.returns = message.returns
+            try:
+                self.fleet.register(worker, message, self._own)
+            except errors.Refused as error:
+                self._log.error("worker-refused", name=worker.connection.name, error=error.message)
+                worker.connection.send(Refused(request=0, kind=error.kind, message=error.message))
+        else:
+            self.fleet.report(worker, message, trio.current_time())
         self._declare()
 
     def _register(self, worker: WorkerLink, message: Register) -> None:
@@ -475,6 +541,10 @@ class WorkerHost:
         process.ready()
 
     # Ends and words of jobs.
+
+    def _forget(self, number: int) -> None:
+        self._port.forget(number)
+        self.fleet.end(number)
 
     def _ended_inline(self, ends: list[JobEnd]) -> None:
         self._attempts.end(ends)

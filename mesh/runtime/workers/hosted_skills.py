@@ -176,10 +176,6 @@ class HostedSkills(Generic[L]):
         self._declared = declared
         return declared
 
-    def forget_declared(self) -> None:
-        """What `changed` returned was not passed on."""
-        self._declared = None
-
     def _now(self) -> HostSkills:
         well: dict[Key, int] = {}
         sick: dict[Key, int] = {}
@@ -227,34 +223,7 @@ class HostedSkills(Generic[L]):
 
     def _check(self, skill: SkillDeclaration, instead_of: WorkerProcess | None = None) -> None:
         key = (skill.name, skill.version)
-        spec = skill_spec(skill)
-        size = len(encode(spec))
-        if size > SKILL_SPEC_LIMIT:
-            raise SkillConflict(
-                f"{skill.name}@{skill.version} is described in {size} bytes, and other peers take "
-                f"at most {SKILL_SPEC_LIMIT}: shorten its schemas (input "
-                f"{len(spec.input_schema)}, output {len(spec.output_schema)} bytes) "
-                "or its description"
-            )
-        for schema in (spec.input_schema, spec.output_schema):
-            try:
-                compile_schema(schema)
-            except TooMuchWork as error:
-                raise SkillConflict(
-                    f"{skill.name}@{skill.version} has a schema that is too expensive to check: "
-                    f"{error}"
-                ) from None
-            except ValueError:
-                continue  # it harms nobody, and whoever calls the skill is told
-        if len(spec.requires) > REQUIRES_LIMIT:
-            raise SkillConflict(
-                f"{skill.name}@{skill.version} asks for over {REQUIRES_LIMIT} labels"
-            )
-        if len(skill.name) > NAME_LIMIT or len(skill.version) > VERSION_LIMIT:
-            raise SkillConflict(
-                f"{skill.name[:NAME_LIMIT]}@{skill.version[:NAME_LIMIT]} is too long: the name "
-                f"of a skill has at most {NAME_LIMIT} characters, its version {VERSION_LIMIT}"
-            )
+        spec = checked_spec(skill)
         others = [self._inline]
         others += [s for p, s in self._by_link.values() if p is None or p is not instead_of]
         for skills in others:
@@ -263,6 +232,42 @@ class HostedSkills(Generic[L]):
                     f"{skill.name}@{skill.version} is declared twice, differently: "
                     "give one of them another version"
                 )
+
+
+def checked_spec(skill: SkillDeclaration, known: SkillSpec | None = None) -> SkillSpec:
+    """Return the spec of a declaration. If it equals `known`, it is not checked again.
+
+    Raises:
+        SkillConflict: It exceeds a limit.
+    """
+    spec = skill_spec(skill)
+    if known is not None and spec == known:
+        return known
+    size = len(encode(spec))
+    if size > SKILL_SPEC_LIMIT:
+        raise SkillConflict(
+            f"{skill.name}@{skill.version} is described in {size} bytes, and other peers take "
+            f"at most {SKILL_SPEC_LIMIT}: shorten its schemas (input "
+            f"{len(spec.input_schema)}, output {len(spec.output_schema)} bytes) "
+            "or its description"
+        )
+    for schema in (spec.input_schema, spec.output_schema):
+        try:
+            compile_schema(schema)
+        except TooMuchWork as error:
+            raise SkillConflict(
+                f"{skill.name}@{skill.version} has a schema that is too expensive to check: {error}"
+            ) from None
+        except ValueError:
+            continue  # it harms nobody, and whoever calls the skill is told
+    if len(spec.requires) > REQUIRES_LIMIT:
+        raise SkillConflict(f"{skill.name}@{skill.version} asks for over {REQUIRES_LIMIT} labels")
+    if len(skill.name) > NAME_LIMIT or len(skill.version) > VERSION_LIMIT:
+        raise SkillConflict(
+            f"{skill.name[:NAME_LIMIT]}@{skill.version[:NAME_LIMIT]} is too long: the name "
+            f"of a skill has at most {NAME_LIMIT} characters, its version {VERSION_LIMIT}"
+        )
+    return spec
 
 
 def skill_spec(skill: SkillDeclaration) -> SkillSpec:

@@ -179,7 +179,9 @@ class Attempts:
             if number > 1:
                 job_size += self._begin_again(task, now)
             if jobs and size + job_size > MESSAGE_BYTES:
-                outbox.send(peer, Assign(shown, pool.skill, pool.version, tuple(jobs)))
+                outbox.send(
+                    peer, Assign(shown, pool.skill, pool.version, tuple(jobs), pool.requires)
+                )
                 jobs, size = [], 0
             jobs.append(job_of(task, attempt, wall, self._term_of(task), memory))
             size += job_size
@@ -190,7 +192,7 @@ class Attempts:
         if is_local:
             tokens = tuple(task.history[-1].token for task in tasks) if has_tokens else ()
             outbox.persist(AttemptsRecorded(wall, peer, lot, started, tokens))
-        outbox.send(peer, Assign(shown, pool.skill, pool.version, tuple(jobs)))
+        outbox.send(peer, Assign(shown, pool.skill, pool.version, tuple(jobs), pool.requires))
         outbox.emit(AttemptsStarted(peer, lot, pool.skill, started))
         if is_local:
             outbox.local_since(mark)
@@ -328,7 +330,7 @@ class Attempts:
                     self._outbox.blame(link, "a result of an attempt that it was never given")
                     is_blamed = True
                 continue
-            if attempt.token:
+            if attempt.token and outcome.status != LOST:
                 attempt.is_over = True
                 self._exclusion.heard_end(task.id, attempt.number)
             if task.state in SETTLED:
@@ -446,6 +448,9 @@ class Attempts:
     def _decide(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
         pool = task.pool
         self._dirty[pool] = None
+        if outcome.status == LOST:
+            self._outcomes.lost(task, outcome.error_message, now)
+            return
         deferred = b"" if outcome.workflow is None else outcome.workflow.deferred
         if deferred and (failure := self._turn_steps.commit_deferred(task, deferred, now)):
             outcome = Outcome(task.id, attempt.number, "rejected", NIL, 0, "InvalidStep", failure)
@@ -693,7 +698,7 @@ class Attempts:
         for (pool, lot), jobs in again.items():
             shown = "" if pool.has_no_lots else lot
             for job in jobs:
-                assign = Assign(shown, pool.skill, pool.version, (job,))
+                assign = Assign(shown, pool.skill, pool.version, (job,), pool.requires)
                 self._outbox.send_about(self._store.tasks[job.task], peer, assign)
 
     def _limit_wind_down(self, task: Task, attempt: Attempt, now: int) -> None:

@@ -62,7 +62,7 @@ class DirectTasks:
         elif len(pool.queue):
             self._due.setdefault(pool, now + self._parameters.direct_patience_ns)
         is_hosted = self._catalogue.digest_of(pool.skill, pool.version, pool.to) is not None
-        return is_hosted and not self._catalogue.lacks(pool.to, pool.requires)
+        return is_hosted and not self._catalogue.lacks(pool.to, pool.key[:2], pool.requires)
 
     def wake(self, now: Now) -> None:
         """End the tasks whose peer has been away for too long."""

@@ -626,8 +626,9 @@ class Checks:
         self, index: int, name: str, requires: tuple[str, ...], version: str, to: bytes
     ) -> None:
         """Refuse a task if no live host of its skill has all the required labels."""
-        hosts = [to] if to else self._catalogue.hosts(name.removesuffix(f"@{version}"), version)
-        lacking = [self._catalogue.lacks(peer, requires) for peer in hosts]
+        key = (name.removesuffix(f"@{version}"), version)
+        hosts = [to] if to else self._catalogue.hosts(*key)
+        lacking = [self._catalogue.lacks(peer, key, requires) for peer in hosts]
         if not all(lacking):
             return
         nowhere = [label for label in requires if all(label in lacks for lacks in lacking)]

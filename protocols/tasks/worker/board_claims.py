@@ -176,7 +176,7 @@ class BoardClaims:
         seen = offer.seen
         if self._worker.is_draining or self._me in seen.avoid:
             return 0
-        slots, busy = self._occupied(*key_of(seen))
+        slots, busy = self._occupied(seen)
         if busy >= slots:
             return 0
         if self._me not in self._catalogue.able(seen.skill, seen.version, seen.requires):
@@ -190,14 +190,12 @@ class BoardClaims:
 
     def _busyness(self, offer: _Offer) -> int:
         """Return a number from 0 to `BUSIEST` - 1, for an offer for which a place is free."""
-        slots, busy = self._occupied(*key_of(offer.seen))
+        slots, busy = self._occupied(offer.seen)
         return BUSIEST * busy // slots
 
-    def _occupied(self, skill: str, version: str) -> tuple[int, int]:
-        for each in self._worker.occupancy:
-            if (each.skill, each.version) == (skill, version):
-                return each.slots, each.running + each.waiting
-        return 0, 0
+    def _occupied(self, seen: OfferSeen) -> tuple[int, int]:
+        groups = self._worker.fitting(*key_of(seen), seen.requires)
+        return sum(each.slots for each in groups), sum(each.queued for each in groups)
 
     def deadline(self) -> int:
         """Return when the next claim is due or the next reservation expires."""

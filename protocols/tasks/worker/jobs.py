@@ -13,6 +13,7 @@ from collections import deque
 from typing import NamedTuple
 
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.signals import Group
 from protocols.tasks.messages import Job, JobKey, Progress
 from protocols.tasks.parameters import (
     CHUNK_LIMIT,
@@ -30,6 +31,7 @@ SPARE_US = 50_000
 """If jobs are shorter than this, the agents are handed one more than can run, so that no slot is
 idle during the round trip to them."""
 MEMORY = 16
+HostedKey = tuple[str, str, Group]
 
 
 class Occupancy(NamedTuple):
@@ -101,15 +103,18 @@ class HeldJob:
 
 
 class Hosted:
-    """One skill that this peer hosts, and its jobs."""
+    """One skill that this peer hosts in one group, and its jobs."""
 
     __slots__ = (
-        "_begun", "_handed", "direct", "due", "is_sick", "mean_us", "observed_at", "queue",
-        "returning", "running", "samples", "slotless", "slots", "spec", "timed", "told_direct",
-        "told_mean_us", "told_queued",
+        "_begun", "_handed", "direct", "due", "group", "held", "is_sick", "mean_us", "observed_at",
+        "queue", "returning", "running", "samples", "slotless", "slots", "spec", "timed",
+        "told_direct", "told_mean_us", "told_queued",
     )  # fmt: skip
 
-    def __init__(self, spec: SkillSpec, slots: int) -> None:
+    def __init__(self, spec: SkillSpec, slots: int, group: Group = None) -> None:
+        self.group = group
+        self.held = 0
+        """The number of its jobs that have not ended."""
         self.spec = spec
         self.slots = slots
         self.is_sick = False
@@ -131,6 +136,11 @@ class Hosted:
         self.told_mean_us = 0
         self._handed: deque[HeldJob] = deque()
         self._begun = 0
+
+    @property
+    def key(self) -> HostedKey:
+        """Its skill, version and group."""
+        return self.spec.name, self.spec.version, self.group
 
     @property
     def offered(self) -> int:
@@ -172,6 +182,7 @@ class Hosted:
     def take(self, job: HeldJob) -> None:
         """Queue a new job."""
         self.queue.append(job)
+        self.held += 1
         if job.is_direct:
             self.direct += 1
             self.slotless += 1
@@ -244,7 +255,8 @@ class Hosted:
     @property
     def may_resume(self) -> bool:
         """Whether a returning job can have its place back. It goes before all queued jobs."""
-        return bool(self.returning) and self._begun < self.slots
+        # Without slots, the last worker is draining, and can only leave once its jobs have ended.
+        return bool(self.returning) and (self._begun < self.slots or not self.slots)
 
     @property
     def may_hand(self) -> bool:
@@ -253,7 +265,7 @@ class Hosted:
 
     def resume(self, job: HeldJob) -> None:
         """Give a returning job its place back."""
-        assert self._begun < self.slots, "within-capacity: no place is free"
+        assert self._begun < self.slots or not self.slots, "within-capacity: no place is free"
         job.state = HANDED
         job.is_begun = True
         self._begun += 1
@@ -270,6 +282,7 @@ class Hosted:
         elif job.state == RETURNING:
             self.returning.remove(job)
         job.state = ENDED
+        self.held -= 1
         if job.is_direct:
             self.direct -= 1
         if job.due < NEVER:

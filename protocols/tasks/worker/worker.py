@@ -18,7 +18,7 @@ import msgspec
 
 from mesh.limits import NotAValue, check_value
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
-from protocols.signals import CapacityChanged, SlotsGranted
+from protocols.signals import CapacityChanged, Labels, SlotsGranted
 from protocols.tasks import commands
 from protocols.tasks.events import (
     AttemptsRan,
@@ -73,6 +73,7 @@ from protocols.tasks.worker.jobs import (
     RETURNING,
     HeldJob,
     Hosted,
+    HostedKey,
     Occupancy,
     key_of,
     lease_left_ns,
@@ -106,7 +107,8 @@ class Worker:
         self._boot = boot
         self._parameters = parameters
         self._outbox = outbox
-        self._hosted: dict[tuple[str, str], Hosted] = {}
+        self._hosted: dict[HostedKey, Hosted] = {}
+        self._labels: Labels = ()
         self._grants: dict[tuple[str, bytes], SlotsGranted] = {}
         self._jobs: dict[bytes, Jobs] = {}
         self._delivery = Delivery(boot, parameters, outbox)
@@ -177,35 +179,48 @@ class Worker:
 
     def host(self, command: commands.HostSkills, now: Now) -> None:
         """Replace the set of skills that this peer hosts."""
-        given = {(spec.name, spec.version): (spec, slots) for spec, slots in command.skills}
-        sick = frozenset(command.sick)
+        self._labels = command.labels
+        specs = {(spec.name, spec.version): spec for spec, _ in command.skills}
+        given: dict[HostedKey, int] = {(s.name, s.version, None): n for s, n in command.skills}
+        given |= {(each.skill, each.version, each.labels): each.slots for each in command.groups}
+        given = {key: slots for key, slots in given.items() if slots}
+        sick = frozenset((*key, None) for key in command.sick)
         for key, hosted in tuple(self._hosted.items()):
             if key not in given:
-                self._withdraw(key, hosted)
-        for key, (spec, slots) in given.items():
-            known = self._hosted.get(key)
+                self._withdraw(hosted)
+        for key, slots in given.items():
+            known, spec = self._hosted.get(key), specs[key[:2]]
             before = known.offered if known is not None else 0
             if known is None:
-                known = self._hosted[key] = Hosted(spec, slots)
+                known = self._hosted[key] = Hosted(spec, slots, key[2])
             known.spec, known.slots, known.is_sick = spec, slots, key in sick
             self._touched[known] = None
-            if known.offered != before and not self.is_draining:
-                self._outbox.emit(CapacityChanged(*key, known.offered))
+            if known.offered != before:
+                self._offer(known, known.offered)
             if known.is_sick:
                 self._hand_back(known, "sick")
 
-    def _withdraw(self, key: tuple[str, str], hosted: Hosted) -> None:
+    def _offer(self, hosted: Hosted, slots: int) -> None:
+        if not self.is_draining:
+            self._outbox.emit(CapacityChanged(*hosted.key[:2], slots, hosted.group))
+
+    def _withdraw(self, hosted: Hosted) -> None:
         """Stop hosting a skill. Queued jobs are given back, and running jobs continue."""
-        if hosted.slots and not self.is_draining:
-            self._outbox.emit(CapacityChanged(*key, 0))
+        if hosted.slots:
+            self._offer(hosted, 0)
         hosted.slots = 0
         self._hand_back(hosted, "no-skill")
-        if not any(
-            job.hosted is hosted and job.state != ENDED
-            for jobs in self._jobs.values()
-            for job in jobs.values()
-        ):
-            del self._hosted[key]
+        self._touched[hosted] = None
+
+    def fitting(self, skill: str, version: str, requires: Labels) -> list[Hosted]:
+        """Return the groups that have slots for a skill, and these labels."""
+        wanted = frozenset(requires)
+        return [
+            hosted
+            for (name, number, group), hosted in self._hosted.items()
+            if name == skill and number == version and hosted.slots
+            if wanted.issubset(self._labels if group is None else group)
+        ]
 
     def _hand_back(self, hosted: Hosted, reason: str) -> None:
         """Give back a skill's queued jobs, so that they run elsewhere."""
@@ -245,10 +260,9 @@ class Worker:
 
     def drain(self, now: Now) -> None:
         """Stop accepting new work."""
-        if not self.is_draining:
-            for key, hosted in self._hosted.items():
-                if hosted.slots:
-                    self._outbox.emit(CapacityChanged(*key, 0))
+        for hosted in self._hosted.values():
+            if hosted.slots:
+                self._offer(hosted, 0)
         self.is_draining = True
 
     def stop_starting(self, now: Now) -> None:
@@ -262,7 +276,11 @@ class Worker:
         """Accept jobs from a leader. A job that is already held or has ended is not run again."""
         grant = self._grants.get((message.lot, link)) if message.lot else None
         version = message.version or (grant.version if grant is not None else "")
-        hosted = self._hosted.get((message.skill, version))
+        if grant is None:
+            groups = self.fitting(message.skill, version, message.requires)
+            hosted = min(groups, key=_busyness, default=None)
+        else:
+            groups, hosted = [], self._hosted.get((message.skill, version, grant.group))
         reason = reason_against(hosted, message, grant, self.is_draining)
         jobs = self._jobs.get(link, {})
         serves_others = len(self._jobs) > (link in self._jobs)
@@ -301,6 +319,9 @@ class Worker:
                 jobs[key] = held
                 self._bytes += held.size
                 hosted.take(held)
+                if len(groups) > 1:
+                    self._touched[hosted] = None
+                    hosted = min(groups, key=_busyness)
         if jobs:
             self._jobs[link] = jobs
             if self._beat_at == NEVER:
@@ -533,7 +554,10 @@ class Worker:
                 self._let_go(custodian, [outcome])
         if self._touched:
             for hosted in self._touched:
-                self._workloads.look(hosted, mono)
+                if hosted.slots or hosted.held:
+                    self._workloads.look(hosted, mono)
+                else:
+                    self._hosted.pop(hosted.key, None)
             self._load.look(mono)
             self._touched.clear()
 
@@ -614,6 +638,10 @@ class Worker:
         self._delivery.check()
 
 
+def _busyness(hosted: Hosted) -> tuple[bool, float]:
+    return hosted.is_sick, hosted.queued / hosted.slots
+
+
 def reason_against(
     hosted: Hosted | None, message: Assign, grant: SlotsGranted | None, is_draining: bool
 ) -> str:
@@ -671,7 +699,7 @@ def run_of(held: HeldJob, now: int) -> RunJob:
         held.origin, job.task, job.term, job.attempt, spec.name, spec.version, job.input,
         job.timeout_ms, deadline_ms, job.depth, job.traceparent, job.parent, job.space,
         job.principal, job.fencing_token, job.tracestate, job.steps, job.state, job.budget,
-        job.workflow, job.scheduled_ms, job.event, job.keyed_ms,
+        job.workflow, job.scheduled_ms, job.event, job.keyed_ms, held.hosted.group,
     )  # fmt: skip
 
 

@@ -16,7 +16,7 @@ from protocols.signals import WorkObserved
 from protocols.tasks.events import LoadObserved
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
-from protocols.tasks.worker.jobs import Hosted
+from protocols.tasks.worker.jobs import Hosted, HostedKey
 
 
 class SkillWorkloads:
@@ -51,7 +51,9 @@ class SkillWorkloads:
         hosted.told_direct = direct
         self._waiting.pop(hosted, None)
         spec = hosted.spec
-        self._outbox.emit(WorkObserved(spec.name, spec.version, queued, mean_us, direct))
+        self._outbox.emit(
+            WorkObserved(spec.name, spec.version, queued, mean_us, direct, hosted.group)
+        )
 
     def wake(self, now: int) -> None:
         """Check again the skills whose report was delayed because the last one was too recent."""
@@ -87,7 +89,7 @@ class OwnLoad:
         me: bytes,
         parameters: TaskParameters,
         outbox: TaskOutbox,
-        hosted: Mapping[tuple[str, str], Hosted],
+        hosted: Mapping[HostedKey, Hosted],
     ) -> None:
         """Watch the skills in `hosted`, which the worker owns and keeps changing."""
         self._me = me

@@ -1,0 +1,276 @@
+"""The remote workers that are attached to one peer: what they offer, and which one gets a job.
+
+The workers that have the same labels form a *group* for each of their skills. The core knows only
+groups, so a worker that joins or leaves an existing group changes nothing that other peers know.
+The auction chooses a job's group, and this module chooses the cheapest free worker in it.
+
+There is no I/O here and no clock, so the simulator runs this code too.
+"""
+
+import heapq
+from collections.abc import Iterable, Iterator
+from typing import Generic, TypeVar
+
+import msgspec
+
+from mesh.local.messages import Health, Price, Register
+from mesh.runtime.workers.agent_reports import PRICES_LIMIT, REASON_LIMIT, valid_s
+from mesh.runtime.workers.hosted_skills import Key, SkillConflict, checked_spec
+from protocols.auction.commands import PricedSlots, SetGroupPrices
+from protocols.errors import Refused
+from protocols.gossip.messages import SKILLS_PER_PEER_LIMIT
+from protocols.signals import LABEL_LIMIT, LABELS_LIMIT, Labels
+from protocols.tasks.adverts import advertised
+from protocols.tasks.commands import HostSkills
+from protocols.tasks.rosters import WorkerRow
+from protocols.tasks.skills import SkillSpec, SlotGroup
+from protocols.wire import NAME_LIMIT, encode
+
+ADVERTS_BYTES = 12 * 1024
+"""How much of a member record the skills and all labels may take."""
+SLOTS_LIMIT = 65_536
+"""The most slots that one worker has for one skill."""
+AGENTS_LIMIT = SKILLS_PER_PEER_LIMIT
+"""The most agents of one worker whose health and prices are kept."""
+
+GroupKey = tuple[str, str, Labels]
+L = TypeVar("L")
+
+
+class _Slots(Generic[L]):
+    """One worker's slots for one skill. `busy` has the numbers of the jobs that are not parked."""
+
+    def __init__(self, link: L, agent: str, spec: SkillSpec, count: int) -> None:
+        self.link = link
+        self.agent = agent
+        self.spec = spec
+        self.count = min(max(count, 1), SLOTS_LIMIT)
+        self.price = PricedSlots(self.count)
+        self.busy: set[int] = set()
+
+    def rank(self) -> tuple[bool, int, float]:
+        """Return a key that puts free slots first, then cheap ones, then the least loaded."""
+        load = len(self.busy) / self.count
+        return (True, 0, load) if load >= 1 else (False, self.price.score, load)
+
+
+class _Worker(Generic[L]):
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.code = ""
+        self.labels: Labels = ()
+        self.skills: dict[Key, _Slots[L]] = {}
+        self.sick: dict[str, str] = {}
+        self.prices: dict[str, tuple[float, Price]] = {}
+        """By agent, when its prices expire, and its report."""
+        self.state = "starting"
+
+    def apply_prices(self) -> None:
+        asked = {(p.name, p.version): p for _, said in self.prices.values() for p in said.prices}
+        for key, slots in self.skills.items():
+            price = asked.get(key)
+            terms = () if price is None else (price.duration_us, price.cost, price.confidence)
+            slots.price = PricedSlots(slots.count, *terms).bounded()
+
+
+class Fleet(Generic[L]):
+    """The remote workers of one peer. `L` is a worker's link."""
+
+    def __init__(self) -> None:
+        self._workers: dict[L, _Worker[L]] = {}
+        self._groups: dict[GroupKey, list[_Slots[L]]] = {}
+        """The healthy workers of each group. A group stays while it has only unhealthy ones."""
+        self._specs: dict[Key, SkillSpec] = {}
+        """Each skill as the newest worker declares it."""
+        self._jobs: dict[int, _Slots[L]] = {}
+        self._told: dict[GroupKey, tuple[PricedSlots, ...]] = {}
+
+    # What workers say.
+
+    def attach(self, link: L, name: str) -> None:
+        """Add a worker, which offers nothing until it has registered all its agents."""
+        self._workers[link] = _Worker(name[:NAME_LIMIT])
+
+    def register(self, link: L, message: Register, own: HostSkills) -> None:
+        """Take an agent's skills. `own` is what the peer hosts without remote workers.
+
+        Raises:
+            Refused: SkillConflict, or PeerFull. The worker then offers nothing.
+        """
+        worker = self._workers[link]
+        if worker.state == "draining":
+            return
+        try:
+            self._take(link, message, own)
+        except SkillConflict as error:
+            self.drain(link)
+            raise Refused("SkillConflict", str(error)) from None
+        if not message.more:
+            worker.state = "ready"
+        self._regroup()
+        if not self._fits(own):
+            self.drain(link)
+            raise Refused(
+                "PeerFull",
+                f"a peer advertises at most {SKILLS_PER_PEER_LIMIT} skills, in {ADVERTS_BYTES} "
+                "bytes with their workers' labels; use fewer different labels, or more peers",
+            )
+
+    def _take(self, link: L, message: Register, own: HostSkills) -> None:
+        worker = self._workers[link]
+        labels = tuple(sorted({*worker.labels, *message.labels}))
+        if len(labels) > LABELS_LIMIT or any(len(label) > LABEL_LIMIT for label in labels):
+            raise SkillConflict(
+                f"a worker has at most {LABELS_LIMIT} labels of up to {LABEL_LIMIT} characters"
+            )
+        if len(worker.skills) + len(message.skills) > SKILLS_PER_PEER_LIMIT:
+            raise SkillConflict(f"a worker has at most {SKILLS_PER_PEER_LIMIT} skills")
+        known = self._specs | _specs_of(own)
+        for skill in message.skills:
+            key = (skill.name, skill.version)
+            spec = checked_spec(skill, known.get(key))
+            # Leaders check results against one schema. Anything else may differ during a rollout.
+            if known.get(key, spec).output_schema != spec.output_schema:
+                raise SkillConflict(
+                    f"{skill.name}@{skill.version} is already hosted with another type of result: "
+                    "give the new one another version"
+                )
+            worker.skills[key] = _Slots(link, message.agent, spec, skill.slots)
+        worker.labels, worker.code = labels, message.code[:NAME_LIMIT]
+        worker.apply_prices()
+
+    def report(self, link: L, message: Price | Health, now_s: float) -> None:
+        """Take an agent's prices or its health, which may come before its skills."""
+        worker, agent = self._workers[link], message.agent
+        if isinstance(message, Health):
+            worker.sick.pop(agent, None)
+            if message.sick and len(worker.sick) < AGENTS_LIMIT:
+                worker.sick[agent] = message.sick[:REASON_LIMIT]
+            self._regroup()
+            return
+        worker.prices.pop(agent, None)
+        if not message.fault and len(worker.prices) < AGENTS_LIMIT:
+            kept = msgspec.structs.replace(message, prices=message.prices[:PRICES_LIMIT])
+            worker.prices[agent] = (now_s + valid_s(message), kept)
+        worker.apply_prices()
+
+    def expire_prices(self, now_s: float) -> None:
+        """Drop the prices that their workers have not repeated in time."""
+        for worker in self._workers.values():
+            for agent in [agent for agent, (end, _) in worker.prices.items() if end <= now_s]:
+                del worker.prices[agent]
+                worker.apply_prices()
+
+    def drain(self, link: L) -> None:
+        """Give a worker no more jobs."""
+        self._workers[link].state = "draining"
+        self._regroup()
+
+    def detach(self, link: L) -> None:
+        """Forget a worker. The caller ends its jobs."""
+        del self._workers[link]
+        self._regroup()
+
+    def _regroup(self) -> None:
+        self._groups, self._specs = {}, {}
+        for worker in self._workers.values():
+            for key, slots in worker.skills.items() if worker.state == "ready" else ():
+                self._specs[key] = slots.spec
+                group = self._groups.setdefault((*key, worker.labels), [])
+                if slots.agent not in worker.sick:
+                    group.append(slots)
+
+    # What the core is told.
+
+    def added_to(self, own: HostSkills) -> HostSkills:
+        """Return what the peer hosts together with its workers."""
+        mine = _specs_of(own)
+        more = [(spec, 0) for key, spec in sorted(self._specs.items()) if key not in mine]
+        groups = [
+            SlotGroup(*key, sum(slots.count for slots in group))
+            for key, group in sorted(self._groups.items())
+        ]
+        return msgspec.structs.replace(own, skills=(*own.skills, *more), groups=tuple(groups))
+
+    def _fits(self, own: HostSkills) -> bool:
+        adverts = advertised(self.added_to(own))
+        size = len(encode((adverts, own.labels)))
+        return len(adverts) <= SKILLS_PER_PEER_LIMIT and size <= ADVERTS_BYTES
+
+    def displaced_by(self, own: HostSkills) -> Iterator[L]:
+        """Drain and yield the workers that no longer fit beside the peer's own skills."""
+        mine = _specs_of(own)
+        for link, worker in reversed(tuple(self._workers.items())):
+            differs = any(
+                mine.get(key, slots.spec).output_schema != slots.spec.output_schema
+                for key, slots in worker.skills.items()
+            )
+            if worker.state != "draining" and (differs or not self._fits(own)):
+                self.drain(link)
+                yield link
+
+    def changed_prices(self) -> list[SetGroupPrices]:
+        """Return the prices that the core has not been told. It must know the groups first."""
+        told, self._told = self._told, {}
+        for key, group in self._groups.items():
+            prices = sorted((slots.price for slots in group), key=lambda price: price.score)
+            is_priced = any(price != PricedSlots(price.slots) for price in prices)
+            self._told[key] = tuple(prices) if is_priced else ()
+        return [
+            SetGroupPrices(*key, prices)
+            for key, prices in self._told.items()
+            if prices != told.get(key, ())
+        ]
+
+    # Jobs.
+
+    def place(self, group: GroupKey, jobs: Iterable[int]) -> list[L]:
+        """Return a worker for each of these jobs, or nothing if the group has none left."""
+        members = self._groups.get(group, [])
+        heap = [(slots.rank(), at) for at, slots in enumerate(members)]
+        heapq.heapify(heap)
+        links = []
+        for job in jobs if heap else ():
+            at = heap[0][1]
+            slots = self._jobs[job] = members[at]
+            slots.busy.add(job)
+            links.append(slots.link)
+            heapq.heapreplace(heap, (slots.rank(), at))
+        return links
+
+    def set_parked(self, job: int, is_parked: bool) -> None:
+        """Note that a job waits for a child and needs no slot, or that it needs one again."""
+        if (slots := self._jobs.get(job)) is not None:
+            (slots.busy.discard if is_parked else slots.busy.add)(job)
+
+    def end(self, job: int) -> None:
+        """Free the slot of a job, if a remote worker had it."""
+        if (slots := self._jobs.pop(job, None)) is not None:
+            slots.busy.discard(job)
+
+    # Queries.
+
+    def hosts(self, skill: str, version: str) -> list[L]:
+        """Return the workers that take jobs of a skill."""
+        groups = [group for key, group in self._groups.items() if key[:2] == (skill, version)]
+        return [slots.link for group in groups for slots in group]
+
+    def rows(self) -> list[WorkerRow]:
+        """Describe the workers, the oldest first."""
+        return [
+            WorkerRow(
+                worker.name,
+                "sick" if worker.sick and worker.state == "ready" else worker.state,
+                tuple(f"{name}@{version}" for name, version in sorted(worker.skills)),
+                worker.labels,
+                sum(slots.count for slots in worker.skills.values()),
+                sum(min(len(slots.busy), slots.count) for slots in worker.skills.values()),
+                worker.code,
+                next(iter(worker.sick.values()), ""),
+            )
+            for worker in self._workers.values()
+        ]
+
+
+def _specs_of(command: HostSkills) -> dict[Key, SkillSpec]:
+    return {(spec.name, spec.version): spec for spec, _ in command.skills}
