@@ -1,0 +1,164 @@
+"""Restores of a simulated mesh's backup: the report, the refusals, and what a real peer reads."""
+
+import shutil
+import time
+
+import pytest
+from msgspec.structs import replace
+
+from mesh.backup import format as layout
+from mesh.backup import restore_journal
+from mesh.backup.format import BackupError, Manifest
+from mesh.backup.reader import backup_store, open_backup
+from mesh.backup.restore import STAGING, Restore
+from mesh.backup.writer import BackupWriter, backup_id
+from mesh.core.records import encode_entries
+from mesh.core.routing import BLOBS, BOARD, TASKS
+from mesh.storage import authorities
+from mesh.storage.authority import create_mesh
+from protocols.errors import ConfigurationError
+from protocols.identity import text_id
+from protocols.partitions.store import Row
+from protocols.versions import NEWEST_VERSION
+from simulations.replica_disks import image_of, replicas_in
+from tests.processes.agents import bank
+from tests.processes.rig import LocalMesh, finish, start_cli
+from tests.tokens.rig import TokenMesh
+
+
+def back_up(mesh, target):
+    now, peers = time.time_ns(), mesh.world.peers
+    name = backup_id(mesh.world.root, now)
+    writer = BackupWriter(backup_store(str(target)), name)
+    replicas = replicas_in(image_of(peers[0]))
+    for replica in replicas:
+        rows = [Row(*row) for row in sorted(replica.rows.items())]
+        writer.add(layout.partition_section(replica.record.partition), rows)
+    for peer in peers:
+        for kind, machine in {
+            TASKS: peer.core.tasks, BOARD: peer.core.board, BLOBS: peer.core.blobs
+        }.items():  # fmt: skip
+            rows = [Row(b"", encode_entries([(kind, each)])) for each in machine.snapshot()]
+            writer.add(layout.machine_section(kind, text_id(peer.peer)), rows)
+    writer.add(layout.LEDGER, [Row(b"", peers[0].core.log.state())])
+    writer.add(layout.CONTENTS, [])
+    writer.finish(
+        Manifest(
+            backup=name, mesh=text_id(mesh.world.root), release="0", mesh_version=NEWEST_VERSION,
+            started_wall_ns=now, ended_wall_ns=now, replicas=3, generations=[1] * len(replicas),
+            peers={text_id(each.peer): each.name for each in peers}, absent=[],
+            sections=writer.sections,
+        )
+    )  # fmt: skip
+
+
+def entries(client):
+    return [(each.key, each.type, each.value, each.conflicts) for each in client.board.ls()]
+
+
+class Saved:
+    """A backup of a mesh that was split in two, and what its blackboard merged into later."""
+
+    def __init__(self, folder):
+        self.source, self.effects = folder / "backups", folder / "effects"
+        file = str(self.effects)
+        with TokenMesh(agents=bank.agent, takes={"tick": 60}, seed=1) as mesh:
+            client, apart = mesh.connect("peer-1"), mesh.connect("peer-3")
+            client.board.put("deleted", 1)
+            client.board.strong.compare_and_set("owner", None, "ada")
+            client.call("transfer", n=1)
+            self.running = client.options(key="k", to="peer-1").submit("tick", file=file).id
+            mesh.partition(["peer-1", "peer-2"], ["peer-3"])
+            mesh.run(15)
+            self.alone = apart.submit("tick", file=file)
+            assert self.alone.copies == 1
+            for number, board in enumerate((client.board, apart.board)):
+                board.put("register", number)
+                board.increment("counter", 5)
+                board.add("set", number)
+                board.set("map", f"field-{number}", number)
+                board.append("log", number)
+            client.board.put_many({f"many/{n}": n for n in range(40)})
+            apart.board.delete("deleted")
+            mesh.run(2)
+            back_up(mesh, self.source)
+            mesh.heal()
+            mesh.run(30)
+            self.entries = entries(client)
+
+    def restore(self, **changes):
+        backup = open_backup(str(self.source))
+        backup.manifest = replace(backup.manifest, **changes)
+        return Restore(backup, is_paused=False)
+
+
+@pytest.fixture(scope="module")
+def saved(tmp_path_factory):
+    return Saved(tmp_path_factory.mktemp("saved"))
+
+
+def test_a_peer_goes_on_with_what_both_sides_of_a_split_had(saved, tmp_path):
+    mesh = LocalMesh(tmp_path / "new")
+    report = saved.restore().into(mesh.path, "new", "anna", [bank.__file__])
+    assert report == saved.restore().rehearse()
+    assert (report["may_run_again"], report["for_old_peers"]) == ({"tick": 2}, 1)
+    assert [row["task"] for row in report["running"]] == [saved.running, saved.alone.id]
+    assert (report["actors"], report["topics"], report["board_keys"]) == (3, 1, 45)
+    try:
+        mesh.up()
+        with mesh.client() as client:
+            assert entries(client) == saved.entries
+            client.board.increment("counter")
+            client.board.put("register", "new")
+            assert client.board.get("counter") == 11
+            assert client.board.entry("register").conflicts == 0
+            assert client.board.strong.get("owner") == "ada"
+            assert client.call("booked", owner="auditor") == [1]
+            assert client.handle(saved.alone.id).result(30) is None
+    finally:
+        mesh.down()
+
+
+def test_a_dry_run_says_what_may_run_again_and_writes_nothing(saved, tmp_path):
+    ran = finish(start_cli("restore", str(saved.source), "--dry-run", cwd=tmp_path))
+    assert ran.status == 0, ran.err
+    assert "may run again" in ran.out
+    assert saved.running in ran.out
+    assert not list(tmp_path.iterdir())
+
+
+def test_a_damaged_backup_leaves_no_mesh_and_the_folder_can_be_used_again(saved, tmp_path):
+    copy, new = shutil.copytree(saved.source, tmp_path / "copy"), tmp_path / "new"
+    min((copy / layout.DATA).iterdir()).write_bytes(b"rotten")
+    with pytest.raises(BackupError, match="wrong hash"):
+        Restore(open_backup(str(copy)), False).rehearse()
+    with pytest.raises(BackupError, match="wrong hash"):
+        Restore(open_backup(str(copy)), False).into(new, "new", "anna", [])
+    assert [each.name for each in new.iterdir()] == ["lock"]
+    create_mesh(new / STAGING, "left by a restore that was killed")
+    saved.restore().into(new, "new", "anna", [])
+    assert LocalMesh(new).folder.read().name == "new"
+
+
+def test_a_restore_overwrites_no_mesh_and_no_key(saved, tmp_path):
+    folder = create_mesh(tmp_path / "old", "old")
+    (tmp_path / "keys").mkdir()
+    shutil.copy(folder.root_key, tmp_path / "keys")
+    key = folder.root_key.read_bytes()
+    for path in (folder.path, tmp_path / "keys"):
+        with pytest.raises(ConfigurationError, match="never overwrites"):
+            saved.restore().into(path, "new", "anna", [])
+        assert (path / "root.key").read_bytes() == key
+
+
+def test_a_backup_from_a_later_time_or_version_is_refused(saved):
+    with pytest.raises(BackupError, match="fencing tokens would repeat"):
+        saved.restore(ended_wall_ns=time.time_ns() + 3600 * 10**9)
+    with pytest.raises(ConfigurationError, match="newer release"):
+        saved.restore(mesh_version=NEWEST_VERSION + 1)
+
+
+def test_only_a_limited_number_of_old_peers_is_revoked(tmp_path):
+    root, limit = authorities.root(create_mesh(tmp_path, "")), restore_journal.REVOCATIONS_LIMIT
+    peers = [number.to_bytes(32) for number in range(limit + 1)]
+    assert len(list(restore_journal.revocations(root, peers))) == limit
