@@ -12,6 +12,14 @@ from typing import Annotated, Any
 
 import typer
 
+from mesh.cli.appointing import (
+    ElectorOption,
+    IssuerOption,
+    appointed_issuer,
+    promise,
+    requested_appointment,
+)
+from mesh.cli.electors import RootKey
 from mesh.cli.hosting import (
     ActorTypesOption,
     SkillsOption,
@@ -125,6 +133,9 @@ def invite(
             "repeated.",
         ),
     ] = None,
+    elector: ElectorOption = False,
+    issuer: IssuerOption = False,
+    root_key: RootKey = None,
     roles: RoleOption = None,
     no_replicas: NoReplicasOption = False,
     skills: SkillsOption = None,
@@ -153,7 +164,7 @@ def invite(
     if workers:
         from mesh.cli.worker import invite_workers
 
-        if roles:
+        if roles or elector or issuer or root_key:
             raise typer.BadParameter("a worker is not a member, so --workers can grant no role")
         folder = open_folder(at)
         entry = _inviting_peer(folder, peer)
@@ -172,12 +183,15 @@ def invite(
     wanted = {"key": key, "valid_s": valid_s, "roles": roles} | (
         {"hosting_limit": limit} if limit else {}
     )
+    appointment = requested_appointment(folder, elector, issuer, root_key, roles)
     told = _ask_to_invite(folder, entry, wanted)
     addresses = addresses_of([*(doors or []), *told["doors"]], "--door")
     if len(addresses) > DOORS_LIMIT:
         raise typer.BadParameter(
             f"a token has room for {DOORS_LIMIT} addresses, not {len(addresses)}"
         )
+    if appointment:
+        promise(folder, entry, appointment, key, valid_s)
     door_key = bytes.fromhex(told["door_key"])
     text = encode_token(Token(mesh, door_key, secret, told["not_after"], addresses))
     if all(address.startswith("tcp://127.") for address in addresses):
@@ -195,6 +209,8 @@ def invite(
                 "peer": entry.name,
                 "may_hold_replicas": ROLE_NO_REPLICAS not in roles,
                 "hosting_limit": limit or None,
+                "elector": elector,
+                "issuer": issuer,
             }
         )
         return
@@ -424,13 +440,10 @@ def host_name() -> str:
 def _inviting_peer(folder: Any, name: str | None) -> Any:
     """The local peer that is to invite: the one that is named, or the first that runs."""
     from mesh.runtime.process.launcher import running
-    from protocols.errors import ConfigurationError
+    from mesh.storage.authority import has_issuer_key
 
-    if not folder.issuer_key.exists():
-        raise ConfigurationError(
-            f"no peer of {folder.path} is an issuer, so none can invite: run `mesh invite` where "
-            "the mesh was founded"
-        )
+    if not has_issuer_key(folder):
+        return appointed_issuer(folder, name)
     if name is not None:
         return folder.peer(name)
     runs = running(folder)

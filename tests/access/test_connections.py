@@ -16,6 +16,7 @@ from mesh.testing.client import ClientLink
 from tests.access.refusals import kind
 
 NEVER = {
+    "appoint", "appointments", "clones",
     "invite-workers",
     "abstention", "board.write", "connect", "decide", "departure", "drain", "erase", "evacuate",
     "history.ends", "history.mesh", "invite", "move", "proclaim", "propose-electorate", "reach",

@@ -50,6 +50,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
         NoMesh: a folder was named, and holds no mesh.
     """
     from mesh.cli.doctor import folder as folder_checks
+    from mesh.cli.doctor import hosts as host_checks
     from mesh.cli.doctor import machine as machine_checks
     from mesh.cli.doctor import partitions as partition_checks
     from mesh.cli.doctor import pause as pause_checks
@@ -83,6 +84,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     answering = sorted(
         (it for it in peers if it.status), key=lambda it: it.status["state"] == "left"
     )
+    yield from host_checks.look(folder, answering)
     sockets = [Path(folder.peer(peer.name).socket) for peer in answering]
     rows = partition_checks.ask(sockets, compare)
     if rows is not None:

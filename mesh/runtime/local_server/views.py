@@ -291,7 +291,8 @@ class Views:
         """The peer of this name or text id; None where nobody is known by it."""
         if text == self._name:
             return self._core.peer
-        for member in self._core.gossip.members():
+        # A host that was replaced under its name is listed twice, and the live one is meant.
+        for member in sorted(self._core.gossip.members(), key=lambda it: it.state != "alive"):
             if text in (member.name, text_id(member.peer)):
                 return member.peer
         return self._core.peer if text == text_id(self._core.peer) else None

@@ -76,6 +76,8 @@ from mesh.runtime.local_server.views import Views
 from mesh.runtime.local_server.waits import TrioWaits
 from mesh.runtime.log import get_logger
 from mesh.runtime.membership.addresses import MemberAddresses
+from mesh.runtime.membership.appointments import Appointments
+from mesh.runtime.membership.clones import Clones
 from mesh.runtime.membership.departures import Departures
 from mesh.runtime.membership.draining import Draining
 from mesh.runtime.membership.invitations import InvitationService
@@ -420,6 +422,10 @@ class PeerProcess:
         self._reloads = ReloadService(
             self._core, self._driver, self._workers.reload, self._problem_after_reload
         )
+        self._clones = Clones(self._core, self._transport, self._entry.door, door)
+        self._appointments = Appointments(
+            self._folder, self._core, self._driver, self._issuer, self._views, self._clock.now
+        )
         self._server = self._make_server(boot)
         remote = WorkerService(
             Host(
@@ -434,6 +440,8 @@ class PeerProcess:
             self._place.activity, self._name, lambda: self._core.tasks.kept_undecided
         )
         self._listeners = _listeners(
+            self._appointments,  # It stores a newcomer's id before the newcomer is welcomed.
+            self._clones,
             self._draining, self._membership, self._invitations, self._ballots, self._board,
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
             self._teller, self._leaderships, self._departures, self._recovering, self._reports,
@@ -477,6 +485,7 @@ class PeerProcess:
                 nursery.start_soon(self._events.run)
                 nursery.start_soon(self._activity.run)
                 nursery.start_soon(self._renewal.run)
+                nursery.start_soon(self._appointments.run)
                 nursery.start_soon(self._leave)
                 nursery.start_soon(self._teller.run)
                 nursery.start_soon(self._versions.run)
@@ -658,6 +667,7 @@ class PeerProcess:
                 **self._ballots.verbs(),
                 **self._board.verbs(),
                 **self._membership.verbs(),
+                **self._appointments.verbs(),
                 **self._queries.verbs(),
                 **self._blobs.verbs(),
                 **self._reports.verbs(),
@@ -673,6 +683,7 @@ class PeerProcess:
                 **self._departures.verbs(),
                 "recover": self._recovering.recover,
                 "stop": lambda _: self._stop_with_others(),
+                "clones": self._clones.find,
                 "reach": self._addresses.reach,
                 "connect": self._addresses.connect,
             },
