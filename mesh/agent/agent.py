@@ -50,6 +50,7 @@ class Bounds(TypedDict, total=False):
     repeats: int | None
     retention: float | str | timedelta | None
     index_text: bool
+    wait_for_workers: bool
 
 
 class Skill:
@@ -92,6 +93,7 @@ class Skill:
         repeats: int | None = None,
         retention: float | str | timedelta | None = None,
         index_text: bool = False,
+        wait_for_workers: bool = False,
         actor: ActorTerms | None = None,
     ) -> None:
         try:
@@ -106,6 +108,8 @@ class Skill:
                 self._terms["retention_ms"] = retention_ms_of(retention)
             if typed("index_text", index_text, bool):
                 self._terms["index_text"] = True
+            if typed("wait_for_workers", wait_for_workers, bool):
+                self._terms["wait_for_workers"] = True
             if is_workflow and reserve:
                 raise ValueError(
                     "a workflow cannot use reserve=: reserve around its steps with "
@@ -303,6 +307,7 @@ class Agent:
                 is a latency target in seconds. ``retention`` is how long a task is kept after it
                 has ended: seconds, a `timedelta`, or a text such as ``"7d"``. ``index_text`` keeps
                 an index of the ended tasks' text, so that a search finds old ones quickly.
+                ``wait_for_workers`` lets calls wait while no worker can run them.
 
         Raises:
             ValueError: The agent already has this name and version, or a limit is invalid.

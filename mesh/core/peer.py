@@ -24,6 +24,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.core import waiting_skills
 from mesh.core.admission import Admission, Admitted, described
 from mesh.core.bulk import BulkTraffic, Chunk, Credit
 from mesh.core.commands import Announce, LinkClosed, LinkOpened, LinkUnanswered, ShowSoftware
@@ -190,6 +191,7 @@ class PeerCore:
                 raise NotRestored(name, tuple(restored), error) from error
             restored.append(name)
         self.partitions.restore((), now)
+        self._read_waiting_skills()
         self._stop_if_revoked()
         self._end_step(now)
 
@@ -571,8 +573,15 @@ class PeerCore:
             self._relay.doubt(event.peer, event.helper, self._now.monotonic_ns)
         elif isinstance(event, EntriesChanged):
             self._enqueue((TASKS, seen) for seen in marks_seen(event, self.board))
+            if waiting_skills.may_have_changed(event):
+                self._read_waiting_skills()
         elif isinstance(event, PeerRevoked):
             self._stop_if_revoked()
+
+    def _read_waiting_skills(self) -> None:
+        seen = waiting_skills.read(self.board, self.gossip.hosting_limit)
+        if seen.specs or self.tasks.waiting_skills:
+            self._enqueue([(TASKS, seen)])
 
     def _stop_if_revoked(self) -> None:
         """Start no more work from this step on. The process takes a while longer to end."""

@@ -9,7 +9,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.core import offers
+from mesh.core import offers, waiting_skills
 from protocols.auction import commands as auction_commands
 from protocols.auction.messages import KINDS as AUCTION_KINDS
 from protocols.auction.records import RECORDS as AUCTION_RECORDS
@@ -205,6 +205,7 @@ ROUTES: dict[type[msgspec.Struct], Callable[[Any], list[Routed]]] = {
     task_events.LeaseAsked: _lease_asked,
     voting_events.LeaseAnswered: _lease_answered,
     voting_events.DiskFoundOld: _disk_found_old,
+    task_events.WaitingDeclared: lambda event: [(BOARD, waiting_skills.declaration_written(event))],
     task_events.OfferPosted: _offer_posted,
     task_events.PlacesClaimed: _places_claimed,
     RowsChanged: _rows_changed,
@@ -246,6 +247,7 @@ INTERNAL = frozenset(
         CapacityChanged,
         CompletionObserved,
         task_events.OfferPosted,
+        task_events.WaitingDeclared,
         task_events.PlacesClaimed,
         task_events.LeaseAsked,
         voting_events.LeaseAnswered,

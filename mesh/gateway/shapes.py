@@ -91,6 +91,18 @@ class SkillList(Struct):
     skills: list[Skill]
 
 
+class Backlog(Struct):
+    """A skill's queued and running tasks. `backlog` is their sum, and too low unless `complete`."""
+
+    skill: str
+    backlog: int
+    queued: int
+    running: int
+    oldest_seconds: float
+    wait_for_workers: bool
+    complete: bool
+
+
 class Question(Struct):
     """A question that a task has asked people."""
 

@@ -15,6 +15,7 @@ from mesh.local.messages import Answer, LocalMessage, Refused
 from mesh.runtime.access.tokens import TokenHost, TokenService
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.actors import ActorService
+from mesh.runtime.local_server.backlog import BacklogService
 from mesh.runtime.local_server.ballots import BallotService
 from mesh.runtime.local_server.board import BoardService
 from mesh.runtime.local_server.connection import Link
@@ -79,6 +80,7 @@ class VirtualQuestions:
         admin = TokenAdmin(self.tokens, lambda: signer, views.name_of(core.peer))
         self._personal = self._people.verbs() | admin.verbs()
         self._verbs: dict[str, Callable[[Any], Any]] = {
+            **BacklogService(core, driver, leaders).verbs(),
             **TopicService(core, leaders).verbs(),
             **ActorService(leaders).verbs(),
             WITHDRAW: lambda _: {"withdrawn": False},

@@ -272,6 +272,10 @@ class Blackboard:
 
     # Questions.
 
+    def roles_of(self, writer: bytes) -> tuple[str, ...]:
+        """Return the roles in a writer's credentials, also if it is no longer a member."""
+        return self._writers.roles_of(writer)
+
     def read(self, key: str, wall_ms: int) -> Entry | None:
         """What a full key reads as at a time by this peer's clock; None where it is absent."""
         entry = self.replica.read(key, self._shared(wall_ms))

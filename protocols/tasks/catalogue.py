@@ -20,6 +20,7 @@ from protocols.signals import Labels, LoadChanged, MemberUp, SkillAdvert
 from protocols.tasks.adverts import advertised
 from protocols.tasks.bounds import ActorTerms, SubscriptionTerms
 from protocols.tasks.commands import HostSkills
+from protocols.tasks.events import WaitingDeclared
 from protocols.tasks.messages import DescribeSkill, SkillDescribed
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import MEMBERS_LIMIT, NEVER, SPECS_LIMIT, TaskParameters
@@ -29,6 +30,7 @@ from protocols.tasks.skills import (
     INDEX_TEXT,
     SKILL_SPEC_LIMIT,
     SUBSCRIPTIONS,
+    WAIT_FOR_WORKERS,
     Compile,
     KnownSkill,
     Order,
@@ -102,6 +104,8 @@ class Catalogue:
         """The skills of which some stored spec may declare a subscription."""
         self.subscriptions: dict[tuple[str, str], tuple[str, SubscriptionTerms]] = {}
         """By topic and name, the skill whose newest hosted version declares a subscription."""
+        self.waiting: dict[str, SkillSpec] = {}
+        """By name, the skills whose calls wait while they have no host."""
         self._known: dict[bytes, KnownSkill | str] = {}
         self._wanted: dict[bytes, _Wanted] = {}
 
@@ -189,6 +193,7 @@ class Catalogue:
         adverts = advertised(command)
         self._unhost(self._me, tuple(self._own))
         self._label(self._me, command.labels, adverts)
+        deployed = [spec for spec in specs if self._own.get((spec.name, spec.version)) != spec]
         self._own = {(spec.name, spec.version): spec for spec in specs}
         for key, spec in self._own.items():
             digest = spec.digest()
@@ -199,6 +204,33 @@ class Catalogue:
                 self._outbox.persist(SpecRecorded(spec))
             self._hosts.setdefault(key, {})[self._me] = digest
         self._ail(self._me, tuple(skill.key for skill in adverts if skill.sick))
+        for spec in deployed:
+            self._declare_waiting(spec)
+
+    def _declare_waiting(self, spec: SkillSpec) -> None:
+        """Let the newest hosted version of a skill decide whether its calls wait for workers."""
+        may_wait = WAIT_FOR_WORKERS.encode() in spec.input_schema
+        known = self.skill(spec.name, spec.version) if may_wait else None
+        declared = spec if known is not None and known.waits_for_workers else None
+        if declared != self.waiting.get(spec.name) and spec.version == self.newest(spec.name):
+            self._outbox.emit(WaitingDeclared(spec.name, declared))
+
+    def set_waiting(self, specs: tuple[SkillSpec, ...]) -> bool:
+        """Replace the skills that wait for workers, and return whether they have changed."""
+        before, self.waiting = self.waiting, {spec.name: spec for spec in specs}
+        for spec in specs:
+            if spec != before.get(spec.name):
+                digest = spec.digest()
+                self._wanted.pop(digest, None)
+                self._screen_all(digest, spec)
+                if self._latest.get((spec.name, spec.version)) != digest:
+                    self.keep(spec)
+                    self._outbox.persist(SpecRecorded(spec))
+        return before != self.waiting
+
+    def waits(self, name: str, version: str) -> bool:
+        """Return whether calls wait while a skill has no host. "" stands for any version."""
+        return name in self.waiting and version in ("", self.waiting[name].version)
 
     def _label(self, peer: bytes, own: Labels, adverts: tuple[SkillAdvert, ...]) -> None:
         self._see(own)
@@ -369,8 +401,12 @@ class Catalogue:
     def read_subscriptions(self) -> None:
         """Update `subscriptions`. If two skills declare the same one, the first by name is used."""
         self.subscriptions.clear()
-        for skill in sorted(self.subscribers):
-            known = self.skill(skill, self.newest(skill) or "")
+        names = sorted(self.subscribers)
+        skills = [(name, self.skill(name, self.newest(name) or "")) for name in names]
+        # Events become tasks also while their workers are away, so that they count as a backlog.
+        away = [self.waiting[name] for name, known in skills if not known and name in self.waiting]
+        skills += [(spec.name, self.remembered(spec.name, spec.version)) for spec in away]
+        for skill, known in skills:
             for terms in () if known is None else known.subscriptions:
                 self.subscriptions.setdefault((terms.topic, terms.name), (skill, terms))
 
@@ -392,7 +428,9 @@ class Catalogue:
         return None if known is None else known.wants_index
 
     def last_version(self, name: str) -> str | None:
-        """Return the highest version of a skill for which a spec is stored."""
+        """Return the version of a skill that waits for workers, or else the highest stored one."""
+        if name in self.waiting:
+            return self.waiting[name].version
         versions = [version for each, version in self._latest if each == name]
         return max(versions, key=version_order, default=None)
 
@@ -483,6 +521,7 @@ class Catalogue:
             self.subscribers[spec.name] = None
         if len(self._kept) > SPECS_LIMIT:
             used = {d for hosts in self._hosts.values() for d in hosts.values()}
+            used |= {each.digest() for each in self.waiting.values()}
             unused = [d for d in self._kept if d not in used] or list(self._kept)
             for old in unused[: max(1, len(unused) // 2)]:
                 self._drop(old)

@@ -15,6 +15,7 @@ from protocols.tasks.messages import (
     Step,
 )
 from protocols.tasks.options import TaskSpec as TaskSpec
+from protocols.tasks.rosters import ListWorkers, WorkersListed
 from protocols.tasks.skills import SkillSpec, SlotGroup
 
 NOBODY = bytes(PEER_ID_BYTES)
@@ -164,6 +165,19 @@ class HostSkills(msgspec.Struct, frozen=True):
     """This peer's labels, which tasks and skills can require."""
     groups: tuple[SlotGroup, ...] = ()
     """The slots of remote workers. A skill that only they run has no slots in `skills`."""
+
+
+class WaitingSkillsSeen(msgspec.Struct, frozen=True):
+    """All skills whose calls wait while they have no host. It replaces the previous list."""
+
+    specs: tuple[SkillSpec, ...]
+
+
+class SendRoster(msgspec.Struct, frozen=True):
+    """Send a message about remote workers. `peer` may be this peer."""
+
+    peer: bytes
+    message: ListWorkers | WorkersListed
 
 
 class JobsEnded(msgspec.Struct, frozen=True):

@@ -17,6 +17,8 @@ from protocols.tasks.messages import (
     StepTold,
     WorkflowProgress,
 )
+from protocols.tasks.rosters import ListWorkers, WorkersListed
+from protocols.tasks.skills import SkillSpec
 
 
 class TasksAccepted(msgspec.Struct, frozen=True, tag="tasks.accepted"):
@@ -656,6 +658,20 @@ class LeaseAsked(msgspec.Struct, frozen=True):
     holder: str
     token: int
     ttl_ms: int
+
+
+class WaitingDeclared(msgspec.Struct, frozen=True, tag="tasks.waiting-declared"):
+    """A skill that was just deployed here waits for workers, or with None no longer does."""
+
+    skill: str
+    spec: SkillSpec | None
+
+
+class RosterReceived(msgspec.Struct, frozen=True, tag="tasks.roster-received"):
+    """A message about remote workers has arrived."""
+
+    peer: bytes
+    message: ListWorkers | WorkersListed
 
 
 class RunJob(msgspec.Struct, frozen=True):

@@ -14,6 +14,7 @@ from mesh.topic_format import TopicEvent
 from protocols.signals import LabelsField
 from protocols.tasks.bounds import Amount, Amounts, Duration
 from protocols.tasks.ids import LOCAL
+from protocols.tasks.rosters import ListWorkers, WorkersListed
 from protocols.trace_context import TRACESTATE_LIMIT
 from protocols.wire import (
     CountField,
@@ -1279,7 +1280,7 @@ FROM_LEADERS = (ClaimKeys, ClaimsUnused, VerifyClaims, SwapAnswer, ChannelBatch,
 KINDS = (
     Assign, Rejected, Results, ResultsAck, Beat, Parked, CancelJobs, Progress,
     DescribeSkill, SkillDescribed, FindTask, TaskFound, CancelTask, Extended, ReclaimJobs,
-    StepsWanted, HistoryWanted, StepsTold, FollowTasks, TasksEnded,
+    StepsWanted, HistoryWanted, StepsTold, FollowTasks, TasksEnded, ListWorkers, WorkersListed,
     QuestionsWanted, QuestionsFound, KeeperWanted, KeeperFound, AnswerGiven, MessageGiven,
     GivenTaken, TasksWanted, TasksTold, RedriveWanted, RedriveTold,
     EndsWanted, EndsTold, LeaderRequest, LeaderAnswer,

@@ -110,6 +110,7 @@ class KnownSkill:
         "subscriptions",
         "target_ms",
         "terms",
+        "waits_for_workers",
         "wants_index",
     )
 
@@ -129,6 +130,7 @@ class KnownSkill:
         self.retention_ms = _duration_of(parsed, "retention_ms")
         self.is_strict = _is_set(parsed, "strict")
         self.wants_index = _is_set(parsed, INDEX_TEXT)
+        self.waits_for_workers = _is_set(parsed, WAIT_FOR_WORKERS)
         self.actor = _actor_of(parsed)
         if self.actor is not None and (self.terms.cache_ms or not self.is_workflow):
             raise ValueError("x-mesh: the skill of an actor must be a workflow without a cache")
@@ -141,6 +143,7 @@ class KnownSkill:
 KIND = b'"x-mesh"'
 """The key under which an input schema holds the skill's kind and options."""
 INDEX_TEXT = "index_text"
+WAIT_FOR_WORKERS = "wait_for_workers"
 SUBSCRIPTIONS = "subscriptions"
 _Subscriptions = Annotated[
     tuple[SubscriptionTerms, ...], msgspec.Meta(max_length=SKILL_SUBSCRIPTIONS_LIMIT)

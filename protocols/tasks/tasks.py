@@ -41,7 +41,7 @@ from protocols.tasks.bounds import ActorTerms
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.custodian import Custodian
 from protocols.tasks.ended_runs import EndedRuns
-from protocols.tasks.events import BreakerView, Drained, TaskView
+from protocols.tasks.events import BreakerView, Drained, RosterReceived, TaskView
 from protocols.tasks.failover import Failover
 from protocols.tasks.following import CLIENTS, Following
 from protocols.tasks.ids import LOCAL
@@ -60,6 +60,7 @@ from protocols.tasks.requests.leader_requests import LeaderRequests
 from protocols.tasks.requests.lookups import Lookups
 from protocols.tasks.requests.submissions import ClientSubmissions
 from protocols.tasks.requests.surveys import Surveys
+from protocols.tasks.rosters import ListWorkers, WorkersListed
 from protocols.tasks.skills import Compile, SkillSpec, fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.task import UNDECIDED
@@ -313,6 +314,16 @@ class Tasks:
         return None if known is None else fault_of(known.check_input, value)
 
     @property
+    def hosted_names(self) -> list[str]:
+        """The names of the skills that have a live host."""
+        return self._catalogue.names()
+
+    @property
+    def waiting_skills(self) -> dict[str, str]:
+        """The version of each skill whose calls wait while it has no host."""
+        return {name: spec.version for name, spec in self._catalogue.waiting.items()}
+
+    @property
     def undecided(self) -> int:
         """How many tasks of the local store have not ended."""
         if not self._leaders.terms or not self._store.open_tasks:
@@ -418,6 +429,13 @@ class Tasks:
         self._worker.host(command, now)
         self._specs_changed(now)
         self._custodian.touch_spread()
+
+    def _on_waiting_skills(self, command: commands.WaitingSkillsSeen, now: Now) -> None:
+        if self._catalogue.set_waiting(command.specs):
+            self._specs_changed(now)
+
+    def _on_roster(self, link: bytes, message: ListWorkers | WorkersListed, now: Now) -> None:
+        self._outbox.emit(RosterReceived(link, message))
 
     def _on_member_up(self, command: MemberUp, now: Now) -> None:
         peer, mono = command.peer, now.monotonic_ns
@@ -610,6 +628,10 @@ class Tasks:
         MemberForgotten: _on_member_forgotten,
         LoadChanged: _on_member_load,
         commands.HostSkills: _on_host_skills,
+        commands.WaitingSkillsSeen: _on_waiting_skills,
+        commands.SendRoster: lambda self, command, now: self._outbox.send(
+            command.peer, command.message
+        ),
         commands.AttachTasks: _on_attach,
         commands.AwaitTasks: _on_await,
         commands.AskLeader: lambda self, command, now: self._requests.ask(
@@ -694,6 +716,8 @@ class Tasks:
         messages.DescribeSkill: lambda self, link, message, now: self._catalogue.describe(
             link, message
         ),
+        ListWorkers: _on_roster,
+        WorkersListed: _on_roster,
         messages.SkillDescribed: _on_described,
         **dict.fromkeys(
             get_args(AboutOne),

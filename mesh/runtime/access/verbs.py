@@ -40,6 +40,12 @@ async def _skill(request: Request) -> Any:
     return await request.pass_on(skill="") | {"skill": skill}  # It looks like an unknown one.
 
 
+async def _backlog(request: Request) -> Any:
+    answer, grant = await request.pass_on(), request.grant
+    rows = [row for row in answer["skills"] if grant.all_runs or grant.may_call(row["skill"])]
+    return answer | {"skills": rows}
+
+
 async def _budget(request: Request) -> Any:
     if request.argument("reset", bool, False):
         raise forbidden("reset a budget", ON_A_HOST)
@@ -111,10 +117,12 @@ class Rule(NamedTuple):
 OPERATORS_VIEWS = (
     "status", "peers", "partitions", "replication", "topics", "electorate", "certificates",
     "board.get", "board.scan", "board.changes", "board.search", "board.sql", "board.events",
+    "workers",
 )  # fmt: skip
 RULES = {
     "skills": Rule(_skills, ""),
     "skill": Rule(_skill, "skill version"),
+    "backlog": Rule(_backlog, "skill"),
     "budget": Rule(_budget, "principal reset"),
     "task": Rule(runs.look_up, "task"),
     "why": Rule(runs.look_up, "task"),

@@ -258,12 +258,15 @@ class Views:
         return [mine, *members]
 
     def skills(self) -> list[dict[str, Any]]:
-        """Every skill that an alive member hosts, and by whom."""
+        """Every skill that an alive member hosts, and by whom, and those that wait for workers."""
         hosts: dict[str, list[str]] = {name: [self._name] for name in self._core.hosted_skills()}
         for member in self.members():
             if member["state"] in ("alive", "suspect"):
                 for name in member["skills"]:
                     hosts.setdefault(name, []).append(member["name"])
+        hosted = {name.partition("@")[0] for name in hosts}
+        waiting = self._core.tasks.waiting_skills
+        hosts |= {f"{name}@{waiting[name]}": [] for name in waiting if name not in hosted}
         return [{"skill": name, "peers": peers} for name, peers in sorted(hosts.items())]
 
     def skill(self, arguments: Any) -> dict[str, Any]:

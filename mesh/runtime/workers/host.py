@@ -479,6 +479,8 @@ class WorkerHost:
     ) -> None:
         if isinstance(message, Goodbye):
             self.fleet.drain(worker)
+            if worker.returns and worker.jobs:
+                worker.connection.send(Return(jobs=list(worker.jobs)))
         elif isinstance(message, Register):
             worker.returns = message.returns
             try:

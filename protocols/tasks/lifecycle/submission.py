@@ -597,6 +597,7 @@ class Checks:
         version = _version_for(spec, self._catalogue)
         digest = self._catalogue.digest_of(spec.skill, version, to) if version else None
         if version is None or digest is None:
+            may_wait |= not is_direct and self._catalogue.waits(spec.skill, spec.version)
             absent = self._absent(spec, to, now) if may_wait else None
             if absent is None:
                 raise self._unknown_skill(index, spec, to)
@@ -607,6 +608,8 @@ class Checks:
         if isinstance(known, str):
             raise _refused(index, "UnknownSkill", known)
         requires = tuple(sorted({*spec.requires, *known.spec.requires}))
+        if known.waits_for_workers and not is_direct:
+            return self._waiting(spec, known, to, now)
         seen = self._catalogue.labels_seen
         if requires and not (may_wait and all(label in seen for label in spec.requires)):
             self._check_labels(index, f"{spec.skill}@{version}", requires, version, to)
@@ -616,10 +619,12 @@ class Checks:
         """Return a group for a skill that has no host now, or None if it was never known."""
         version = spec.version or self._catalogue.last_version(spec.skill)
         known = self._catalogue.remembered(spec.skill, version) if version else None
-        if version is None or known is None:
-            return None
+        return None if known is None else self._waiting(spec, known, to, now)
+
+    def _waiting(self, spec: TaskSpec, known: KnownSkill, to: bytes, now: Now) -> Group:
+        """Return a group that waits for a fitting host, in any version unless it names one."""
         requires = tuple(sorted({*spec.requires, *known.spec.requires}))
-        envelope = self._envelope(spec, version, to, known, requires, now)
+        envelope = self._envelope(spec, known.spec.version, to, known, requires, now)
         return Group(msgspec.structs.replace(envelope, is_version_open=not spec.version), known, [])
 
     def _check_labels(

@@ -126,6 +126,8 @@ class Backlog:
         if envelope.parent:
             caller = self._store.tasks.get(envelope.parent) if envelope.to else None
             said += (envelope.depth, envelope.is_version_open, caller and caller.pool.key[:2])
+        elif envelope.is_version_open and (task.bounds.turn or task.bounds.event) is None:
+            said += (True,)
         digest = blake2b(encode(said), digest_size=8, person=b"mesh lane")
         return QUEUED + digest.hexdigest().encode()
 

@@ -173,6 +173,11 @@ class Partition:
         if task.steps is not None:
             task.steps.changed = {}
 
+    @property
+    def in_memory(self) -> Collection[str]:
+        """The ids of its tasks that are not paged out."""
+        return self._written.keys()
+
     def rank_of(self, task: str) -> int:
         """Return the number that orders a task among those accepted at the same instant."""
         return self._written[task].rank
