@@ -15,6 +15,7 @@ BENCHMARKS = (
     "command_line",
     "start_up",
     "small_starts",
+    "worker_starts",
     "one_task",
     "many_tasks",
     "killed_peer",
@@ -47,7 +48,7 @@ SOAKS = ("steady", "idle_actors")
 
 OPTIONS = (
     ("beside", Path, "replication: another checkout with a .venv, measured in turns with this one"),
-    ("rounds", int, "replication: turns for each row; rivals: runs of each"),
+    ("rounds", int, "replication: turns for each row; rivals, worker_starts: runs of each"),
     ("rivals", Path, "rivals: the folder of the harness that measures other systems"),
     ("takeovers", int, "replication: how often a leader is killed, and how often one is stopped"),
     ("peers", int, "page: how many peers, else 20"),
@@ -55,6 +56,7 @@ OPTIONS = (
     ("workflows", int, "backlog: how many suspended workflows there are, else none"),
     ("steps", int, "large_runs: how many steps, and how many children, else 10,000"),
     ("actors", int, "idle_actors: how many there are, else a million"),
+    ("workers", int, "worker_starts: how many the larger fleet has, else 100"),
     ("minutes", int, "steady: how long it runs, else 60"),
 )
 """Of single benchmarks, whose `run` takes them by name."""

@@ -17,6 +17,7 @@ from typing import Any
 from tests.benchmarks.figures import Figure
 
 MESH, JETSTREAM, RAY = "stigmesh", "nats-jetstream", "ray-actors"
+WORKERS = "stigmesh-workers"
 ROUNDS = 5
 DISTURBED = 0.25
 """Cores that others used meanwhile; the harness measures such a run again."""
@@ -37,6 +38,13 @@ ROWS: tuple[tuple[str, str, Callable[[Line], float], str, str], ...] = (
     ),
 )
 """Name, the harness's workload, the figure of one of its lines, unit, and what is to be reached."""
+WORKERS_ROWS = (
+    *ROWS[:2],
+    ("workers usable", "E4", lambda line: line["usable_s"], "s", "<= 1.3 x JetStream"),
+    ("the same with the server's start", "E4", lambda line: line["total_s"], "s", ""),
+    ("memory", *ROWS[-1][1:]),
+)
+"""The same for one peer with four `mesh worker` processes."""
 
 
 def run(rivals: Path | None = None, rounds: int = ROUNDS) -> list[Figure]:
@@ -54,6 +62,10 @@ def run(rivals: Path | None = None, rounds: int = ROUNDS) -> list[Figure]:
         )
         note = f"JetStream {jetstream:,.2f}: {ours / jetstream:.2f} x; Ray {ray:,.2f}"
         figures.append(Figure(name, ours, unit, reach, note))
+    for name, workload, figure, unit, reach in WORKERS_ROWS:
+        ours, jetstream = (_median(lines, each, workload, figure) for each in (WORKERS, JETSTREAM))
+        note = f"JetStream {jetstream:,.2f}: {ours / jetstream:.2f} x"
+        figures.append(Figure(f"one peer, four workers: {name}", ours, unit, reach, note))
     return figures
 
 
@@ -72,7 +84,8 @@ def _measured(harness: Path, rounds: int) -> list[Line]:
         out = Path(scratch) / "lines.jsonl"
         launch(
             sys.executable, harness / "run.py", "--reps", rounds, "--out", out,
-            "--only", MESH, JETSTREAM, RAY, "--work", "A", "A1", "B", "C", "F", "E8", "E16",
+            "--only", MESH, WORKERS, JETSTREAM, RAY,
+            "--work", "A", "A1", "B", "C", "F", "E4", "E8", "E16",
         )  # fmt: skip
         return [json.loads(line) for line in out.read_text().splitlines()]
 
