@@ -7,10 +7,13 @@ import psutil
 import pytest
 from msgspec.structs import replace
 
-from mesh.local.errors import TaskFailed
+from mesh import Client
+from mesh.local.errors import Refused, TaskFailed
 from mesh.local.exit_statuses import NEEDS_REPAIR
+from mesh.runtime.access.token_text import text_of
 from mesh.runtime.access.worker_token import read_token
 from mesh.runtime.remote.wire import SILENT_BEATS
+from protocols.identity import Ed25519Keyring
 from tests.processes.fleet import first_line, invite, started, working
 from tests.processes.rig import PATIENCE_S, finish, local_mesh, until
 
@@ -59,7 +62,7 @@ def test_handlers_have_the_whole_context_without_a_port_or_a_membership(client, 
         tour = client.submit("tour")
         until(client.questions, "the question")
         client.answer(client.questions()[0]["id"], "yes")
-        assert tour.result(PATIENCE_S) == [3, "aa", "b", [0, 1, 2], "hello", "yes"]
+        assert tour.result(PATIENCE_S) == [3, "aa", {"text": "b"}, [0, 1, 2], "hello", "yes"]
         states = [each.status for each in psutil.Process(worker.pid).net_connections()]
         assert states == [psutil.CONN_ESTABLISHED]
         assert len(client.peers()) == 1
@@ -163,3 +166,33 @@ def test_a_worker_moves_between_peers_and_stops_its_attempts_when_cut_off(tmp_pa
             assert next_peer() != second
             (tmp_path / "go").touch()
             assert task.result(60) != pid
+
+
+def test_what_a_peer_learns_of_a_worker_token_admits_no_client(mesh, token):
+    read = read_token(token)
+    shown = text_of(read.proof, Ed25519Keyring(read.seed, read.mesh).peer)
+    with (
+        pytest.raises(Refused, match="not an access token"),
+        Client(dir=mesh.path, token=shown) as client,
+    ):
+        client.skills()
+
+
+@pytest.mark.slow
+def test_a_worker_takes_no_work_from_another_mesh_and_can_be_stopped_meanwhile(token):
+    with started(replace(read_token(token), mesh=os.urandom(32)).text()) as worker:
+        assert "issued for another mesh" in worker.stderr.readline()
+        worker.terminate()
+        assert (worker.wait(PATIENCE_S), worker.stdout.read()) == (0, "")
+
+
+@pytest.mark.slow
+def test_an_agents_memory_limit_holds(client, token, tmp_path):
+    (tmp_path / "greedy.py").write_text(
+        "import time\nfrom mesh import Agent\nagent = Agent('greedy', memory='100MB')\n"
+        "@agent.skill(retries=0)\ndef fill():\n    data = b'x' * 120_000_000\n    time.sleep(60)\n"
+    )
+    with started(token, agents=str(tmp_path / "greedy.py")) as worker:
+        first_line(worker)
+        with pytest.raises(TaskFailed, match="OutOfMemory"):
+            client.call("fill")

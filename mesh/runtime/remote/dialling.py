@@ -40,9 +40,10 @@ class Dialler:
         given, learned = _shuffled(self._connect), _shuffled(dict(self.doors))
         order = learned + given if linked else given + learned
         reasons = {}
+        taken = {door for door, key in self.doors if key in linked}
         for door in dict.fromkeys(order + _shuffled(known)):
             try:
-                addresses = _resolved(door)
+                addresses = [] if door in taken else _resolved(door)
             except (OSError, ValueError) as error:
                 reasons[door], addresses = str(error), []
             for address in addresses:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
+from mesh.limits import DURATION_LIMIT_MS
 from mesh.local import messages as local
 from mesh.local.codec import WITHDRAW
 from mesh.local.streams import PARTS
@@ -17,8 +18,8 @@ from protocols.errors import Refused
 from protocols.hosting import HostingLimit
 from protocols.machine import SECOND_NS
 from protocols.tasks.replication.tables import UNREADABLE
-from protocols.tasks.skills import SkillSpec, forbidden_part
-from protocols.wire import NAME_LIMIT, encode
+from protocols.tasks.skills import forbidden_part
+from protocols.wire import NAME_LIMIT
 
 CONTEXT_VERBS = frozenset({
     "board.get", "board.scan", "board.write", "board.changes", "board.sql", "board.search",
@@ -31,6 +32,8 @@ AGENTS_LIMIT, SKILLS_LIMIT, SLOTS_LIMIT = 256, 1024, 65_536
 REQUESTS_LIMIT = 4096
 """The requests of one worker that wait for their answers, not counting steps and calls."""
 REASON_LIMIT = 4096
+COUNT_LIMIT = 2**31
+"""Keeps the numbers that this peer passes on within what other peers accept."""
 
 
 class _Attempt(NamedTuple):
@@ -104,6 +107,8 @@ class WorkerGuard:
             case local.Ended():
                 for end in message.ends:
                     self._ended(end.job)
+            case local.Recall() if message.after > COUNT_LIMIT:
+                raise _forbidden("skip that many steps")
             case local.Keep() | local.Recall():
                 self._attempt(message.task, message.attempt)
             case local.Submit():
@@ -161,12 +166,9 @@ class WorkerGuard:
             raise _forbidden(f"have an agent whose name has more than {NAME_LIMIT} characters")
 
     def _allowed(self, skill: local.SkillDeclaration) -> local.SkillDeclaration:
-        try:
-            # Other peers would blame this one for passing on a description that is out of range.
-            spec = msgspec.msgpack.decode(encode(skill_spec(skill)), type=SkillSpec)
-        except msgspec.ValidationError as error:
-            raise _forbidden(f"declare {skill.name[:NAME_LIMIT]} like this: {error}") from None
-        if part := forbidden_part(self._limit, spec):
+        if not (0 <= skill.timeout_ms <= DURATION_LIMIT_MS and 0 <= skill.retries <= COUNT_LIMIT):
+            raise _forbidden(f"give {skill.name[:NAME_LIMIT]} this timeout or number of retries")
+        if part := forbidden_part(self._limit, skill_spec(skill)):
             raise Refused(
                 "Forbidden",
                 f"the worker token does not allow {part}: remove it from the agents, or create a "

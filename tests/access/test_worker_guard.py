@@ -1,0 +1,113 @@
+"""What a remote worker may send to its peer."""
+
+import pytest
+
+from mesh.local import messages as local
+from mesh.local.codec import encode_value
+from mesh.runtime.remote import guard as limits
+from mesh.runtime.remote.guard import WorkerGuard
+from protocols.errors import Refused
+
+JOB = local.LocalJob(
+    job=1, task="mine", attempt=2, skill="a", version="1", input=local.NIL, principal="ada", depth=3
+)
+
+
+@pytest.fixture
+def guard():
+    guard = WorkerGuard("w1", ("a*",))
+    guard.sent(local.Run(jobs=[JOB]))
+    return guard
+
+
+def ask(verb, request=1, **arguments):
+    return local.Ask(request=request, verb=verb, arguments=encode_value(arguments))
+
+
+def submit(**fields):
+    return local.Submit(request=1, skill="b", inputs=[local.NIL], **fields)
+
+
+def register(count=1, name="a", agent="x", **fields):
+    return local.Register(agent=agent, skills=[local.SkillDeclaration(name=name, **fields)] * count)
+
+
+def refusal(guard, message):
+    with pytest.raises(Refused) as refused:
+        guard.screen(message)
+    return refused.value.kind
+
+
+@pytest.mark.parametrize(
+    "message",
+    [
+        *map(ask, ["stop", "invite", "invite-workers", "token-create", "tasks", "answer", "erase"]),
+        ask("export", task="mine"),
+        ask("blob.rm", blob="0" * 64, holder="put/other"),
+        ask("board.write", edits=[{"key": "a"}, {"key": "mesh/policies/a"}]),
+        local.Watch(request=1),
+        local.Attach(request=1, tasks=["other"]),
+        local.Cancel(request=1, task="other"),
+        local.Recall(request=1, task="other", attempt=2),
+        local.Keep(request=1, task="mine", attempt=1, place="1", kind="note", label=""),
+        local.Recall(request=1, task="mine", attempt=2, after=limits.COUNT_LIMIT + 1),
+        submit(),
+        submit(parent="mine"),
+        register(name="b"),
+        register(input_schema='{"x-mesh": {"actor": {"type": "t", "key": "k"}}}'),
+        register(timeout_ms=-1),
+        register(slots=0),
+        register(slots=limits.SLOTS_LIMIT + 1),
+        register(limits.SKILLS_LIMIT + 1),
+        register(agent="x" * 129),
+    ],
+)
+def test_what_no_handler_needs_is_forbidden(guard, message):
+    assert refusal(guard, message) == "Forbidden"
+
+
+def test_a_worker_cannot_pass_for_a_client_or_for_the_peers_own_process(guard):
+    hello = local.Hello(role="client", pid=7, name="other")
+    assert guard.screen(hello) == local.Hello(role="worker", name="w1")
+    assert guard.screen(register(inline=True)) == register()
+
+
+def test_a_child_is_charged_to_the_principal_of_its_parent(guard):
+    child = guard.screen(submit(parent="mine", attempt=2, principal="bob", space="other"))
+    assert (child.principal, child.space, child.depth) == ("ada", "default", 4)
+
+
+def test_rights_end_with_the_attempt(guard):
+    part = local.Part(task="mine", attempt=2, number=0, value=local.NIL)
+    assert guard.screen(part) == part
+    guard.screen(local.Ended(ends=[local.JobEnd(job=1, status="ok")]))
+    assert guard.screen(part) is None
+    assert refusal(guard, submit(parent="mine", attempt=2)) == "Forbidden"
+    assert refusal(guard, ask("board.get", key="a")) == "Forbidden"
+
+
+def test_a_child_can_be_read_and_cancelled_until_it_ends(guard):
+    cancel, parts = local.Cancel(request=2, task="child"), ask("parts", task="child")
+    guard.sent(local.Accepted(request=1, tasks=["child"]))
+    assert (guard.screen(cancel), guard.screen(parts)) == (cancel, parts)
+    guard.sent(local.Settled(tasks=[local.SettledTask("child", "done")]))
+    assert refusal(guard, cancel) == "Forbidden"
+    assert guard.screen(parts) == local.Answer(request=1, value=local.NIL)
+
+
+def test_a_history_can_be_read_only_during_its_replay(guard):
+    guard.sent(local.Replay(request=5, task="run", skill="a", version="2"))
+    assert guard.screen(ask("export", task="run")) == ask("export", task="run")
+    guard.screen(local.Replayed(request=5))
+    assert refusal(guard, ask("export", 2, task="run")) == "Forbidden"
+
+
+def test_requests_and_agents_are_limited(guard):
+    for number in range(limits.REQUESTS_LIMIT):
+        guard.screen(ask("board.changes", number))
+    assert refusal(guard, ask("board.get", -1)) == "Busy"
+    guard.sent(local.Answer(request=3, value=local.NIL))
+    guard.screen(ask("board.get", -1))
+    for number in range(limits.AGENTS_LIMIT):
+        guard.screen(local.Health(agent=str(number)))
+    assert refusal(guard, local.Health(agent="one more")) == "Forbidden"
