@@ -47,6 +47,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
         generations: The generation of each partition.
         peers: The names of the peers that took part, by their ids as text.
         absent: The members that did not. What only they had is not in the backup.
+        missing_blobs: The blobs in use of which no peer had an intact copy.
     """
 
     backup: str
@@ -60,6 +61,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     peers: dict[str, str]
     absent: list[str]
     sections: dict[str, list[Part]]
+    missing_blobs: list[str] = []
 
     @property
     def partitions(self) -> int:
@@ -70,7 +72,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
 class ManifestFile(msgspec.Struct, frozen=True):
     """A manifest with the hash of its exact text."""
 
-    format: int
+    format: Annotated[int, msgspec.Meta(ge=1)]
     sha256: str = ""
     manifest: msgspec.Raw = msgspec.Raw(b"null")
 

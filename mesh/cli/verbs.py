@@ -226,6 +226,7 @@ MESH = Group(
             "worker": Verb("worker:worker"),
             "connect": Verb("hosts:connect"),
             "recover": Verb("recover:recover"),
+            "backup": Verb("backup:backup"),
             "restore": Verb("restore:restore"),
             "upgrade": _UPGRADE,
             "revoke": Verb("credentials:revoke"),

@@ -14,6 +14,7 @@ from mesh.core.bulk import KINDS as BULK_KINDS
 from mesh.core.relay_messages import ENVELOPE_LIMIT, ENVELOPE_PREFIX, Relayed, is_authentic
 from mesh.core.relay_messages import KINDS as RELAY_KINDS
 from protocols.auction.messages import KINDS as AUCTION_KINDS
+from protocols.backups import KINDS as BACKUP_KINDS
 from protocols.blackboard.messages import KINDS as BOARD_KINDS
 from protocols.blobs.messages import KINDS as BLOB_KINDS
 from protocols.credentials import CredentialRefused
@@ -62,6 +63,7 @@ PLAIN_KINDS = tuple(
         *BLOB_KINDS,
         *PARTITION_KINDS,
         *RELOAD_KINDS,
+        *BACKUP_KINDS,
         *BULK_KINDS,
         *RELAY_KINDS,
     )

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 from mesh.core.routing import (
     AUCTION,
+    BACKUPS,
     BLOBS,
     BOARD,
     GOSSIP,
@@ -18,6 +19,7 @@ from mesh.core.routing import (
 )
 from mesh.core.settings import CoreSettings
 from protocols.auction.auction import Auction
+from protocols.backups import Backups
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blobs.blobs import Blobs
 from protocols.gossip.gossip import Gossip
@@ -47,6 +49,7 @@ class Machines(NamedTuple):
     blobs: Blobs
     partitions: Partitions
     reloads: Reloads
+    backups: Backups
 
     def by_name(self) -> dict[str, Machine]:
         """The same, by the names that routes and records have for them."""
@@ -61,6 +64,7 @@ class Machines(NamedTuple):
             BLOBS: self.blobs,
             PARTITIONS: self.partitions,
             RELOADS: self.reloads,
+            BACKUPS: self.backups,
         }
 
 
@@ -98,4 +102,5 @@ def make_machines(
         Blobs(keyring.peer, settings.blobs),
         partitions,
         Reloads(),
+        Backups(),
     )

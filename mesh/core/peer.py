@@ -28,6 +28,7 @@ from mesh.core import waiting_skills
 from mesh.core.admission import Admission, Admitted, described
 from mesh.core.bulk import BulkTraffic, Chunk, Credit
 from mesh.core.commands import Announce, LinkClosed, LinkOpened, LinkUnanswered, ShowSoftware
+from mesh.core.cut_barrier import CutBarrier
 from mesh.core.deadlines import Deadlines
 from mesh.core.events import CommandRefused
 from mesh.core.framing import FrameOrder
@@ -146,6 +147,7 @@ class PeerCore:
         self.trust = self.gossip.trust
         self._admission = Admission(self.trust, keyring)
         self._barrier = VersionBarrier(settings.software, self.version, self.gossip)
+        self._backups, self._cut_barrier = machines.backups, CutBarrier()
         self._early = EarlyMessages()
         self._gate = Gate()
         self._deadlines = Deadlines(self._machines)
@@ -316,6 +318,8 @@ class PeerCore:
         ready, bulk, relay = self._gate.take_ready(), self._bulk, self._relay
         if self._barrier.is_raised:
             ready = self._barrier.release(ready, self._now.monotonic_ns)
+        if self._backups.cut is not None or self._cut_barrier.held:
+            ready = self._cut_barrier.release(ready, self._backups.cut is not None)
         if not ready and not bulk.due and not relay.is_active:
             return []
         outward = outward_of(ready, self.gossip.alive, bulk, self._now.monotonic_ns)

@@ -13,6 +13,8 @@ from mesh.core import offers, waiting_skills
 from protocols.auction import commands as auction_commands
 from protocols.auction.messages import KINDS as AUCTION_KINDS
 from protocols.auction.records import RECORDS as AUCTION_RECORDS
+from protocols.backups import COMMANDS as BACKUP_COMMANDS
+from protocols.backups import KINDS as BACKUP_KINDS
 from protocols.blackboard import commands as board_commands
 from protocols.blackboard.messages import KINDS as BOARD_KINDS
 from protocols.blackboard.records import RECORDS as BOARD_RECORDS
@@ -92,6 +94,7 @@ MACHINE_OF: dict[type[msgspec.Struct], str] = {
     **dict.fromkeys(BALLOT_KINDS, "voting"),
     **dict.fromkeys(LOG_KINDS, "log"),
     **dict.fromkeys(RELOAD_KINDS, "reloads"),
+    **dict.fromkeys(BACKUP_KINDS, "backups"),
 }
 """Which machine takes a message."""
 
@@ -100,7 +103,7 @@ Routed = tuple[str, msgspec.Struct]
 GOSSIP, AUCTION, TASKS, INVITATIONS = "gossip", "auction", "tasks", "invitations"
 BLOBS, PARTITIONS = "blobs", "partitions"
 BOARD, VOTING, LOG = "board", "voting", "log"
-RELOADS = "reloads"
+RELOADS, BACKUPS = "reloads", "backups"
 
 
 def _load_observed(event: task_events.LoadObserved) -> list[Routed]:
@@ -285,6 +288,7 @@ COMMANDS: dict[type[msgspec.Struct], str] = {
     blob_commands.BlobClosed: BLOBS,
     **dict.fromkeys(PARTITION_COMMANDS, PARTITIONS),
     SendReload: RELOADS,
+    **dict.fromkeys(BACKUP_COMMANDS, BACKUPS),
     board_commands.WriteBoard: BOARD,
     CredentialRenewed: BOARD,
     voting_commands.AdoptElectorate: VOTING,

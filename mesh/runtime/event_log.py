@@ -19,6 +19,7 @@ import trio
 
 from mesh.core.outward import Accuse
 from mesh.local.json_values import json_bytes
+from protocols.backups import BackupReceived
 from protocols.blobs.events import (
     BlobCollected,
     BlobDamaged,
@@ -87,7 +88,7 @@ ANSWERS = frozenset(
         CancelAnswered, ChildrenAccepted, ChildrenSettled, GivenAnswered, PutInOrderDone,
         QuestionsListed, StepAnswered, StepsRecalled, TaskLookedUp, TasksAttached, TasksListed,
         PartsRead, RegisterSwapped, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
-        EndsRead, LeaderAnswered, ReloadReceived,
+        EndsRead, LeaderAnswered, ReloadReceived, BackupReceived,
     }
 )  # fmt: skip
 """What only answers one client or handler: whoever looks shall not fill the log with it."""

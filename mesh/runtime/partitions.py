@@ -6,6 +6,7 @@ the same flush have left. An error of the store ends `PeerStore.run`, and with i
 the write that failed is reported.
 """
 
+from contextlib import AbstractContextManager
 from functools import partial
 from pathlib import Path
 
@@ -73,6 +74,10 @@ class PeerStore:
             self._driver.defer(partial(self._write_on_loop, write))
         else:
             self._threads.submit(write)
+
+    def snapshot(self) -> AbstractContextManager[StoreReader]:
+        """Show the store as it is now until the block ends. Damage does not stop the peer."""
+        return self._threads.snapshot()
 
     def _write_on_loop(self, write: Write) -> None:
         if self._threads.write_here(write):

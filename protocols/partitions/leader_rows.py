@@ -60,6 +60,12 @@ class LeaderRows:
             start, page_rows, page_bytes = stop, max(page_rows, PAGE_ROWS), PAGE_BYTES
         return found
 
+    def copy_onto(self, snapshot: Store) -> "LeaderRows":
+        """Return rows that stay as these are now, given a snapshot of the store as it is now."""
+        copy = LeaderRows(snapshot, self._space)
+        copy.add(self.last_commit, [self._pending[key] for key in self._keys])
+        return copy
+
     def add(self, number: int, changes: Iterable[Change]) -> None:
         """Show the changes of a commit."""
         self.last_commit = number

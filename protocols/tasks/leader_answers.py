@@ -21,6 +21,7 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks import blob_readers
 from protocols.tasks.actors import administration
 from protocols.tasks.custodian import Custodian
+from protocols.tasks.leader_check import ConfirmLeader, confirm_leader
 from protocols.tasks.messages import NOT_HERE, PENDING, LeaderAnswer, LeaderRequest, Redirect
 from protocols.tasks.placement import pause
 from protocols.tasks.replication.partition import Partition
@@ -42,6 +43,7 @@ HANDLERS: dict[type[msgspec.Struct], Handler] = {
     tokens.ListTokens: tokens.list_tokens,
     blob_readers.BlobAccess: blob_readers.blob_access,
     pause.PauseRequest: pause.answer,
+    ConfirmLeader: confirm_leader,
     topics.Publish: topics.publish,
     topics.ListTopics: topics.list_topics,
     topics.SetRetention: topics.set_retention,

@@ -16,6 +16,7 @@ from mesh.testing.client import ClientLink
 from tests.access.refusals import kind
 
 NEVER = {
+    "backup.cut", "backup.end", "backup.keep", "backup.read",
     "appoint", "appointments", "clones",
     "invite-workers",
     "abstention", "board.write", "connect", "decide", "departure", "drain", "erase", "evacuate",

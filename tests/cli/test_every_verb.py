@@ -24,6 +24,7 @@ ASKING: dict[str, list[str]] = {
     "connect": ["127.0.0.1:7400"], "remove": ["peer-1"], "workflows": [],
     "send": ["abcdefghij", "name", "value"], "questions": [], "answer": ["abcdefghij", "yes"],
     "export": ["abcdefghij", "run.json"], "move": ["order", "2"], "steps": ["abcdefghij"],
+    "backup": ["backups"],
     "erase": ["abcdefghij"], "stream": ["abcdefghij"],
     "actors ls": [], "actors show": ["support", "42"], "actors rm": ["support", "42"],
     "publish": ["closed"], "topics ls": [], "topics retain": ["closed", "--age", "1d"],

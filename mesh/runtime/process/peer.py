@@ -54,6 +54,8 @@ from mesh.runtime.access.guard import Guard
 from mesh.runtime.access.requests import Access
 from mesh.runtime.access.tokens import TokenHost, TokenService
 from mesh.runtime.activity_log import ActivityLog
+from mesh.runtime.backups.coordinator import BackupCoordinator
+from mesh.runtime.backups.source import BackupSource
 from mesh.runtime.checkpoints import Checkpoints
 from mesh.runtime.driver import Core, Driver, SystemClock, end_hung_process
 from mesh.runtime.event_log import Accusations, EventLog
@@ -426,6 +428,12 @@ class PeerProcess:
         self._appointments = Appointments(
             self._folder, self._core, self._driver, self._issuer, self._views, self._clock.now
         )
+        self._backup_source = BackupSource(
+            self._core, self._driver, self._place, self._store, self._leaders
+        )
+        self._backups = BackupCoordinator(
+            self._core, self._driver, self._material.root, self._views.name_of
+        )
         self._server = self._make_server(boot)
         remote = WorkerService(
             Host(
@@ -446,6 +454,7 @@ class PeerProcess:
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
             self._teller, self._leaderships, self._departures, self._recovering, self._reports,
             self._activity, self._ended_runs, self._leaders, self._versions, self._reloads,
+            self._backup_source, self._backups,
         )  # fmt: skip
         self._driver.attach(self)
         self._driver.answer_in(self._server.flusher)
@@ -490,6 +499,7 @@ class PeerProcess:
                 nursery.start_soon(self._teller.run)
                 nursery.start_soon(self._versions.run)
                 nursery.start_soon(self._reloads.run)
+                nursery.start_soon(self._backup_source.run)
                 nursery.start_soon(self._ballots.run, self._folder, lambda: self._status()["ready"])
                 if self._serving.in_foreground:
                     nursery.start_soon(self._tell_ready, monitoring)
@@ -664,6 +674,7 @@ class PeerProcess:
                 "reload": self._reload,
                 "reload.member": self._reloads.reload_member,
                 **self._versions.verbs(),
+                **self._backups.verbs(),
                 **self._ballots.verbs(),
                 **self._board.verbs(),
                 **self._membership.verbs(),

@@ -16,7 +16,7 @@ import queue
 import threading
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from mesh.storage.errors import StorageFailed
 from mesh.storage.store.reader import StoreReader
@@ -119,6 +119,16 @@ class StoreThreads:
         finally:
             self._writer_lock.release()
         return True
+
+    @contextlib.contextmanager
+    def snapshot(self) -> Iterator[StoreReader]:
+        """Show the store as it is now until the block ends, while writes go on."""
+        with contextlib.closing(StoreReader(self._writer.path)) as reader:
+            reader.hold_snapshot()
+            try:
+                yield reader
+            finally:
+                self._may_have_long_log = True
 
     def fileno(self) -> int:
         """Return a descriptor that is readable when `take_answers` has something to say."""

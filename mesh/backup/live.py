@@ -1,0 +1,115 @@
+"""Reads one cut of a running mesh through the peer to which a client is connected."""
+
+import contextlib
+import time
+import zlib
+from collections.abc import Callable, Iterator
+from typing import Any, TypeVar
+
+import msgspec
+
+from mesh.backup import format as layout
+from mesh.backup.format import BackupError
+from mesh.local.errors import MeshError, Refused
+from mesh.runtime.backups.descriptions import LENGTH_BYTES, NO_ANSWER, Cut, Source, SpoolStatus
+from protocols.partitions.store import Row
+
+T = TypeVar("T")
+Ask = Callable[[str, Any], Any]
+"""Sends a request of the local protocol, as `Client.ask` does."""
+POLL_S, KEEP_S = 0.1, 5.0
+"""How often an unfinished spool is asked about, and how often all peers hear that it is in use."""
+STALLED_S = 120.0
+"""A spool that has not grown for this long is given up."""
+READ_TRIES = 3
+
+
+class LiveCut:
+    """A new cut, which the peers keep until `close`. Its methods raise `Refused` if one fails."""
+
+    def __init__(self, ask: Ask) -> None:
+        self._ask = ask
+        self.cut = msgspec.convert(ask("backup.cut", None), Cut)
+        self._kept_at = time.monotonic()
+        self._sections: dict[bytes, dict[str, tuple[int, int]]] = {}
+
+    def wait_until_spooled(self) -> None:
+        """Wait until every peer has confirmed its leaderships and copied its state."""
+        for source in self.cut.sources:
+            size, grown_at = 0, time.monotonic()
+            while (status := self._status(source)).sections is None:
+                if status.size > size:
+                    size, grown_at = status.size, time.monotonic()
+                elif time.monotonic() - grown_at > STALLED_S:
+                    raise BackupError(f"{source.name} has stopped copying. Check its disk")
+                time.sleep(POLL_S)
+            self._sections[source.peer] = status.sections
+
+    def rows(self, source: Source, section: str) -> Iterator[Row]:
+        """Yield the rows of one section of a peer's spool."""
+        if section not in self._sections[source.peer]:
+            raise _unreadable(source, f"the section {section} is missing")
+        offset, end = self._sections[source.peer][section]
+        buffer = bytearray()
+
+        def take(size: int) -> bytes:
+            nonlocal offset
+            if size > layout.PART_LIMIT:
+                raise _unreadable(source, "a page is too large")
+            while len(buffer) < size:
+                piece = self._read(source, "read", offset)[: end - offset]
+                if not piece:
+                    raise _unreadable(source, "it ends early")
+                buffer.extend(piece)
+                offset += len(piece)
+            taken = bytes(buffer[:size])
+            del buffer[:size]
+            return taken
+
+        while buffer or offset < end:
+            page = take(int.from_bytes(take(LENGTH_BYTES), "big"))
+            try:
+                plain = zlib.decompressobj().decompress(page, layout.PART_LIMIT)
+            except zlib.error as error:
+                raise _unreadable(source, str(error)) from None
+            yield from _decoded(source, plain, list[Row])
+
+    def blob(self, source: Source, blob: bytes, size: int) -> bytes:
+        """Return what a peer has of a blob. The caller checks it."""
+        content = bytearray()
+        while len(content) < size and (piece := self._read(source, "read", len(content), blob)):
+            content += piece
+        return bytes(content)
+
+    def close(self) -> None:
+        """Tell the peers to delete their spools, which they would otherwise do after a while."""
+        with contextlib.suppress(MeshError, TimeoutError):
+            self._ask("backup.end", {"cut": self.cut.cut})
+
+    def _status(self, source: Source) -> SpoolStatus:
+        return _decoded(source, self._read(source, "status"), SpoolStatus)
+
+    def _read(self, source: Source, action: str, offset: int = 0, blob: bytes = b"") -> bytes:
+        cut = {"cut": self.cut.cut}
+        if time.monotonic() - self._kept_at >= KEEP_S:
+            self._ask("backup.keep", cut)
+            self._kept_at = time.monotonic()
+        read = {**cut, "peer": source.peer, "action": action, "offset": offset, "blob": blob}
+        for _ in range(READ_TRIES - 1):
+            try:
+                return bytes(self._ask("backup.read", read))
+            except Refused as error:
+                if error.kind != NO_ANSWER:
+                    raise
+        return bytes(self._ask("backup.read", read))
+
+
+def _decoded(source: Source, data: bytes, kind: type[T]) -> T:
+    try:
+        return msgspec.msgpack.decode(data, type=kind)
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
+        raise _unreadable(source, str(error)) from None
+
+
+def _unreadable(source: Source, why: str) -> BackupError:
+    return BackupError(f"what {source.name} has sent cannot be read: {why}. Check its disk")

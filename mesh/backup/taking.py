@@ -1,0 +1,142 @@
+"""Takes a backup: chooses what to read from each peer of a cut, and writes it to a store."""
+
+import contextlib
+import random
+import time
+from collections.abc import Callable, Iterator
+
+from mesh.archive.errors import StoreUnavailable
+from mesh.archive.stores import Store
+from mesh.backup import format as layout
+from mesh.backup.format import BackupError, Manifest
+from mesh.backup.live import Ask, LiveCut
+from mesh.backup.reader import backup_ids
+from mesh.backup.writer import BackupWriter, backup_id
+from mesh.core.records import decode_records, encode_entries
+from mesh.core.routing import BLOBS, BOARD, RECORD_KINDS, TASKS
+from mesh.local.errors import Refused
+from mesh.runtime.backups.descriptions import LEDGER, NO_ANSWER, Source
+from mesh.runtime.installed import installed_version
+from protocols.blobs.naming import hashes_of, name_of
+from protocols.blobs.records import HeldBlob, ShelvedBlob
+from protocols.identity import text_id
+from protocols.partitions.store import Row
+
+PASSING = ("Unavailable", "Busy", NO_ANSWER)
+AGAIN_S = 2.0
+"""The longest pause between two tries. It is random, so that two backups do not keep colliding."""
+
+
+def take_backup(ask: Ask, store: Store, wait_s: float, say: Callable[[str], None]) -> Manifest:
+    """Take a backup, and start again for `wait_s` after an election or a lost peer spoils it.
+
+    Raises:
+        Refused: The mesh cannot be backed up now, or not through this peer.
+        BackupError: The clock is wrong, or a peer's data cannot be read.
+        StoreUnavailable: The folder or the bucket has failed.
+    """
+    earlier = backup_ids(store)
+    ends, said = None, ""
+    while True:
+        try:
+            return _take_once(ask, store, earlier)
+        except Refused as error:
+            if error.kind not in PASSING:
+                raise
+            ends = ends or time.monotonic() + wait_s
+            if time.monotonic() >= ends:
+                raise Refused("Unavailable", f"no backup was taken: {error.message}") from None
+            if error.message != said:
+                say(f"trying again: {(said := error.message)}")
+        time.sleep(random.uniform(AGAIN_S / 4, AGAIN_S))
+
+
+def _take_once(ask: Ask, store: Store, earlier: list[str]) -> Manifest:
+    started = time.time_ns()
+    with contextlib.closing(LiveCut(ask)) as live:
+        cut = live.cut
+        backup = backup_id(cut.mesh, started)
+        if earlier and earlier[-1] > backup:
+            raise BackupError(
+                f"the target has the backup {earlier[-1]} from the future, which a restore would "
+                "take for the newest. Correct this host's clock, or use another target"
+            )
+        live.wait_until_spooled()
+        writer = BackupWriter(store, backup)
+        try:
+            generations = _add_partitions(live, writer)
+            _add_machines(live, writer)
+            missing_blobs = _add_blobs(live, writer)
+            manifest = Manifest(
+                backup=backup,
+                mesh=text_id(cut.mesh),
+                release=installed_version(),
+                mesh_version=max(each.captured.mesh_version for each in cut.sources),
+                started_wall_ns=started,
+                ended_wall_ns=time.time_ns(),
+                replicas=cut.replicas,
+                generations=generations,
+                peers={text_id(each.peer): each.name for each in cut.sources},
+                absent=cut.absent,
+                sections=writer.sections,
+                missing_blobs=missing_blobs,
+            )
+            writer.finish(manifest)
+        finally:
+            with contextlib.suppress(StoreUnavailable):
+                writer.discard()
+    return manifest
+
+
+def _add_partitions(live: LiveCut, writer: BackupWriter) -> list[int]:
+    generations = {}
+    for source in live.cut.sources:
+        for partition, generation in source.captured.generations:
+            generations[partition] = generation
+            writer.add(layout.partition_section(partition), live.rows(source, str(partition)))
+    return [generations[partition] for partition in sorted(generations)]
+
+
+def _add_machines(live: LiveCut, writer: BackupWriter) -> None:
+    trusted = [each for each in live.cut.sources if each.is_trusted]
+    furthest = max(trusted, key=lambda each: each.captured.ledger)
+    writer.add(layout.LEDGER, live.rows(furthest, LEDGER))
+    boards: set[bytes] = set()
+    for source in live.cut.sources:
+        writer.add(_section(TASKS, source), live.rows(source, TASKS))
+        is_known = source.captured.board in boards
+        writer.add(_section(BOARD, source), () if is_known else live.rows(source, BOARD))
+        if source.is_trusted:
+            boards.add(source.captured.board)
+
+
+def _add_blobs(live: LiveCut, writer: BackupWriter) -> list[str]:
+    """Add each blob from the first peer that has it intact. Return those in use that none has."""
+    inventories = [(source, _inventory(live, source)) for source in live.cut.sources]
+    stored: set[bytes] = set()
+
+    def contents() -> Iterator[Row]:
+        for source, records in inventories:
+            for record in records:
+                if isinstance(record, ShelvedBlob) and record.blob not in stored:
+                    content = live.blob(source, record.blob, record.size)
+                    if name_of(len(content), hashes_of(content)) == record.blob:
+                        stored.add(record.blob)
+                        yield Row(record.blob, content)
+
+    writer.add(layout.CONTENTS, contents())
+    held: set[bytes] = set()
+    for source, records in inventories:
+        rows = (Row(b"", encode_entries([(BLOBS, r)])) for r in records if r.blob in stored)
+        writer.add(_section(BLOBS, source), rows)
+        held.update(record.blob for record in records if isinstance(record, HeldBlob))
+    return sorted(blob.hex() for blob in held - stored)
+
+
+def _inventory(live: LiveCut, source: Source) -> list[ShelvedBlob | HeldBlob]:
+    records = decode_records((row.value for row in live.rows(source, BLOBS)), RECORD_KINDS)
+    return [each for each in records[BLOBS] if isinstance(each, ShelvedBlob | HeldBlob)]
+
+
+def _section(machine: str, source: Source) -> str:
+    return layout.machine_section(machine, text_id(source.peer))

@@ -1,0 +1,35 @@
+"""Reads a whole backup as a restore would, without a mesh."""
+
+from itertools import pairwise
+
+from mesh.backup.reader import Backup
+from mesh.core.routing import BLOBS, BOARD, TASKS
+from protocols.blobs.naming import hashes_of, name_of
+from protocols.blobs.records import ShelvedBlob
+from protocols.errors import StorageCorrupt
+
+
+def verify(backup: Backup) -> None:
+    """Check that all files are intact, that all records decode, and that no blob is missing.
+
+    Raises:
+        BackupError: It names the first damage.
+    """
+    for partition in range(backup.manifest.partitions):
+        if any(one.key >= other.key for one, other in pairwise(backup.rows(partition))):
+            raise backup.damaged(f"the rows of partition {partition} are out of order")
+    if not backup.ledger():
+        raise backup.damaged("the strong keys are missing")
+    listed: set[bytes] = set()
+    try:
+        for peer in backup.manifest.peers:
+            for machine in (TASKS, BOARD, BLOBS):
+                records = backup.records(machine, peer)
+                listed.update(each.blob for each in records if isinstance(each, ShelvedBlob))
+    except StorageCorrupt as error:
+        raise backup.damaged(str(error)) from None
+    for row in backup.blobs():
+        if name_of(len(row.value), hashes_of(row.value)) == row.key:
+            listed.discard(row.key)
+    if listed:
+        raise backup.damaged(f"the blob {min(listed).hex()} is missing or has the wrong content")

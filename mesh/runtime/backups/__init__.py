@@ -1,0 +1,1 @@
+"""What a running peer does for `mesh backup`; docs/protocols/backups.md describes it."""

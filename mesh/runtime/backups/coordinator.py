@@ -1,0 +1,159 @@
+"""Answers the local requests of `mesh backup`: makes a cut of all peers, and relays reads of it.
+
+It keeps nothing between requests, so the command may continue at another peer.
+"""
+
+import secrets
+from collections.abc import Callable
+from functools import partial
+from typing import Annotated, Any, Literal, TypeVar
+
+import msgspec
+import trio
+
+from mesh.core.peer import PeerCore
+from mesh.local.replication import named
+from mesh.runtime.backups.descriptions import NO_ANSWER, Captured, Cut, Source
+from mesh.runtime.backups.source import require_right
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.refusals import UNAVAILABLE
+from protocols.backups import Action, BackupReceived, BackupReply, BackupRequest, SendBackup
+from protocols.errors import Refused
+from protocols.tasks.replication.tables import UNREADABLE
+from protocols.wire import CountField, PeerIdField
+
+T = TypeVar("T")
+ROUND_S, READ_S = 5.0, 20.0
+"""How long the peers have for one round of a cut, and one peer for a read."""
+_new_number = partial(secrets.randbits, 53)
+
+
+class _Read(msgspec.Struct, frozen=True):
+    cut: CountField
+    peer: PeerIdField
+    action: Literal["status", "read"]
+    offset: CountField = 0
+    blob: Annotated[bytes, msgspec.Meta(max_length=32)] = b""
+
+
+class _OfCut(msgspec.Struct, frozen=True):
+    cut: CountField
+
+
+class BackupCoordinator:
+    """The peer to which `mesh backup` is connected."""
+
+    hears = (BackupReceived,)
+
+    def __init__(
+        self, core: PeerCore, driver: CommandSink, mesh: bytes, name_of: Callable[[bytes], str]
+    ) -> None:
+        self._core = core
+        self._driver = driver
+        self._mesh = mesh
+        self._name_of = name_of
+        self._rounds: dict[int, tuple[dict[bytes, BackupReply | None], trio.Event]] = {}
+
+    def verbs(self) -> dict[str, Callable[[Any], Any]]:
+        """Return the requests that it answers."""
+        return {
+            "backup.cut": self._cut,
+            "backup.read": self._read,
+            "backup.keep": lambda given: self._tell_all(checked(given, _OfCut).cut, "status"),
+            "backup.end": lambda given: self._tell_all(checked(given, _OfCut).cut, "end"),
+        }
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Take an event of the core."""
+        assert isinstance(event, BackupReceived), "it hears nothing else"
+        if isinstance(event.message, BackupReply) and event.message.number in self._rounds:
+            replies, is_complete = self._rounds[event.message.number]
+            if event.peer in replies:
+                replies[event.peer] = event.message
+            if None not in replies.values():
+                is_complete.set()
+
+    async def _cut(self, arguments: Any) -> Cut:
+        core, cut = self._core, _new_number()
+        require_right(core, core.peer)
+        peers = [core.peer, *core.gossip.alive()]
+        electors = core.log.electorate.electors if core.log.electorate else ()
+        if electors and set(electors).isdisjoint(peers):
+            raise Refused(UNAVAILABLE, "no elector is up, and only they have the strong keys")
+        # This round also keeps the others from holding their messages for a peer that has died.
+        for peer, body in (await self._ask(peers, cut, "members")).items():
+            seen = self._decoded(peer, body, set[bytes])
+            if core.gossip.may_hold_replicas(peer) and not seen.issubset(peers):
+                raise Refused(UNAVAILABLE, "the peers do not agree on which of them are up")
+        try:
+            bodies = await self._ask(peers, cut, "capture")
+            await self._ask(peers, cut, "release")
+            sources = [self._source(peer, body, peer in electors) for peer, body in bodies.items()]
+            self._require_one_leader_each(sources)
+        except BaseException:
+            self._tell_all(cut, "end")
+            raise
+        return Cut(cut, self._mesh, core.partitions.replication, sources, self._absent(peers))
+
+    def _source(self, peer: bytes, body: bytes, is_elector: bool) -> Source:
+        captured = self._decoded(peer, body, Captured)
+        has_right = bool(self._core.gossip.may_hold_replicas(peer))
+        if not has_right:
+            captured = msgspec.structs.replace(captured, generations=[], mesh_version=0)
+        return Source(peer, self._name_of(peer), has_right or is_elector, captured)
+
+    def _require_one_leader_each(self, sources: list[Source]) -> None:
+        count = self._core.partitions.count
+        if not count:
+            raise Refused(UNAVAILABLE, "this peer has not heard of the partitions yet")
+        led = [partition for each in sources for partition, _ in each.captured.generations]
+        if unclear := [each for each in range(count) if led.count(each) != 1]:
+            raise Refused(UNAVAILABLE, f"no single leader was found for {named(unclear)}")
+
+    def _absent(self, present: list[bytes]) -> list[str]:
+        gossip = self._core.gossip
+        known = {each.peer for each in gossip.members()} | {each.peer for each in gossip.unmet()}
+        drained = [peer for peer in known if (said := gossip.record_of(peer)) and said.for_good]
+        absent = known.difference(present, drained, self._core.trust.outcasts)
+        return sorted(map(self._name_of, absent))
+
+    async def _read(self, arguments: Any) -> bytes:
+        read = checked(arguments, _Read)
+        bodies = await self._ask([read.peer], read.cut, read.action, read.offset, read.blob)
+        return bodies[read.peer]
+
+    def _tell_all(self, cut: int, action: Action) -> None:
+        for peer in (self._core.peer, *self._core.gossip.alive()):
+            self._driver.submit(SendBackup(peer, BackupRequest(0, cut, action)))
+
+    async def _ask(
+        self, peers: list[bytes], cut: int, action: Action, offset: int = 0, blob: bytes = b""
+    ) -> dict[bytes, bytes]:
+        """Send a request once to each peer, and return all their answers or raise `Refused`."""
+        request = BackupRequest(_new_number(), cut, action, offset, blob)
+        self._rounds[request.number] = (dict.fromkeys(peers), trio.Event())
+        replies, is_complete = self._rounds[request.number]
+        try:
+            for peer in peers:
+                self._driver.submit(SendBackup(peer, request))
+            self._driver.flush()
+            with trio.move_on_after(READ_S if action == "read" else ROUND_S):
+                await is_complete.wait()
+        finally:
+            del self._rounds[request.number]
+        bodies = {}
+        for peer, reply in replies.items():
+            if reply is None:
+                raise Refused(NO_ANSWER, f"{self._name_of(peer)} did not answer")
+            if reply.refusal:
+                raise Refused(reply.refusal, f"{self._name_of(peer)}: {reply.message}")
+            bodies[peer] = reply.body
+        return bodies
+
+    def _decoded(self, peer: bytes, body: bytes, kind: type[T]) -> T:
+        try:
+            return msgspec.msgpack.decode(body, type=kind)
+        except UNREADABLE as error:
+            text = f"the answer of {self._name_of(peer)} does not decode: {error}"
+            raise Refused("Malformed", text) from None

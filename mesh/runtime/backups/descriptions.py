@@ -1,0 +1,53 @@
+"""What the peers tell `mesh backup` about a cut."""
+
+import msgspec
+
+LEDGER = "ledger"
+NO_ANSWER = "NoAnswer"
+"""The refusal for a request or a reply that was lost."""
+LENGTH_BYTES = 8
+"""In a spool, each compressed list of rows comes after its length."""
+
+
+class Captured(msgspec.Struct, frozen=True):
+    """What one peer has captured.
+
+    Attributes:
+        generations: The partitions that it leads, each with its generation.
+        ledger: The epoch and the height of its copy of the electors' log.
+        board: A hash that is equal for peers that have seen the same writes to the blackboard.
+    """
+
+    generations: list[tuple[int, int]]
+    ledger: tuple[int, int]
+    board: bytes
+    mesh_version: int
+
+
+class Source(msgspec.Struct, frozen=True):
+    """A peer that takes part. It is trusted if it may hold replicas or is an elector."""
+
+    peer: bytes
+    name: str
+    is_trusted: bool
+    captured: Captured
+
+
+class Cut(msgspec.Struct, frozen=True):
+    """The answer to ``backup.cut``. Each partition is at exactly one of the sources."""
+
+    cut: int
+    mesh: bytes
+    replicas: int
+    sources: list[Source]
+    absent: list[str]
+
+
+class SpoolStatus(msgspec.Struct, frozen=True):
+    """How much of a spool is written, and once that is all, where each section starts and ends.
+
+    A section is named after a state machine, `LEDGER` or the number of a partition.
+    """
+
+    size: int
+    sections: dict[str, tuple[int, int]] | None

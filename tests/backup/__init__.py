@@ -1,0 +1,1 @@
+"""Tests of backups and of restoring them, without real peers."""

@@ -1,0 +1,113 @@
+"""The files of backups: what counts as one, what damage does, and what `--keep` deletes."""
+
+from pathlib import Path
+
+import pytest
+
+from mesh.archive.stores import Folder
+from mesh.backup import format as layout
+from mesh.backup.format import BackupError, Manifest
+from mesh.backup.pruning import prune
+from mesh.backup.reader import backup_ids, open_backup
+from mesh.backup.verifying import verify
+from mesh.backup.writer import BackupWriter, backup_id
+from mesh.core.records import encode_entries
+from protocols.blobs.naming import hashes_of, name_of
+from protocols.blobs.records import ShelvedBlob
+from protocols.identity import text_id
+from protocols.partitions.store import Row
+
+MESH, HOUR_NS = b"m" * 32, 3600 * 10**9
+ROWS = [Row(b"%02d" % number, b"value") for number in range(20)]
+BLOB = ShelvedBlob(name_of(4, hashes_of(b"blob")), 4, hashes_of(b"blob"))
+SECTIONS = {
+    "partition/0": ROWS,
+    "ledger": [Row(b"", b"state")],
+    "tasks/p": [],
+    "board/p": [],
+    "blobs/p": [Row(b"", encode_entries([("blobs", BLOB)]))],
+    "contents": [Row(BLOB.blob, b"blob")],
+}
+
+
+def begun(path: Path, hour=0, mesh=MESH, absent=(), sections=SECTIONS):
+    at = (500_000 + hour) * HOUR_NS
+    writer = BackupWriter(Folder(path), backup_id(mesh, at))
+    for name, rows in sections.items():
+        writer.add(name, rows)
+    return writer, Manifest(
+        backup=backup_id(mesh, at), mesh=text_id(mesh), release="1", mesh_version=7,
+        started_wall_ns=at, ended_wall_ns=at, replicas=3, generations=[1], peers={"p": "anna"},
+        absent=list(absent), sections=writer.sections,
+    )  # fmt: skip
+
+
+def written(path: Path, hour=0, **options) -> Manifest:
+    writer, manifest = begun(path, hour, **options)
+    writer.finish(manifest)
+    return manifest
+
+
+def test_the_newest_finished_backup_is_read_across_its_parts(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(layout, "PART_BYTES", 49)
+    older, newest = written(tmp_path), written(tmp_path, 1)
+    _, unfinished = begun(tmp_path, 2)
+    backup = open_backup(str(tmp_path))
+    assert (backup.manifest, list(backup.rows(0))) == (newest, ROWS)
+    assert [part.rows for part in newest.sections["partition/0"]] == [7, 7, 6]
+    assert open_backup(str(tmp_path), older.backup).manifest == older
+    with pytest.raises(BackupError, match="has no backup"):
+        open_backup(str(tmp_path), unfinished.backup)
+
+
+def test_every_changed_truncated_or_missing_file_is_noticed(tmp_path: Path) -> None:
+    written(tmp_path)
+    for file in list(tmp_path.glob("*/2*")):
+        verify(open_backup(str(tmp_path)))
+        good = file.read_bytes()
+        flipped = [good[:at] + bytes([good[at] ^ 1]) + good[at + 1 :] for at in range(len(good))]
+        for bad in [*flipped[::5], good[:-2], None]:
+            file.unlink() if bad is None else file.write_bytes(bad)
+            with pytest.raises(BackupError):
+                verify(open_backup(str(tmp_path)))
+        file.write_bytes(good)
+
+
+@pytest.mark.parametrize(
+    ("section", "rows", "finding"),
+    [
+        ("partition/0", ROWS[::-1], "out of order"),
+        ("ledger", [], "strong keys"),
+        ("tasks/p", ROWS, "does not decode"),
+        ("contents", [Row(BLOB.blob, b"blot")], "wrong content"),
+    ],
+)
+def test_wrong_content_with_a_right_hash_is_noticed(tmp_path, section, rows, finding) -> None:
+    written(tmp_path, sections={**SECTIONS, section: rows})
+    with pytest.raises(BackupError, match=finding):
+        verify(open_backup(str(tmp_path)))
+
+
+@pytest.mark.parametrize(
+    ("name", "finding"),
+    [("PART_LIMIT", "over the limit"), ("MANIFEST_LIMIT", "over the limit"), ("FORMAT", "newer")],
+)
+def test_what_is_too_large_or_too_new_is_refused(tmp_path, monkeypatch, name, finding) -> None:
+    written(tmp_path)
+    monkeypatch.setattr(layout, name, 0)
+    with pytest.raises(BackupError, match=finding):
+        verify(open_backup(str(tmp_path)))
+
+
+def test_pruning_spares_other_meshes_running_backups_and_the_last_whole_one(tmp_path) -> None:
+    store, foreign = Folder(tmp_path), written(tmp_path, mesh=b"x" * 32)
+    too_slow, its_manifest = begun(tmp_path, 1)
+    old, whole = written(tmp_path, 2), written(tmp_path, 3)
+    _, running = begun(tmp_path, 29)
+    partial, *newest = [written(tmp_path, hour, absent=["bert"]) for hour in (30, 31, 32)]
+    assert prune(store, newest[-1], 2) == [old.backup, partial.backup]
+    with pytest.raises(BackupError, match="were deleted"):
+        too_slow.finish(its_manifest)
+    kept = [each.backup for each in (foreign, whole, *newest)]
+    assert backup_ids(store) == kept
+    assert {name.rpartition(".")[0] for name in store.names("data")} == {*kept, running.backup}
