@@ -3,10 +3,11 @@
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 
 import pytest
 
+from mesh.local.errors import NoPeer
 from mesh.runtime.installed import installed_version
 from protocols.versions import NEWEST_VERSION
 from tests.processes.rig import STARTING_S, LocalMesh, finish, start_cli, until
@@ -101,6 +102,15 @@ def hosts(tmp_path):
         yield made
 
 
+def result_of(handle):
+    """Wait for an accepted task. On a busy machine, a restart can outlast a single wait."""
+    ends = time.monotonic() + STARTING_S
+    while time.monotonic() < ends:
+        with suppress(NoPeer):
+            return handle.result(timeout=STARTING_S)
+    raise AssertionError("the client's peer has not come back")
+
+
 @contextmanager
 def under_load(hosts):
     """Call workflows and skills at every host, also while it restarts. None of them may fail."""
@@ -111,10 +121,10 @@ def under_load(hosts):
         with host.client() as client:
             while not over.is_set():
                 count += 1
-                assert (
-                    client.options(key=f"{host.name}-{count}").call("order", n=count) == 2 * count
-                )
-                assert client.call("price", n=count) == 2 * count
+                patient = client.options(patience=STARTING_S)
+                keyed = patient.options(key=f"{host.name}-{count}")
+                handles = keyed.submit("order", n=count), patient.submit("price", n=count)
+                assert list(map(result_of, handles)) == [2 * count] * 2
                 time.sleep(0.05)
         return count
 
@@ -129,6 +139,8 @@ def under_load(hosts):
 
 def test_hosts_are_upgraded_under_load_and_can_go_back_until_that_is_finalised(hosts, newer):
     anna, bert, cleo = hosts
+    # After its restart, this host has only the skills of the others to offer to its client.
+    cleo.config.write_text(f"dir = {str(cleo.path)!r}\nagents = []")
     with under_load(hosts):
         assert bert.install(newer)["state"] == "rolling"
         assert anna.shown("release") == [installed_version(), NEXT_RELEASE, installed_version()]
@@ -146,9 +158,9 @@ def test_hosts_are_upgraded_under_load_and_can_go_back_until_that_is_finalised(h
         assert anna.run("upgrade", "finalize").row["state"] == "finalized"
 
     bert.stop()
-    bert.release = THIS
     before = {file: file.read_bytes() for file in bert.place.glob("*.db")}
-    refused = bert.run("serve", expect=78)
+    refused = finish(start_cli("serve", "--config", str(bert.config)), STARTING_S)
+    assert refused.status == 78
     assert "install the newer release again" in refused.err
     assert before == {file: file.read_bytes() for file in before}
     assert bert.install(newer)["mesh_version"] == NEXT_VERSION

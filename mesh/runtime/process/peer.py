@@ -103,6 +103,7 @@ from mesh.runtime.telling import Teller, teller_of
 from mesh.runtime.transport.member_keys import MemberKeys
 from mesh.runtime.transport.sockets import ANY_PORT, Address, CurveKeys
 from mesh.runtime.transport.transport import Transport
+from mesh.runtime.upgrades.rejoining import Rejoining
 from mesh.runtime.upgrades.reloads import ReloadService
 from mesh.runtime.upgrades.versions import VersionService, software_at
 from mesh.runtime.workers.forked_worker import ForkedWorker, fork_workers
@@ -660,6 +661,7 @@ class PeerProcess:
             terms=True,
         )
         tokens = TokenAdmin(self._tokens, self._issuer.signer, self._views.name_of(self._core.peer))
+        rejoining = Rejoining(self._core.gossip)
         return LocalServer(
             self._driver,
             self._workers,
@@ -710,7 +712,7 @@ class PeerProcess:
             },
             find_peer=self._views.find_peer,
             name_of=self._views.name_of,
-            agents_are_up=lambda: self._ballots.agents_are_up,
+            agents_are_up=lambda: self._ballots.agents_are_up and rejoining.is_over,
             hints=self._core.tasks,
             guard=partial(Guard, Access(self._core, self._tokens, TrioWaits(), self._show)),
         )
