@@ -147,6 +147,8 @@ class Workers:
         self._core = peer.core
         self._skills = {s.name: s for s in peer.skills if isinstance(s, ModelledSkill)}
         self._rng = rng
+        self.labels: tuple[str, ...] | None = None
+        """The labels of a remote worker. A peer's own agents have those of the peer."""
         self.handlings: dict[Key, Handling] = {}
         self._waiting: dict[str, deque[Handling]] = {}
         self._busy: dict[str, int] = {}
@@ -176,7 +178,9 @@ class Workers:
     def _take(self, job: RunJob) -> None:
         handling = Handling(job)
         self.handlings[handling.key] = handling
-        handed = JobHanded(*handling.key, job.skill, job.fencing_token, job.deadline_ms > 0)
+        handed = JobHanded(
+            *handling.key, job.skill, job.fencing_token, job.deadline_ms > 0, self.labels
+        )
         self._world.observe(self._peer, handed)
         self._waiting.setdefault(job.skill, deque()).append(handling)
         self._start(job.skill)
@@ -264,7 +268,7 @@ class Workers:
             kind = "WorkerCrashed" if status == "crashed" else "Modelled"
             self._tell(handling, status, NOTHING, kind, status)
 
-    def _all_end(self) -> None:
+    def _all_end(self, status: str = "crashed") -> None:
         """The worker process ends, and all that it runs with it."""
         ended, self.handlings = list(self.handlings.values()), {}
         self._waiting.clear()
@@ -273,9 +277,9 @@ class Workers:
         for handling in ended:
             job = handling.job
             handling.busy = False
-            self._world.observe(self._peer, JobFinished(*handling.key, "crashed"))
+            self._world.observe(self._peer, JobFinished(*handling.key, status))
             text = "the worker process ended"
-            end = Outcome(job.task, job.attempt, "crashed", NOTHING, 0, "WorkerCrashed", text)
+            end = Outcome(job.task, job.attempt, status, NOTHING, 0, "WorkerCrashed", text)
             ends.append((job.custodian, end))
         self._say(JobsEnded(tuple(ends)))
 

@@ -71,6 +71,8 @@ class JobHanded(msgspec.Struct, frozen=True):
     token: int = 0
     has_deadline: bool = False
     """False also for an attempt that runs undo steps, to which no deadline applies."""
+    labels: tuple[str, ...] | None = None
+    """The labels of the remote worker that has got it, if one has."""
 
 
 class JobFinished(msgspec.Struct, frozen=True):

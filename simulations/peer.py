@@ -94,6 +94,9 @@ class SimulatedPeer:
         self.skills: tuple[HostedSkill, ...] = ()
         self.sick: tuple[tuple[str, str], ...] = ()
         self.labels: tuple[str, ...] = ()
+        self.with_remote_workers: Callable[[HostSkills], HostSkills] = lambda own: own
+        self.most_remote_slots = 0
+        """The most that its remote workers have had. A grant may be reported after one has left."""
         self.liar: Adversary | None = None
         self.fuse: int | None = None
         self.fuse_why = "crash"
@@ -178,7 +181,9 @@ class SimulatedPeer:
     def host(self) -> None:
         """Tells the core what its agents offer, and whether they can work."""
         skills = tuple((s.spec(), s.slots) for s in self.skills)
-        self.submit(HostSkills(skills, self.sick, self.labels))
+        command = self.with_remote_workers(HostSkills(skills, self.sick, self.labels))
+        self.most_remote_slots = max(self.most_remote_slots, sum(g.slots for g in command.groups))
+        self.submit(command)
         self._world.observe(self, AgentsTold())
 
     def stop(self, why: str = "crash") -> None:

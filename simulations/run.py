@@ -67,6 +67,7 @@ from simulations.clients.blobs import BlobClients
 from simulations.clients.board import BoardClients
 from simulations.clients.callers import Callers
 from simulations.clients.erasers import Erasers
+from simulations.clients.fleet import plan_calls
 from simulations.clients.homes import HomeClients
 from simulations.clients.people import People
 from simulations.clients.publishers import Publishers
@@ -77,6 +78,7 @@ from simulations.clients.tasks import Clients, skills_of
 from simulations.clients.voting import VotingClients
 from simulations.faults import Injector
 from simulations.handlers.hosting import Handlers
+from simulations.handlers.remote_workers import RemoteWorkers
 from simulations.interruptions import Interruptions
 from simulations.keyrings import MakeKeyring, keyrings_of
 from simulations.models.certificates import Electorate
@@ -196,7 +198,7 @@ def _may_run_anywhere(plan: Plan) -> bool:
     scenario = plan.scenario
     load, agents = scenario.load, scenario.agents
     is_bound = load.direct or load.rare or load.nested or agents != AgentLoad()
-    return _is_peaceful(plan) and not (is_bound or scenario.liars)
+    return _is_peaceful(plan) and not (is_bound or scenario.liars or scenario.workers.count)
 
 
 def _is_poison_clear(plan: Plan) -> bool:
@@ -326,6 +328,9 @@ class Run:
             scenario.voting, random.Random(f"{scenario.name} {plan.seed} voting")
         )
         self._handlers = Handlers(scenario)
+        self._workers = RemoteWorkers(
+            scenario, self._handlers.executor, random.Random(f"{scenario.name} {plan.seed} workers")
+        )
         honest = scenario.peers - len(scenario.liars)
         self.world = World(
             plan.seed,
@@ -347,9 +352,10 @@ class Run:
                 self.publishers,
                 self.people,
                 self.injector,
+                self._workers,
             ),
             keyrings=keyrings or keyrings_of(scenario.signatures),
-            make_executor=self._handlers.executor,
+            make_executor=self._workers.executor,
             curators=scenario.curators,
             hosts=scenario.hosts,
             layout=Layout(scenario.partition_count, founders=honest - scenario.spares),
@@ -377,6 +383,7 @@ class Run:
         duration_ns = round(scenario.duration_s * SECOND_NS)
         self.agents.prepare(world)
         self._start_peers()
+        self._workers.start(world)
         world.run(SETTLING_NS)
         world.network.heal()
         for peer, name in zip(reversed(world.peers), scenario.liars, strict=False):
@@ -384,6 +391,9 @@ class Run:
         self.injector.begin(world)
         self.clients.begin(world, duration_ns)
         self.agents.begin(world, duration_ns)
+        self._workers.begin(world, duration_ns)
+        rng = random.Random(f"{scenario.name} {self.plan.seed} fleet")
+        plan_calls(scenario.workers, self.callers, world, duration_ns, rng)
         self.writers.begin(world, duration_ns)
         self.blobs.begin(world, duration_ns)
         self.runners.begin(world, duration_ns)

@@ -16,6 +16,7 @@ from simulations.clients.archivers import ArchiveLoad
 from simulations.clients.blobs import BlobLoad
 from simulations.clients.board import BoardLoad
 from simulations.clients.erasers import EraseLoad
+from simulations.clients.fleet import WorkerLoad
 from simulations.clients.homes import HomeLoad
 from simulations.clients.partitions import PartitionLoad
 from simulations.clients.people import PeopleLoad
@@ -173,6 +174,7 @@ class Scenario(
     start: Start = Start()
     load: Load = Load()
     agents: AgentLoad = AgentLoad()
+    workers: WorkerLoad = WorkerLoad()
     runs: RunLoad = RunLoad()
     actors: ActorLoad = ActorLoad()
     topics: TopicLoad = TopicLoad()

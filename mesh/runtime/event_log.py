@@ -39,6 +39,7 @@ from protocols.partitions.events import (
     RouteChanged,
 )
 from protocols.partitions.routes import peer_of
+from protocols.tasks.events import RosterReceived
 from protocols.reloads import ReloadReceived
 from protocols.signals import CredentialRenewed
 from protocols.tasks.events import (
@@ -88,7 +89,7 @@ ANSWERS = frozenset(
         CancelAnswered, ChildrenAccepted, ChildrenSettled, GivenAnswered, PutInOrderDone,
         QuestionsListed, StepAnswered, StepsRecalled, TaskLookedUp, TasksAttached, TasksListed,
         PartsRead, RegisterSwapped, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
-        EndsRead, LeaderAnswered, ReloadReceived, BackupReceived,
+        EndsRead, LeaderAnswered, ReloadReceived, RosterReceived, BackupReceived,
     }
 )  # fmt: skip
 """What only answers one client or handler: whoever looks shall not fill the log with it."""

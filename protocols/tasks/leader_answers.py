@@ -18,7 +18,7 @@ import msgspec
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.tasks import blob_readers
+from protocols.tasks import backlog_counts, blob_readers
 from protocols.tasks.actors import administration
 from protocols.tasks.custodian import Custodian
 from protocols.tasks.leader_check import ConfirmLeader, confirm_leader
@@ -44,6 +44,7 @@ HANDLERS: dict[type[msgspec.Struct], Handler] = {
     blob_readers.BlobAccess: blob_readers.blob_access,
     pause.PauseRequest: pause.answer,
     ConfirmLeader: confirm_leader,
+    backlog_counts.CountBacklog: backlog_counts.count_backlog,
     topics.Publish: topics.publish,
     topics.ListTopics: topics.list_topics,
     topics.SetRetention: topics.set_retention,

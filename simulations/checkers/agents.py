@@ -72,7 +72,8 @@ class AgentsAreHeeded:
             if left < 0:
                 raise Violation(f"sick-begin-nothing: {peer.name} begins {event.skill} though sick")
         spec = self._specs.get(event.task)
-        if spec is not None and not set(spec.requires) <= set(peer.labels):
+        labels = peer.labels if event.labels is None else event.labels
+        if spec is not None and not set(spec.requires) <= set(labels):
             raise Violation(f"labels-kept: {peer.name} lacks what {event.task} asks for")
 
     def _crashed(self, world: World, peer: SimulatedPeer, task: str) -> None:

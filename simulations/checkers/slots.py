@@ -32,7 +32,8 @@ class OneWinnerPerSlot:
                 if event.slots:
                     grants[event.lot, event.issuer] = (event.skill, event.slots)
                 granted = sum(slots for skill, slots in grants.values() if skill == event.skill)
-                if granted > sum(s.slots for s in peer.skills if s.name == event.skill):
+                own = sum(s.slots for s in peer.skills if s.name == event.skill)
+                if granted > (own if event.group is None else peer.most_remote_slots):
                     raise Violation(f"one-winner: {peer.name} grants {granted} of {event.skill}")
             case SlotsLost():
                 world.coverage[f"slots lost: {event.reason.split(':')[0][:40]}"] += 1

@@ -18,7 +18,7 @@ from tests.access.refusals import kind
 NEVER = {
     "backup.cut", "backup.end", "backup.keep", "backup.read",
     "appoint", "appointments", "clones",
-    "invite-workers",
+    "invite-workers", "backlog.forget",
     "abstention", "board.write", "connect", "decide", "departure", "drain", "erase", "evacuate",
     "history.ends", "history.mesh", "invite", "move", "proclaim", "propose-electorate", "reach",
     "ready",

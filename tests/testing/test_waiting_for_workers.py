@@ -166,4 +166,4 @@ def test_a_token_sees_the_backlog_of_its_own_skills_only():
         scaler = mesh.connect(token=token)
         mesh.run(1)
         assert {skill: row["running"] for skill, row in backlog(scaler).items()} == {"render": 1}
-        assert backlog(scaler, "film") == {}
+        assert refusal(backlog, scaler, "film") == "Forbidden"

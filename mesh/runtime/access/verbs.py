@@ -41,7 +41,10 @@ async def _skill(request: Request) -> Any:
 
 
 async def _backlog(request: Request) -> Any:
-    answer, grant = await request.pass_on(), request.grant
+    skill, grant = request.argument("skill", str, ""), request.grant
+    if skill and not (grant.all_runs or grant.may_call(skill)):
+        raise forbidden(f"read the backlog of {skill[:64]!r}", "use a token that names this skill")
+    answer = await request.pass_on()
     rows = [row for row in answer["skills"] if grant.all_runs or grant.may_call(row["skill"])]
     return answer | {"skills": rows}
 

@@ -1,0 +1,207 @@
+"""Remote workers that come and go, attached to the peers' production `Fleet`.
+
+Their handlers are modelled, and their links have no delay.
+
+Invariants:
+    workers-leave-nothing: once all workers have left, no peer has a record of one or of its slots.
+"""
+
+import random
+from collections.abc import Mapping
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from mesh.local.messages import Price, Register, SkillDeclaration, SkillPrice
+from mesh.runtime.workers.fleet import Fleet
+from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks.commands import HostSkills, JobsEnded
+from protocols.tasks.events import RunJob, RunJobs
+from protocols.tasks.messages import NIL, RETURNED, Outcome
+from protocols.tasks.state.task import LOST
+from simulations.agents import Executor, Key, MakeExecutor, ModelledSkill, Workers
+from simulations.clients.fleet import LABEL_SETS, SKILL
+from simulations.observations import PeerStopped
+from simulations.peer import SimulatedPeer
+from simulations.scenario import Scenario
+from simulations.world import Violation, World
+
+SCHEMA = '{"x-mesh": {"wait_for_workers": true}}'
+DIAL_NS = 200 * MILLISECOND_NS
+OUTAGE_MOST_NS = 3 * SECOND_NS
+DRAIN_NS = 2 * SECOND_NS
+COSTS = (0, 0, 10_000, 50_000)
+
+
+class _Worker(Workers):
+    """The handlers of one remote worker, for as long as it is attached to one peer."""
+
+    def __init__(
+        self, world: World, host: "_Host", skill: ModelledSkill, rng: random.Random
+    ) -> None:
+        super().__init__(world, host.peer, rng)
+        self._skills = {skill.name: skill}
+        self.host = host
+
+    def _say(self, command: msgspec.Struct) -> None:
+        assert isinstance(command, JobsEnded), "modelled handlers say nothing else"
+        for custodian, end in command.ends:
+            self.host.fleet.end(self.host.numbers.pop((custodian, end.task, end.attempt), 0))
+        super()._say(command)
+
+    def vanish(self) -> None:
+        """Lose all its attempts."""
+        self._all_end(LOST)
+
+
+class _Host:
+    """Executes the jobs of one running peer, at its own agents or at its remote workers."""
+
+    def __init__(self, world: World, peer: SimulatedPeer, own: Executor) -> None:
+        self._world = world
+        self._own = own
+        self._count = 0
+        self.peer = peer
+        self.fleet: Fleet[_Worker] = Fleet()
+        self.workers: list[_Worker] = []
+        self.numbers: dict[Key, int] = {}
+        peer.with_remote_workers = self.fleet.added_to
+
+    @property
+    def handlings(self) -> Mapping[Key, object]:
+        return {k: v for each in (self._own, *self.workers) for k, v in each.handlings.items()}
+
+    def hear(self, event: msgspec.Struct) -> None:
+        self._own.hear(event)
+
+    def execute(self, job: Any) -> None:
+        if not isinstance(job, RunJobs):
+            for each in (self._own, *self.workers):
+                each.execute(job)
+        elif (group := job.jobs[0].group) is None:
+            self._own.execute(job)
+        else:
+            for run in job.jobs:
+                self._place(run, group)
+
+    def _place(self, run: RunJob, group: tuple[str, ...]) -> None:
+        self._count += 1
+        if chosen := self.fleet.place((run.skill, run.version, group), (self._count,)):
+            self.numbers[run.custodian, run.task, run.attempt] = self._count
+            chosen[0].execute(RunJobs((run,)))
+        else:
+            end = Outcome(run.task, run.attempt, RETURNED, NIL, 0)
+            self._world.after(0, partial(self._tell, JobsEnded(((run.custodian, end),))))
+
+    def _tell(self, command: msgspec.Struct) -> None:
+        if self.peer.workers is self:
+            self.peer.submit(command)
+
+    def declare(self) -> None:
+        self.peer.host()
+        for prices in self.fleet.changed_prices():
+            self._tell(prices)
+
+
+class RemoteWorkers:
+    """Keeps a scenario's number of workers attached, and replaces them."""
+
+    hears = (PeerStopped,)
+
+    def __init__(self, scenario: Scenario, own: MakeExecutor, rng: random.Random) -> None:
+        self._load = scenario.workers
+        self._skill = ModelledSkill(SKILL, self._load.slots, behaviour=scenario.behaviour)
+        self._own = own
+        self._rng = rng
+        self._attached: dict[int, _Worker] = {}
+        """The workers by their place in the fleet, which decides their labels."""
+
+    def executor(self, world: World, peer: SimulatedPeer, rng: random.Random) -> Executor:
+        """Return what executes all the jobs of a peer that has just started."""
+        own = self._own(world, peer, rng)
+        return _Host(world, peer, own) if self._load.count else own
+
+    def start(self, world: World) -> None:
+        """Start all workers."""
+        for place in range(self._load.count):
+            self._attach_within(world, place, SECOND_NS)
+
+    def begin(self, world: World, duration_ns: int) -> None:
+        """Plan the replacements and the outages."""
+        load, rng = self._load, self._rng
+        for _ in range(round(load.count * load.replaced * duration_ns / (60 * SECOND_NS))):
+            place, drains = rng.randrange(load.count), rng.random() < load.drained
+            replace = partial(self._replace, world, place, drains, 0)
+            world.after(rng.randrange(duration_ns), replace)
+        for _ in range(load.outages):
+            at, away_ns = rng.randrange(duration_ns), rng.randrange(OUTAGE_MOST_NS)
+            for place in range(load.count):
+                world.after(at, partial(self._replace, world, place, False, away_ns))
+
+    def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
+        """Move the workers of a peer that has stopped to others."""
+        for place in [place for place, each in self._attached.items() if each.host.peer is peer]:
+            del self._attached[place]
+            world.coverage["a worker moves to another peer"] += 1
+            self._attach_within(world, place, DIAL_NS)
+
+    def _attach_within(self, world: World, place: int, most_ns: int) -> None:
+        world.after(self._rng.randint(1, most_ns), partial(self._attach, world, place))
+
+    def _attach(self, world: World, place: int) -> None:
+        rng, skill = self._rng, self._skill
+        host = rng.choice(world.homes).workers if world.homes else None
+        if not isinstance(host, _Host):
+            self._attach_within(world, place, DIAL_NS)
+            return
+        worker = self._attached[place] = _Worker(world, host, skill, rng)
+        worker.labels = labels = LABEL_SETS[place % len(LABEL_SETS)]
+        declared = SkillDeclaration(
+            name=SKILL, input_schema=SCHEMA, output_schema=skill.spec().output_schema.decode(),
+            slots=skill.slots, retries=skill.retries, timeout_ms=skill.timeout_ms,
+        )  # fmt: skip
+        host.workers.append(worker)
+        host.fleet.attach(worker, f"worker-{rng.getrandbits(32):x}")
+        registration = Register(agent=SKILL, skills=[declared], labels=list(labels))
+        host.fleet.register(worker, registration, HostSkills(()))
+        price = SkillPrice(name=SKILL, cost=rng.choice(COSTS))
+        host.fleet.report(worker, Price(agent=SKILL, prices=[price], valid_ms=0), 0)
+        host.declare()
+
+    def _replace(self, world: World, place: int, drains: bool, away_ns: int) -> None:
+        worker = self._attached.get(place)
+        if worker is None or not worker.host.peer.is_running:
+            return
+        del self._attached[place]
+        world.coverage["a worker is replaced"] += 1
+        world.after(away_ns, partial(self._attach_within, world, place, DIAL_NS))
+        if drains:
+            worker.host.fleet.drain(worker)
+            worker.host.declare()
+        world.after(drains * DRAIN_NS, partial(self._detach, world, worker))
+
+    def _detach(self, world: World, worker: _Worker) -> None:
+        host = worker.host
+        if host.peer.workers is not host:
+            return
+        if not host.peer.is_running:
+            world.at(host.peer.paused_until, self._detach, world, worker)
+            return
+        host.workers.remove(worker)
+        host.fleet.detach(worker)
+        host.declare()
+        if worker.handlings and host.peer.workers is host:
+            world.coverage["a worker is lost with its attempts"] += 1
+            worker.vanish()
+
+    def finish(self, world: World) -> None:
+        """Let all workers leave, and check the invariant."""
+        while self._attached:
+            self._detach(world, self._attached.popitem()[1])
+        for peer in world.honest:
+            if peer.core is not None and isinstance(peer.workers, _Host):
+                left = [table for table, rows in vars(peer.workers.fleet).items() if rows]
+                left += ["slots" for each in peer.core.tasks.occupancy if each.skill == SKILL]
+                if left:
+                    raise Violation(f"workers-leave-nothing: {peer.name} still has {left}")

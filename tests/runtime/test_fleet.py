@@ -1,0 +1,138 @@
+"""What a peer makes of its remote workers' registrations, and which of them gets a job."""
+
+from types import SimpleNamespace
+
+import pytest
+import trio
+from trio.testing import MockClock
+
+from mesh.local.messages import Health, Price, Register, SkillDeclaration, SkillPrice
+from mesh.runtime.workers.fleet import AGENTS_LIMIT, SLOTS_LIMIT, Fleet
+from mesh.runtime.workers.hosted_skills import skill_spec
+from mesh.runtime.workers.listing import WorkerListing
+from protocols.errors import Refused
+from protocols.gossip.messages import SKILLS_PER_PEER_LIMIT
+from protocols.signals import LABEL_LIMIT, LABELS_LIMIT
+from protocols.tasks.adverts import advertised
+from protocols.tasks.commands import HostSkills
+from protocols.tasks.events import RosterReceived
+from protocols.tasks.rosters import WorkerRow
+from protocols.wire import MESSAGE_LIMIT, encode
+
+OWN = HostSkills((), labels=("zone:a",))
+GROUP = ("s", "1", ())
+
+
+@pytest.fixture
+def fleet():
+    return Fleet()
+
+
+def join(fleet, name, labels=(), names=("s",), more=False, **fields):
+    fleet.attach(name, name)
+    skills = [SkillDeclaration(name=each, **fields) for each in names]
+    fleet.register(name, Register(agent="a", skills=skills, labels=list(labels), more=more), OWN)
+
+
+def ask(fleet, name, cost, agent="a"):
+    prices = [SkillPrice(name="s", cost=cost)]
+    fleet.report(name, Price(agent=agent, prices=prices, valid_ms=1000), 0)
+
+
+def adverts(fleet):
+    return advertised(fleet.added_to(OWN))
+
+
+def test_labels_belong_to_a_workers_skills_and_not_to_its_peer(fleet):
+    join(fleet, "a", ["gpu"])
+    join(fleet, "b", version="2")
+    before = adverts(fleet)
+    assert [each.label_sets for each in before] == [(("gpu",),), ((),)]
+    assert fleet.added_to(OWN).labels == OWN.labels
+    join(fleet, "c", ["gpu"])
+    fleet.detach("a")
+    assert adverts(fleet) == before
+
+
+def test_jobs_go_to_the_cheapest_free_slot_and_parked_ones_take_none(fleet):
+    for name, cost in (("dear", 9), ("cheap", 1)):
+        join(fleet, name, slots=2)
+        ask(fleet, name, cost)
+    assert fleet.place(GROUP, [1, 2, 3]) == ["cheap", "cheap", "dear"]
+    fleet.set_parked(1, True)
+    assert fleet.place(GROUP, [4, 5]) == ["cheap", "dear"]
+
+
+def test_prices_are_bounded_told_once_and_expire(fleet):
+    join(fleet, "a", slots=2**40)
+    ask(fleet, "a", 2**70)
+    (price,) = fleet.changed_prices()[0].prices
+    assert (price.slots, price.cost) == (SLOTS_LIMIT, 2**62)
+    assert fleet.changed_prices() == []
+    fleet.expire_prices(2)
+    assert fleet.changed_prices()[0].prices == ()
+    for agent in range(AGENTS_LIMIT + 1):
+        ask(fleet, "a", agent, str(agent))
+    assert fleet.changed_prices()[0].prices[0].cost == AGENTS_LIMIT - 1
+
+
+def test_starting_sick_and_draining_workers_get_nothing(fleet):
+    states = ["starting", "sick", "draining"]
+    for name in states:
+        join(fleet, name, more=name == "starting")
+    fleet.report("sick", Health(agent="a", sick="no database"), 0)
+    fleet.drain("draining")
+    assert [row.state for row in fleet.rows()] == states
+    assert fleet.place(GROUP, [1]) == []
+    assert adverts(fleet)[0].sick
+    fleet.report("sick", Health(agent="a"), 0)
+    assert fleet.place(GROUP, [1]) == ["sick"]
+
+
+def test_a_rollout_may_change_a_description(fleet):
+    join(fleet, "old")
+    join(fleet, "new", description="better")
+    assert fleet.added_to(OWN).skills[0][0].description == "better"
+
+
+@pytest.mark.parametrize(
+    ("kind", "fields"),
+    [
+        ("SkillConflict", {"output_schema": '{"type": "string"}'}),
+        ("SkillConflict", {"labels": list(map(str, range(LABELS_LIMIT + 1)))}),
+        ("SkillConflict", {"labels": ["x" * (LABEL_LIMIT + 1)]}),
+        ("SkillConflict", {"names": list(map(str, range(SKILLS_PER_PEER_LIMIT + 1)))}),
+        ("PeerFull", {"names": list(map(str, range(SKILLS_PER_PEER_LIMIT)))}),
+        ("PeerFull", {"names": "abcd", "labels": [f"{each:60}" for each in range(60)]}),
+    ],
+)
+def test_a_refused_worker_changes_nothing(fleet, kind, fields):
+    join(fleet, "first")
+    before = fleet.added_to(OWN)
+    with pytest.raises(Refused) as refused:
+        join(fleet, "second", **fields)
+    assert (refused.value.kind, fleet.added_to(OWN)) == (kind, before)
+
+
+def test_a_peers_own_skill_displaces_a_worker_with_another_result(fleet):
+    join(fleet, "same")
+    join(fleet, "other", names="t", output_schema='{"type": "string"}')
+    own = HostSkills(tuple((skill_spec(SkillDeclaration(name=name)), 1) for name in "st"))
+    assert list(fleet.displaced_by(own)) == ["other"]
+
+
+@pytest.mark.parametrize("why", ["", "x" * 500])
+def test_a_listing_takes_pages_repeats_lost_ones_and_names_silent_peers(why):
+    def submit(command):
+        if command.peer == b"near":
+            sizes.append(len(encode(command.message)))
+            if len(sizes) != 4:
+                listing.notify(RosterReceived(command.peer, command.message))
+
+    rows, sizes = [WorkerRow(f"{at:03}", "sick", (), (), 1, 0, "", why) for at in range(600)], []
+    views = SimpleNamespace(alive_peers=lambda: {b"near", b"far"}, name_of=bytes.decode)
+    listing = WorkerListing(SimpleNamespace(submit=submit, flush=lambda: None), views, lambda: rows)
+    answer = trio.run(listing.list_all, None, clock=MockClock(autojump_threshold=0))
+    assert [row["name"] for row in answer["workers"]] == [row.name for row in rows]
+    assert answer["missing"] == ["far"]
+    assert max(sizes) < MESSAGE_LIMIT
