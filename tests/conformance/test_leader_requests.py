@@ -4,6 +4,7 @@ import msgspec
 import pytest
 
 from protocols.tasks.actors.administration import DeleteActor, ListActors, Preview, ShowActor
+from protocols.tasks.backlog_counts import BacklogCounted, CountBacklog, SkillCount
 from protocols.tasks.messages import LeaderAnswer, LeaderRequest
 from protocols.wire import encode
 
@@ -15,6 +16,8 @@ FROZEN = [
         ["tasks.leader-answer", 1, b"b", "r", "m", 2],
     ),
     (ListActors(actor="t", after=ADDRESS, limit=1), ["actors.list", "t", ADDRESS, 1, None]),
+    (CountBacklog(skill="s", after="a"), ["backlog.count", "s", "a"]),
+    (BacklogCounted({"s": SkillCount(queued=1, running=2, oldest_ms=3)}), [{"s": [1, 2, 3]}]),
     (ShowActor(address=ADDRESS, after="n"), ["actors.show", ADDRESS, "n"]),
     (DeleteActor(address=ADDRESS, memory=1, revision=2), ["actors.delete", ADDRESS, 1, 2]),
     (

@@ -61,6 +61,7 @@ from mesh.runtime.driver import Core, Driver, SystemClock, end_hung_process
 from mesh.runtime.event_log import Accusations, EventLog
 from mesh.runtime.installed import installed_version
 from mesh.runtime.local_server.actors import ActorService
+from mesh.runtime.local_server.backlog import BacklogService
 from mesh.runtime.local_server.ballots import BallotService
 from mesh.runtime.local_server.blobs import BlobService
 from mesh.runtime.local_server.board import BoardService
@@ -108,6 +109,7 @@ from mesh.runtime.upgrades.reloads import ReloadService
 from mesh.runtime.upgrades.versions import VersionService, software_at
 from mesh.runtime.workers.forked_worker import ForkedWorker, fork_workers
 from mesh.runtime.workers.host import WorkerHost
+from mesh.runtime.workers.listing import WorkerListing
 from mesh.storage.authority import load_or_renew
 from mesh.storage.files import write_atomically
 from mesh.storage.folder import MeshFolder
@@ -422,6 +424,7 @@ class PeerProcess:
         self._versions = VersionService(
             self._core, self._driver, self._place.path, self._workers.code, self._show
         )
+        self._listing = WorkerListing(self._driver, self._views, self._workers.fleet.rows)
         self._reloads = ReloadService(
             self._core, self._driver, self._workers.reload, self._problem_after_reload
         )
@@ -455,6 +458,7 @@ class PeerProcess:
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
             self._teller, self._leaderships, self._departures, self._recovering, self._reports,
             self._activity, self._ended_runs, self._leaders, self._versions, self._reloads,
+            self._listing,
             self._backup_source, self._backups,
         )  # fmt: skip
         self._driver.attach(self)
@@ -686,6 +690,8 @@ class PeerProcess:
                 **self._reports.verbs(),
                 **self._ended_runs.verbs(),
                 **TopicService(self._core, self._leaders).verbs(),
+                **BacklogService(self._core, self._driver, self._leaders).verbs(),
+                "workers": self._listing.list_all,
                 **ActorService(self._leaders).verbs(),
                 **PauseService(self._leaders).verbs(),
                 "renew": lambda arguments: self._renewal.renew(arguments),
