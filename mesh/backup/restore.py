@@ -37,6 +37,7 @@ from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
 from mesh.storage.version_file import require_supported, write_version
 from protocols.errors import ConfigurationError
+from protocols.identity import peer_of_text
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.founding import check_numbers, found
 from protocols.partitions.layout import read_replicas
@@ -70,7 +71,8 @@ class Restore:
         self._ledger = restore_journal.read_ledger(backup)
         self._now_ms = self._checked_time_ms()
         self._local = restore_journal.LocalStores(backup)
-        self._board = OldBoard(list(restore_journal.records_of(backup, BOARD)))
+        old_mesh = peer_of_text(self._manifest.mesh)
+        self._board = OldBoard(old_mesh, list(restore_journal.records_of(backup, BOARD)))
         self._survey = Survey(self._local.tasks.values())
 
     def _checked_time_ms(self) -> int:
@@ -171,6 +173,7 @@ class Restore:
             "absent": manifest.absent,
             "paused": self._is_paused,
             "board_keys": self._board.count_keys(),
+            "board_rejected": self._board.rejected,
             "strong_keys": len(self._ledger.entries),
             "blobs": sum(part.rows for part in manifest.sections.get(CONTENTS, ())),
             **self._survey.finish(),

@@ -16,32 +16,66 @@ from msgspec.structs import replace
 from mesh.storage.authority import sign_peer
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import SEED_BYTES
-from protocols.blackboard.ops import OP_BYTES_LIMIT, Op, decode_op
+from protocols.blackboard.ops import OP_BYTES_LIMIT, Op, decode_ops
 from protocols.blackboard.records import SegmentKept, WriterKnown
 from protocols.blackboard.replica import Replica, Rights
-from protocols.blackboard.segments import NO_HEADER, SEGMENT_BYTES_LIMIT, header_hash, write_segment
-from protocols.credentials import Credential, decode_chain
+from protocols.blackboard.segments import (
+    NO_HEADER,
+    SEGMENT_BYTES_LIMIT,
+    Segment,
+    header_hash,
+    is_signed,
+    read_part,
+    write_segment,
+)
+from protocols.credentials import ROLE_PEER, CredentialRefused, decode_chain
+from protocols.errors import Malformed
 from protocols.identity import Ed25519Keyring, Keyring
+from protocols.machine import SECOND_NS
+from protocols.succession import verify_founded
 from protocols.wire import encode
 
 SEGMENT_OPS = SEGMENT_BYTES_LIMIT // OP_BYTES_LIMIT
 
 
 class OldBoard:
-    """The live values in the snapshots of one or several peers' blackboards."""
+    """The live values in the snapshots of one or several peers' blackboards.
 
-    def __init__(self, records: list[msgspec.Struct]) -> None:
-        self._credentials: dict[bytes, dict[tuple[str, ...], Credential]] = {}
-        for record in records:
-            if isinstance(record, WriterKnown):
-                credential = decode_chain(record.credential)[2]
-                self._credentials.setdefault(credential.subject, {})[credential.roles] = credential
+    Attributes:
+        rejected: How many records were left out, because a peer would have refused them too.
+    """
+
+    def __init__(self, mesh: bytes, records: list[msgspec.Struct]) -> None:
+        """Take the old mesh's id. Any member may have supplied records, so they are verified."""
+        self._mesh = mesh
+        self._verifier = Ed25519Keyring(os.urandom(SEED_BYTES), mesh)
+        self._credentials: dict[bytes, dict[tuple[str, ...], None]] = {}
+        """The roles in each credential of each writer."""
+        self.rejected = 0
         replica = Replica(Rights(self._roles_of))
-        for record in records:
-            for encoded in record.part.ops if isinstance(record, SegmentKept) else ():
-                replica.apply(decode_op(encoded), bytes(encoded))
+        # Credentials come first, because roles decide which ops supersede others.
+        for record in sorted(records, key=lambda each: not isinstance(each, WriterKnown)):
+            try:
+                if isinstance(record, WriterKnown):
+                    self._learn(record.credential)
+                elif isinstance(record, SegmentKept):
+                    self._apply(read_part(record.part), replica)
+            except (Malformed, CredentialRefused):
+                self.rejected += 1
         puts = [op for op, _ in replica.live() if not op.is_tombstone]
         self._ops = sorted(puts, key=attrgetter("dot"))
+
+    def _learn(self, encoded: bytes) -> None:
+        _, issuer, writer = decode_chain(encoded)
+        issued_ns = max(issuer.not_before_s, writer.not_before_s) * SECOND_NS
+        verify_founded(encoded, self._mesh, issued_ns, self._verifier)
+        self._credentials.setdefault(writer.subject, {})[writer.roles] = None
+
+    def _apply(self, segment: Segment, replica: Replica) -> None:
+        if not is_signed(self._verifier, segment.header, segment.signed):
+            raise Malformed("a segment with a wrong signature")
+        for op, encoded in decode_ops(segment, [segment.header.first + at for at in segment.ops]):
+            replica.apply(op, encoded)
 
     def _roles_of(self, writer: bytes) -> tuple[str, ...]:
         return tuple(role for roles in self._credentials.get(writer, ()) for role in roles)
@@ -56,10 +90,9 @@ class OldBoard:
         keyrings = [Ed25519Keyring(os.urandom(SEED_BYTES), mesh) for _ in writers]
         substitutes = dict(zip(writers, sorted(keyrings, key=attrgetter("peer")), strict=True))
         for writer, keyring in substitutes.items():
-            for roles, old in self._credentials.get(writer, {}).items():
-                yield WriterKnown(
-                    sign_peer(folder, keyring.peer, os.urandom(len(old.curve)), roles)
-                )
+            unused_curve = os.urandom(len(keyring.peer))
+            for roles in self._credentials.get(writer) or [(ROLE_PEER,)]:
+                yield WriterKnown(sign_peer(folder, keyring.peer, unused_curve, roles))
         for (writer, generation), ops in groupby(self._ops, attrgetter("chain")):
             yield from _signed(substitutes[writer], generation, ops)
 

@@ -94,6 +94,8 @@ def _print_report(report: dict[str, Any]) -> None:
     if report["absent"]:
         print("\nThese peers were away, so what only they had is missing:")
         print_table([{"peer": peer} for peer in report["absent"]], ["peer"])
+    if count := report["board_rejected"]:
+        print(f"\nBlackboard records without a valid signature were left out: {count}.")
     if unfinished := report["may_run_again"]:
         print("\nThese unfinished tasks may run again, even their steps that are not repeatable:")
         rows = [{"skill": skill, "tasks": count} for skill, count in unfinished.items()]

@@ -366,6 +366,11 @@ class Blackboard:
         yield from self._collector.snapshot()
         yield from self._store.snapshot()
 
+    def export(self) -> Iterator[msgspec.Struct]:
+        """A snapshot for a backup, whose reader also needs to know this peer's own roles."""
+        yield records.WriterKnown(self._writers.own_credential)
+        yield from self.snapshot()
+
     def restore(self, written: Iterable[msgspec.Struct], now: Now) -> None:
         """Takes back what was on disk."""
         generation = 0  # under which this peer wrote last

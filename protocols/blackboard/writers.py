@@ -78,6 +78,11 @@ class Writers:
         ends_s = self._ends_s.get(writer)
         return ends_s is not None and wall_s > ends_s + CLOCK_TOLERANCE_S
 
+    @property
+    def own_credential(self) -> bytes:
+        """This peer's current credential."""
+        return self._own
+
     def own_roles(self) -> tuple[str, ...]:
         """The roles of this peer."""
         return self.roles_of(self._keyring.peer)

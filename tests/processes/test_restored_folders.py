@@ -2,6 +2,7 @@
 
 import shutil
 import time
+from functools import partial
 
 import pytest
 from msgspec.structs import replace
@@ -11,16 +12,21 @@ from mesh.backup import restore_journal
 from mesh.backup.format import BackupError, Manifest
 from mesh.backup.reader import backup_store, open_backup
 from mesh.backup.restore import STAGING, Restore
+from mesh.backup.restore_board import OldBoard
 from mesh.backup.writer import BackupWriter, backup_id
 from mesh.core.records import encode_entries
 from mesh.core.routing import BLOBS, BOARD, TASKS
 from mesh.storage import authorities
 from mesh.storage.authority import create_mesh
+from mesh.testing import local_mesh
+from protocols.blackboard.records import SegmentKept, WriterKnown
 from protocols.errors import ConfigurationError
-from protocols.identity import text_id
+from protocols.identity import peer_of_text, text_id
 from protocols.partitions.store import Row
 from protocols.versions import NEWEST_VERSION
+from simulations.keyrings import real_keyrings
 from simulations.replica_disks import image_of, replicas_in
+from simulations.world import World
 from tests.processes.agents import bank
 from tests.processes.rig import LocalMesh, finish, start_cli
 from tests.tokens.rig import TokenMesh
@@ -35,10 +41,9 @@ def back_up(mesh, target):
         rows = [Row(*row) for row in sorted(replica.rows.items())]
         writer.add(layout.partition_section(replica.record.partition), rows)
     for peer in peers:
-        for kind, machine in {
-            TASKS: peer.core.tasks, BOARD: peer.core.board, BLOBS: peer.core.blobs
-        }.items():  # fmt: skip
-            rows = [Row(b"", encode_entries([(kind, each)])) for each in machine.snapshot()]
+        machines = {TASKS: peer.core.tasks.snapshot(), BOARD: peer.core.board.export(), BLOBS: ()}
+        for kind, records in machines.items():
+            rows = [Row(b"", encode_entries([(kind, each)])) for each in records]
             writer.add(layout.machine_section(kind, text_id(peer.peer)), rows)
     writer.add(layout.LEDGER, [Row(b"", peers[0].core.log.state())])
     writer.add(layout.CONTENTS, [])
@@ -94,7 +99,9 @@ class Saved:
 
 @pytest.fixture(scope="module")
 def saved(tmp_path_factory):
-    return Saved(tmp_path_factory.mktemp("saved"))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(local_mesh, "World", partial(World, keyrings=real_keyrings))
+        return Saved(tmp_path_factory.mktemp("saved"))
 
 
 def test_a_peer_goes_on_with_what_both_sides_of_a_split_had(saved, tmp_path):
@@ -117,6 +124,15 @@ def test_a_peer_goes_on_with_what_both_sides_of_a_split_had(saved, tmp_path):
             assert client.handle(saved.alone.id).result(30) is None
     finally:
         mesh.down()
+
+
+def test_only_what_the_old_mesh_signed_is_signed_again(saved):
+    backup = open_backup(str(saved.source))
+    records = list(restore_journal.records_of(backup, BOARD))
+    assert OldBoard(peer_of_text(backup.manifest.mesh), records).rejected == 0
+    foreign = OldBoard(bytes(32), records)
+    assert foreign.count_keys() == 0
+    assert foreign.rejected == sum(isinstance(r, WriterKnown | SegmentKept) for r in records)
 
 
 def test_a_dry_run_says_what_may_run_again_and_writes_nothing(saved, tmp_path):

@@ -165,7 +165,7 @@ def _led_rows(core: PeerCore) -> dict[int, LeaderRows]:
 
 
 def _pages_of_machines(core: PeerCore) -> Iterator[tuple[str, list[Row]]]:
-    snapshots = {BLOBS: core.blobs.snapshot, TASKS: core.tasks.snapshot, BOARD: core.board.snapshot}
+    snapshots = {BLOBS: core.blobs.snapshot, TASKS: core.tasks.snapshot, BOARD: core.board.export}
     for name, snapshot in snapshots.items():
         page: list[Row] = []
         size = 0
