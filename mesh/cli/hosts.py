@@ -77,6 +77,7 @@ def init(
     from mesh.runtime.process.launcher import PROBE, discard, place_agents
     from mesh.storage.authority import create_mesh, enrol
     from mesh.storage.electorate import found_electorate
+    from mesh.storage.folder import MeshFolder
     from mesh.storage.founding import found_partitions
     from protocols.errors import ConfigurationError
 
@@ -84,9 +85,15 @@ def init(
     founding = founding_settings(partitions, replicas)
     was_there = path.exists()
     placed = place_agents(agents or [], [peer])[peer]
-    folder = create_mesh(path, mesh_name or path.absolute().parent.name, founding)
+    folder = MeshFolder(path)
+    if not _is_founded_as(folder, peer, mesh_name):
+        create_mesh(path, mesh_name or path.absolute().parent.name, founding)
+    elif not folder.founding.exists():
+        _tell_unchanged(folder, peer, "no option was applied", as_json)
+        return
     try:
-        enrol(folder, peer, agents=placed or [PROBE])
+        if not folder.peers():
+            enrol(folder, peer, agents=placed or [PROBE])
         found_electorate(folder)
         found_partitions(folder)
     except ConfigurationError:
@@ -103,6 +110,23 @@ def init(
     print(f"in {folder.path}, with the peer {peer!r}")
     print(f"keep {folder.root_key} safe: whoever has it decides who belongs to the mesh")
     print(f"next:  mesh serve{dir_words(path)}")
+
+
+def _is_founded_as(folder: Any, peer: str, mesh_name: str) -> bool:
+    """Return whether `mesh init` has run in a folder with these names, perhaps only half-way."""
+    if not (folder.exists() and folder.issuer_key.exists()):
+        return False
+    mesh = folder.read()
+    is_interrupted = not mesh.peers and folder.founding.exists()
+    has_peer = any(entry.name == peer for entry in mesh.peers)
+    return mesh_name in ("", mesh.name) and (has_peer or is_interrupted)
+
+
+def _tell_unchanged(folder: Any, peer: str, consequence: str, as_json: bool) -> None:
+    mesh, entry = folder.read().mesh, folder.peer(peer)
+    say(f"{folder.path} already has the peer {peer!r} of the mesh {mesh}, so {consequence}")
+    if as_json:
+        print_json({"mesh": mesh, "name": peer, "id": entry.id, "dir": str(folder.path)})
 
 
 def invite(
@@ -249,7 +273,8 @@ def join(
     from mesh.runtime.membership.joining import Joined, JoinFailed
     from mesh.runtime.membership.joining import join as ask_to_join
     from mesh.runtime.process.launcher import PROBE, place_agents
-    from mesh.storage.settling import Settling
+    from mesh.storage.folder import MeshFolder
+    from mesh.storage.settling import AlreadySettled, Settling
     from protocols.errors import ConfigurationError
     from protocols.identity import text_id
     from protocols.invitations.token import NotAToken, decode_token
@@ -260,7 +285,15 @@ def join(
         raise ConfigurationError(str(error)) from None
     path, peer = new_folder(at), host_name() if name is None else name
     placed = place_agents(agents or [], [peer])[peer]
-    settling = Settling(path, read.mesh, peer)
+    try:
+        settling = Settling(path, read.mesh, peer)
+    except AlreadySettled:
+        if MeshFolder(path).peer_folder(peer).revoked.exists():
+            raise ConfigurationError(
+                f"the peer {peer!r} in {path} was revoked: join in a new folder, with --dir"
+            ) from None
+        _tell_unchanged(MeshFolder(path), peer, "the token was not used", as_json)
+        return
 
     async def ask() -> Joined:
         return await ask_to_join(read, settling.keys, peer, hosting_limit=settling.hosting_limit)

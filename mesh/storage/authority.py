@@ -83,6 +83,7 @@ def create_mesh(path: Path, name: str, founding: FoundingSettings = DEFAULT_FOUN
     make_private_folder(folder.path / PEERS)
     now_s = int(time.time())
     with folder.locked():
+        folder.refuse_existing()  # Otherwise a root key that is kept elsewhere would be made anew.
         root_seed = load_or_create(folder.root_key, "root-key", lambda: os.urandom(32))
         root = public_of(root_seed)
         if not folder.root_public.exists():
@@ -93,20 +94,19 @@ def create_mesh(path: Path, name: str, founding: FoundingSettings = DEFAULT_FOUN
                 "comes from another mesh; choose another folder by --dir"
             )
         issuer_seed = load_or_create(folder.issuer_key, "issuer-key", lambda: os.urandom(32))
-        if not folder.exists():
-            credential = Credential(
-                mesh=root,
-                subject=public_of(issuer_seed),
-                curve=NO_CURVE,
-                roles=(ROLE_ISSUER,),
-                spaces=(),
-                not_before_s=now_s,
-                not_after_s=now_s + ISSUER_LIFE_S,
-                serial=new_serial(),
-            )
-            signed = issue(Ed25519Keyring(root_seed, root), credential)
-            write_atomically(folder.issuer_credential, encode(signed))
-            plan_founding(folder, founding)
+        credential = Credential(
+            mesh=root,
+            subject=public_of(issuer_seed),
+            curve=NO_CURVE,
+            roles=(ROLE_ISSUER,),
+            spaces=(),
+            not_before_s=now_s,
+            not_after_s=now_s + ISSUER_LIFE_S,
+            serial=new_serial(),
+        )
+        signed = issue(Ed25519Keyring(root_seed, root), credential)
+        write_atomically(folder.issuer_credential, encode(signed))
+        plan_founding(folder, founding)
     return MeshFolder.create(folder.path, text_id(root), name, now_s)
 
 

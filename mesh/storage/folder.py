@@ -150,10 +150,7 @@ class MeshFolder:
         make_private_folder(folder.path)
         make_private_folder(folder.path / PEERS)
         with folder.locked():
-            if folder.exists():
-                raise ConfigurationError(
-                    f"{folder.path} holds a mesh already: use it, or choose another folder by --dir"
-                )
+            folder.refuse_existing()
             folder._write(MeshFile(mesh=mesh, peers=[], name=name, created=created))
         return folder
 
@@ -171,6 +168,13 @@ class MeshFolder:
     def exists(self) -> bool:
         """Whether a mesh is in this folder."""
         return (self.path / MESH_FILE).exists()
+
+    def refuse_existing(self) -> None:
+        """Raise `ConfigurationError` if a mesh is in this folder."""
+        if self.exists():
+            raise ConfigurationError(
+                f"{self.path} holds a mesh already: use it, or choose another folder by --dir"
+            )
 
     def read(self) -> MeshFile:
         """`mesh.json` as it is now.

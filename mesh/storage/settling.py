@@ -20,6 +20,10 @@ from protocols.errors import ConfigurationError
 from protocols.identity import text_id
 
 
+class AlreadySettled(ConfigurationError):
+    """The folder has this peer of this mesh, and its credential has not ended."""
+
+
 class Settling:
     """One peer on its way into a folder.
 
@@ -72,7 +76,7 @@ class Settling:
         if any(entry.name == self._name for entry in mesh.peers):
             self.is_readmitted = self._has_ended()
             if not self.is_readmitted:
-                raise ConfigurationError(
+                raise AlreadySettled(
                     f"{folder.path} has a peer {self._name!r} of this mesh already: start it by "
                     "`mesh serve`, or choose another name by --name"
                 )

@@ -71,8 +71,8 @@ def test_a_peer_whose_credential_ended_while_it_was_down_is_readmitted_with_its_
     until(lambda: anna.state_of("bert", seen_by="peer-2") == "alive", "bert to be back")
     assert bert.cli("task", task).row["state"] in ("accepted", "running", "waiting")
     bert.cli("cancel", task)
-    refused = bert.cli("join", anna.cli("invite").row["token"], "--name", "bert", expect=USAGE)
-    assert "has a peer 'bert' of this mesh already" in refused.err
+    again = bert.cli("join", anna.cli("invite").row["token"], "--name", "bert")
+    assert "the token was not used" in again.err
 
 
 @pytest.mark.slow
