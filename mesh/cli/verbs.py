@@ -102,6 +102,13 @@ _HISTORY = _group(
         "sql": Verb("history:sql"),
     },
 )
+_BOOTSTRAP = _group(
+    "Set up peers in containers without an operator, as the Helm chart and the Compose file do.",
+    {
+        "prepare": Verb("bootstrap:prepare"),
+        "maintain": Verb("bootstrap:maintain"),
+    },
+)
 _ISSUER = _group(
     "Manage the issuers, which sign credentials. A mesh can have several.",
     {
@@ -231,6 +238,7 @@ MESH = Group(
             "upgrade": _UPGRADE,
             "revoke": Verb("credentials:revoke"),
             "renew": Verb("credentials:renew"),
+            "bootstrap": _BOOTSTRAP,
             "issuer": _ISSUER,
             "root": _ROOT,
             "token": _TOKEN,

@@ -61,6 +61,7 @@ FOLDER_ONLY: dict[str, list[str]] = {
 }  # fmt: skip
 """Verbs that need a mesh folder, but nobody in it."""
 ELSEWHERE = {
+    "bootstrap prepare", "bootstrap maintain",
     "worker",
     "up", "init", "join", "verify", "serve", "demo", "sim list", "sim run", "sim sweep",
     "sim invariants", "sim replay", "sim shrink", "sim report", "sim experiment", "migrate",

@@ -1,0 +1,8 @@
+apiVersion: v2
+name: stigmesh
+description: A mesh of agents with durable workflows. See docs/how-to/kubernetes.md.
+type: application
+version: 0.2.0
+appVersion: "0.2.0"
+# A gateway's peer is a sidecar container, which stops after the gateway.
+kubeVersion: ">=1.29.0-0"

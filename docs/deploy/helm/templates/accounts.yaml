@@ -1,0 +1,32 @@
+{{- $name := include "mesh.name" . }}
+{{- range $component := list "peer" "gateway" }}
+{{- $metadata := include "mesh.metadata" (list $ $component) | nindent 2 }}
+---
+apiVersion: v1
+kind: ServiceAccount
+metadata: {{- $metadata }}
+automountServiceAccountToken: false
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {{- $metadata }}
+rules:
+  {{- if eq $component "peer" }}
+  # The peers create the Secrets, so that no upgrade, rollback or sync of the chart can reset them.
+  # Kubernetes cannot limit this verb to certain names.
+  - {apiGroups: [""], resources: [secrets], verbs: [create]}
+  - apiGroups: [""]
+    resources: [secrets]
+    resourceNames: [{{ $name }}-mesh, {{ $name }}-worker-token, {{ $name }}-scaler-token]
+    verbs: [get, patch]
+  {{- else }}
+  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-mesh], verbs: [get]}
+  {{- end }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {{- $metadata }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ $name }}-{{ $component }}}
+subjects:
+  - {kind: ServiceAccount, name: {{ $name }}-{{ $component }}, namespace: {{ $.Release.Namespace | quote }}}
+{{- end }}

@@ -1,0 +1,8 @@
+apiVersion: v1
+kind: ConfigMap
+metadata: {{- include "mesh.metadata" (list . "config") | nindent 2 }}
+data:
+  mesh.toml: |
+    {{- include "mesh.peerConfig" . | nindent 4 }}
+  gateway.toml: |
+    {{- include "mesh.toml" (dict "agents" list "recording" 0 "monitor" "0.0.0.0:7402") | nindent 4 }}

@@ -1,0 +1,111 @@
+"""The part of bootstrapping that needs a running peer: its appointments, and the mesh's tokens.
+
+Nothing here forces a change. Where a quorum is lost, the commands refuse, and the steps wait until
+an operator has recovered the mesh.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from mesh.bootstrap.commands import run_command
+from mesh.bootstrap.preparation import synchronise
+from mesh.bootstrap.record import Host, changing_record
+from mesh.bootstrap.store import NotYet, Store
+from mesh.storage.folder import MeshFolder
+from mesh.storage.keys import create_key, load_key
+
+TOKEN_LIFE = "3650d"  # noqa: S105 - a duration
+
+
+def token_commands(for_workers: bool, for_scaler: bool) -> dict[str, Sequence[str]]:
+    """Return the commands that create the wanted tokens, by their names in the store."""
+    commands: dict[str, Sequence[str]] = {}
+    if for_workers:
+        commands["worker-token"] = ("invite", "--workers", "--valid", TOKEN_LIFE)
+    if for_scaler:
+        rights = ("--read-only", "--expires", TOKEN_LIFE)
+        commands["scaler-token"] = ("token", "create", "autoscaler", *rights)
+    return commands
+
+
+class Maintenance:
+    """Does for one peer what an operator would do after it has joined."""
+
+    def __init__(
+        self,
+        folder: MeshFolder,
+        store: Store,
+        root_key: Path,
+        tokens: Mapping[str, Sequence[str]],
+        report: Callable[[str, str], None],
+    ) -> None:
+        """Take where to keep a copy of the root key, and what to call with each finished step."""
+        self._folder, self._store, self._root_key = folder, store, root_key
+        self._tokens, self._report = tokens, report
+        self._unstored: dict[str, dict[str, Any]] = {}
+        """New tokens. They are kept so that a failing store does not cost a token per attempt."""
+
+    def run_once(self) -> None:
+        """Do whatever is still missing. Raise a `MeshError` if something has to be repeated."""
+        names = [entry.name for entry in self._folder.peers()]
+        if len(names) != 1:
+            raise NotYet(f"{self._folder.path} needs one peer: run `mesh bootstrap prepare` first")
+        (name,) = names
+        record = synchronise(self._folder, self._store, name)
+        self._copy_root_key(record.root_key)
+        if name not in record.hosts:
+            raise NotYet(f"{name} is not recorded: run `mesh bootstrap prepare` with --door first")
+        if self._folder.peer_folder(name).running_pid() is None:
+            raise NotYet(f"{name} is not running")
+        host = record.hosts[name]
+        if not host.is_appointed:
+            self._appoint(host)
+            with changing_record(self._store) as record:
+                if record.hosts.get(name) == host:
+                    record.hosts[name] = Host(host.seed, host.issuers, is_appointed=True)
+            self._report("appointed", name)
+        for token, command in self._tokens.items():
+            self._publish(token, command)
+
+    def _copy_root_key(self, key: bytes) -> None:
+        if self._root_key.exists():
+            if load_key(self._root_key, "root-key") == key:
+                return
+            # It may be the only copy of a key that an operator has just rotated in this place.
+            count = len(list(self._root_key.parent.iterdir()))
+            self._root_key.rename(f"{self._root_key}.{count}.replaced")
+        create_key(self._root_key, "root-key", key)
+
+    def _appoint(self, host: Host) -> None:
+        """Make the peer an elector and an issuer in place of its predecessors, and revoke those."""
+        me = host.seed.id
+        electors = self._ids("electors")
+        lost = [peer for peer in host.replaces if peer in electors]
+        if me not in electors:
+            self._as_root("electors", *(("replace", lost.pop()) if lost else ("add",)), me)
+        if lost:
+            self._as_root("electors", "remove", *lost)
+        if me not in self._ids("issuer"):
+            self._as_root("issuer", "add", me)
+        for peer in host.replaces:
+            self._as_root("revoke", peer, "--member-only", "--reason", "its volume was replaced")
+            self._report("revoked", peer)
+
+    def _ids(self, group: str) -> list[str]:
+        return [row["id"] for row in run_command(self._folder, group, "ls")]
+
+    def _as_root(self, *words: str) -> None:
+        run_command(self._folder, *words, "--root-key", str(self._root_key))
+
+    def _publish(self, name: str, command: Sequence[str]) -> None:
+        stored = self._store.read(name)
+        if stored is None:
+            if name not in self._unstored:
+                (self._unstored[name],) = run_command(self._folder, *command)
+            if not self._store.write(name, self._unstored[name]["token"].encode(), None):
+                raise NotYet(f"another peer created the {name} at the same time")
+            self._report("published", name)
+        elif (mine := self._unstored.get(name)) and mine["token"].encode() != stored.value:
+            run_command(self._folder, "token", "revoke", mine["id"])
+        self._unstored.pop(name, None)

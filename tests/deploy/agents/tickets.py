@@ -1,0 +1,12 @@
+"""An agent whose results show whether a task ran again."""
+
+import uuid
+
+from mesh import Agent
+
+agent = Agent("tickets")
+
+
+@agent.skill
+def ticket() -> str:
+    return uuid.uuid4().hex
