@@ -81,6 +81,8 @@ def join_and_work(folder, first, second):
             assert there.blobs.get(here.blobs.put(data)) == data
         bert.cli("renew")
         until(lambda: all(it["copies"] == 2 for it in bert.cli("partitions").rows), "copies", 90)
+        findings = bert.cli("doctor", expect=None).rows
+        assert not [it for it in findings if "problem" in it.values() and it["check"] != "disk"]
 
 
 @pytest.mark.slow

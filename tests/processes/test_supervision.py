@@ -76,6 +76,18 @@ def test_a_peer_exports_every_metric_that_the_rules_and_the_dashboard_use(tmp_pa
         assert used <= set(re.findall(r"\bmesh_\w+", metrics))
 
 
+def test_a_backlog_and_a_worker_token_show_in_the_metrics(tmp_path):
+    mesh = created(tmp_path)
+    with served(mesh) as (_, get), mesh.client() as client:
+        mesh.cli("invite", "--workers", "--name", "fleet")
+        client.submit_many("sleep", [{"seconds": 600}] * 3)
+        for sample in (
+            'mesh_backlog_tasks{peer="peer-1",skill="sleep"} 3',
+            'mesh_worker_token_expiry_timestamp_seconds{peer="peer-1",token="fleet"}',
+        ):
+            until(lambda sample=sample: sample in get("/metrics")[1], sample)
+
+
 def test_a_drained_peer_is_live_but_not_ready(tmp_path):
     mesh = created(tmp_path)
     with served(mesh) as (process, get):
