@@ -281,6 +281,8 @@ MESH = Group(
         "Monitoring and diagnosis": {
             "ui": Verb("ui:ui"),
             "partitions": Verb("partitions:partitions"),
+            "workers": Verb("fleet:workers", remote=True),
+            "backlog": Verb("fleet:backlog", remote=True),
             "top": Verb("top:top"),
             "logs": Verb("logs:logs"),
             "trace": Verb("trace:trace"),

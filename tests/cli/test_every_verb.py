@@ -17,6 +17,7 @@ FAILED = 1
 
 ASKING: dict[str, list[str]] = {
     "peers": [], "reload": ["peer-1"], "invite": [], "top": ["--once"], "mcp": [],
+    "workers": [], "backlog": [],
     "partitions": [], "recover": [], "upgrade status": [], "upgrade finalize": [],
     "call": ["echo", "text=x"], "submit": ["echo", "text=x"], "map": ["echo", "inputs.jsonl"],
     "tasks": [], "task": ["abcdefghij"], "cancel": ["abcdefghij"], "why": ["abcdefghij"],

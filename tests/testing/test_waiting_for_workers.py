@@ -141,6 +141,8 @@ def test_waiting_calls_move_to_the_version_that_comes_back_which_may_stop_waitin
         assert backlog(mesh.client)["render"]["queued"] == len(pinned)
         deploy(None)
         assert refusal(mesh.client.call, "render", frame=1) == "UnknownSkill"
+        deploy("1")
+        assert {call.result() for call in pinned} == {"1"}
 
 
 def test_more_skills_than_one_answer_holds_are_counted_once(monkeypatch):
