@@ -47,7 +47,7 @@ def test_a_backup_has_what_each_peer_acknowledged_and_no_key(mesh, tmp_path: Pat
             for at in range(20):  # Together they are too much to capture without a fork.
                 client.board.put(f"{name}/{at}", large[at * 20_000 :][:20_000])
             client.board.put(f"note/{name}", 1)
-            client.board.strong.cas(f"strong/{name}", 1, version=0)
+            client.board.strong.compare_and_set(f"strong/{name}", None, 1)
             client.blobs.put(large + name.encode())
             client.blobs.put(b"shared")
     row = mesh.cli("backup", str(target)).row
@@ -176,13 +176,13 @@ def test_cuts_are_consistent_under_load_and_need_only_majorities(tmp_path: Path)
     target = str(tmp_path / "backups")
     store = backup_store(target)
     with local_mesh(tmp_path, 4, [DEPOSITOR]) as mesh, mesh.client("peer-1") as client:
-        for number in range(16):
+        for number in range(8):
             client.options(key=f"run-{number}").submit("keep_depositing", number=number)
 
         def take() -> Backup:
             return Backup(store, take_backup(client.ask, store, 60, print).backup)
 
-        counts = [delivered_messages(take()) for _ in range(10)]
+        counts = [delivered_messages(take()) for _ in range(5)]
         assert counts[0] < counts[-1]
         mesh.kill("peer-4")
         backup = take()

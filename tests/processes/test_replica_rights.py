@@ -56,6 +56,8 @@ def test_a_peer_without_the_right_works_and_another_gives_it_up(
     shown = finish(start_cli("peers", "--dir", str(anna.path))).out
     assert "bert: may not hold replicas" in shown
     assert "may not hold replicas" in bert.cli("recover", expect=FAILED).err
+    assert "another host" in bert.cli("backup", str(bert.path / "backups"), expect=FAILED).err
+    assert "bert" in anna.cli("backup", str(anna.path / "backups")).row["peers"]
     assert anna.cli("recover").row["recovered"] == []
 
     anna.cli("renew", "--no-replicas", expect=USAGE)
