@@ -2,9 +2,11 @@
 
 import os
 import signal
+from functools import partial
 
 import psutil
 import pytest
+import trio
 from msgspec.structs import replace
 
 from mesh import Client
@@ -13,9 +15,11 @@ from mesh.local.exit_statuses import NEEDS_REPAIR
 from mesh.runtime.access.token_text import text_of
 from mesh.runtime.access.worker_token import read_token
 from mesh.runtime.remote.wire import SILENT_BEATS
+from mesh.runtime.transport.address import Address
 from protocols.identity import Ed25519Keyring
 from tests.processes.fleet import first_line, invite, started, working
 from tests.processes.rig import PATIENCE_S, finish, local_mesh, until
+from tests.processes.test_far_hosts import proxy
 
 
 @pytest.fixture(scope="module")
@@ -129,9 +133,9 @@ def test_what_a_restart_cannot_fix_ends_the_worker(mesh, token, tmp_path):
 
 @pytest.mark.slow
 def test_crashed_and_stuck_handlers_are_replaced(client, token, tmp_path):
-    with working(token), working(token), working(token):
+    with working(token), working(token), working(token):  # One is left while two restart.
         with pytest.raises(TaskFailed, match="ended with status 7"):
-            client.submit("crash").result(PATIENCE_S)
+            client.submit("die").result(PATIENCE_S)
         task = client.submit("held", folder=str(tmp_path))
         (pid,) = began(tmp_path)
         task.cancel()
@@ -196,3 +200,25 @@ def test_an_agents_memory_limit_holds(client, token, tmp_path):
         first_line(worker)
         with pytest.raises(TaskFailed, match="OutOfMemory"):
             client.call("fill")
+
+
+@pytest.mark.slow
+async def test_a_worker_can_be_far_away_behind_a_mapped_port(mesh, client, token, nursery):
+    forward = partial(proxy, Address.parse(mesh.door("peer-1")).port)
+    (listener,) = await nursery.start(partial(trio.serve_tcp, forward, 0, host="127.0.0.1"))
+    mapped = f"127.0.0.1:{listener.socket.getsockname()[1]}"
+
+    def work():
+        with working(replace(read_token(token), doors=()).text(), "--connect", mapped):
+            assert client.call("double", text="x" * 700_000) == "x" * 1_400_000
+
+    await trio.to_thread.run_sync(work)
+
+
+@pytest.mark.slow
+def test_a_worker_replays_a_run_that_is_moved_to_its_version(client, token):
+    with working(token):
+        run = client.submit("parked@1")
+        until(lambda: client.move("parked", "2")["moved"] == [run.id], "the run to be moved")
+        client.send(run.id, "go", "done")
+        assert run.result(PATIENCE_S) == "done"

@@ -37,7 +37,7 @@ def hold_interpreter(ctx: Context, seconds: int) -> int:
 
 
 @agent.skill(retries=1)
-def crash() -> None:
+def die() -> None:
     os._exit(7)
 
 
@@ -80,3 +80,11 @@ async def tour(ctx: Context) -> list:
 async def tally(ctx: Context, key: str) -> int:
     await ctx.memory.append("calls", 1)
     return len(await ctx.memory.tail("calls", 10))
+
+
+async def parked(ctx: Context) -> str:
+    return await ctx.receive("go")
+
+
+for version in ("1", "2"):
+    agent.workflow(version=version)(parked)
