@@ -12,6 +12,7 @@ from mesh.backup import format as layout
 from mesh.backup.format import BackupError
 from mesh.local.errors import MeshError, Refused
 from mesh.runtime.backups.descriptions import LENGTH_BYTES, NO_ANSWER, Cut, Source, SpoolStatus
+from protocols.backups import PIECE_BYTES
 from protocols.partitions.store import Row
 
 T = TypeVar("T")
@@ -32,6 +33,7 @@ class LiveCut:
         self.cut = msgspec.convert(ask("backup.cut", None), Cut)
         self._kept_at = time.monotonic()
         self._sections: dict[bytes, dict[str, tuple[int, int]]] = {}
+        self._last_pieces: dict[bytes, tuple[int, bytes]] = {}
 
     def wait_until_spooled(self) -> None:
         """Wait until every peer has confirmed its leaderships and copied its state."""
@@ -57,7 +59,7 @@ class LiveCut:
             if size > layout.PART_LIMIT:
                 raise _unreadable(source, "a page is too large")
             while len(buffer) < size:
-                piece = self._read(source, "read", offset)[: end - offset]
+                piece = self._spool_from(source, offset)[: end - offset]
                 if not piece:
                     raise _unreadable(source, "it ends early")
                 buffer.extend(piece)
@@ -85,6 +87,13 @@ class LiveCut:
         """Tell the peers to delete their spools, which they would otherwise do after a while."""
         with contextlib.suppress(MeshError, TimeoutError):
             self._ask("backup.end", {"cut": self.cut.cut})
+
+    def _spool_from(self, source: Source, offset: int) -> bytes:
+        """Return the rest of a piece. Small sections share one, which is fetched only once."""
+        start, last = offset - offset % PIECE_BYTES, self._last_pieces.get(source.peer)
+        if last is None or last[0] != start:
+            last = self._last_pieces[source.peer] = (start, self._read(source, "read", start))
+        return last[1][offset - start :]
 
     def _status(self, source: Source) -> SpoolStatus:
         return _decoded(source, self._read(source, "status"), SpoolStatus)

@@ -160,10 +160,10 @@ def _list(target: str, as_json: bool) -> None:
 
 
 def _row_of(manifest: "Manifest") -> dict[str, Any]:
-    taken = datetime.fromtimestamp(manifest.started_wall_ns / 1e9, UTC)
+    taken = datetime.fromtimestamp(manifest.started_wall_ns // 10**9, UTC)
     return {
         "backup": manifest.backup,
-        "taken": taken.isoformat(timespec="milliseconds").replace("+00:00", "Z"),
+        "taken": taken.isoformat(),
         "seconds": round((manifest.ended_wall_ns - manifest.started_wall_ns) / 1e9, 3),
         "bytes": sum(part.size for parts in manifest.sections.values() for part in parts),
         "mesh": manifest.mesh,

@@ -45,7 +45,7 @@ def test_a_backup_has_what_each_peer_acknowledged_and_no_key(mesh, tmp_path: Pat
         with mesh.client(name) as client:
             tasks += [client.submit("await_word").id for _ in range(5)]
             for at in range(20):  # Together they are too much to capture without a fork.
-                client.board.put(f"{name}/{at}", large[at * 20_000 :][:20_000])
+                client.board.put(f"{name}/{at}", random.Random(name + str(at)).randbytes(30_000))
             client.board.put(f"note/{name}", 1)
             client.board.strong.compare_and_set(f"strong/{name}", None, 1)
             client.blobs.put(large + name.encode())
@@ -87,6 +87,7 @@ def test_what_changes_after_the_cut_is_not_in_the_backup(mesh, tmp_path: Path) -
 def test_an_interrupted_backup_leaves_nothing_and_lost_replies_do_no_harm(mesh, tmp_path) -> None:
     store, reads = backup_store(str(tmp_path)), itertools.count()
     with mesh.client() as client:
+        client.blobs.put(b"read after the partitions")
 
         def ask(verb, arguments):
             if verb == "backup.read" and next(reads) % 2:
