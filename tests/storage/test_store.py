@@ -61,8 +61,8 @@ def test_the_store_of_another_peer_or_a_newer_release_is_refused(path: Path) -> 
     with pytest.raises(ConfigurationError, match="is the partition store of peer"):
         StoreWriter(path, MESH, b"q" * 32)
     with contextlib.closing(sqlite3.connect(path, isolation_level=None)) as connection:
-        connection.execute("UPDATE meta SET value = 6 WHERE key = 'version'")
-    with pytest.raises(ConfigurationError, match="has version 6, and this release knows up to 5"):
+        connection.execute("UPDATE meta SET value = 7 WHERE key = 'version'")
+    with pytest.raises(ConfigurationError, match="has version 7, and this release knows up to 6"):
         StoreWriter(path, MESH, PEER)
 
 

@@ -71,7 +71,7 @@ def test_a_store_of_version_1_opens_whole(tmp_path, monkeypatch):
     query(path, "UPDATE meta SET value = 1 WHERE key = 'version'")
     with contextlib.closing(OpenedStore(path)) as store:
         assert rows_of(store, 1) == ROWS
-    assert query(path, "SELECT value FROM meta WHERE key = 'version'") == [(5,)]
+    assert query(path, "SELECT value FROM meta WHERE key = 'version'") == [(6,)]
 
 
 def test_nothing_is_written_after_a_statement_could_not_be_made(path, monkeypatch):
