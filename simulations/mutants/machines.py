@@ -12,8 +12,7 @@ from mesh.core import offers
 from mesh.core.admission import Admission
 from mesh.core.gate import Gate
 from protocols.auction import issuer
-from protocols.auction.candidates import Candidates
-from protocols.auction.supply import Grants
+from protocols.auction.supply import Grants, Supply
 from protocols.gossip import gossip, members
 from protocols.gossip.anti_entropy import AntiEntropy
 from protocols.gossip.members import Merge, Roster
@@ -348,8 +347,8 @@ MACHINE_MUTANTS = (
     ),
     Mutant(
         "labels are not asked for",
-        lambda: patch.object(Candidates, "has", lambda self, peer, requires: True),
-        ("everyday",),
+        lambda: patch.object(Supply, "labels_of", lambda *_: ("eu", "gpu")),
+        ("workers",),
     ),
     Mutant(
         "suspects of poison run beside each other",

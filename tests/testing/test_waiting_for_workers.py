@@ -161,6 +161,14 @@ def test_more_skills_than_one_answer_holds_are_counted_once(monkeypatch):
         assert refusal(mesh.client.call, "z") == "UnknownSkill"
 
 
+def test_a_call_waits_for_a_label_that_no_worker_has_yet():
+    with LocalMesh(agents=[release()]) as mesh:
+        call = mesh.client.options(requires="gpu").submit("render", frame=1)
+        assert "the label gpu" in mesh.client.task(call.id)["waits_for"]
+        assert refusal(mesh.client.options(requires="gpu").call, "plain") == "MissingLabel"
+        call.cancel()
+
+
 def test_a_token_sees_the_backlog_of_its_own_skills_only():
     with LocalMesh(agents=[release()], takes=5) as mesh:
         mesh.client.submit("render", frame=1)

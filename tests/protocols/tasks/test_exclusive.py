@@ -44,6 +44,15 @@ def test_an_exclusive_task_runs_under_a_token() -> None:
     assert made.ledger.lease("tasks/invoices") is None, "given back"
 
 
+def test_the_lease_of_a_lost_remote_worker_runs_out_before_the_next_attempt() -> None:
+    made = mesh()
+    made["b"].run = made["c"].run = failing("lost")
+    made["a"].submit(spec(exclusive="k", retries=0))
+    made.run(LEASE_NS - LEASE_MARGIN_NS)
+    assert len(started(made)) == 1
+    made.run_until(lambda: len(started(made)) == 2)
+
+
 def test_a_task_that_is_not_exclusive_asks_no_log() -> None:
     made = mesh()
     made["a"].submit(spec())
