@@ -113,6 +113,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--seconds", type=_positive, default=300, help="for how long faults begin in a plan (300)")
     add("--rate", type=_positive, default=3, help="operations a second (3)")
     add("--backlog", type=int, default=0, metavar="N", help="tasks that wait meanwhile (none)")
+    add("--workers", type=int, default=20, metavar="N", help="in the plan maintenance (20)")
     add("--patience", type=_positive, default=180, help="seconds to wait without progress (180)")
     add(
         "--no-shared-keys",

@@ -27,6 +27,7 @@ LEAST_TRIES = 10
 ISSUER_FILES = ("issuer.key", "issuer.credential")
 SAFE = SCRATCH / "safe"
 """Where the operator keeps the root key and a copy of the issuer's."""
+ROOT_KEY = SAFE / "root.key"
 
 
 class Stuck(Exception):
@@ -39,13 +40,17 @@ class Cluster:
     Attributes:
         hosts: all that there ever were, the founder first.
         patience_s: how long anybody waits for something that the mesh must do.
+        release: what new hosts install; see `Host.release`.
     """
+
+    runs_agents = True
 
     def __init__(
         self, run: Path, recorder: Recorder, patience_s: float, settings: list[str]
     ) -> None:
         self.hosts: list[Host] = []
         self.patience_s = patience_s
+        self.release: dict[str, str] = {}
         self._run, self._recorder, self._settings = run, recorder, settings
         add_switch(SWITCH)
 
@@ -76,9 +81,8 @@ class Cluster:
     def grow(self) -> None:
         """Adds new hosts until the cluster has its full size."""
         inviter, newcomers = self.having("up")[0], []
-        self._restore_issuer(inviter)
         while len(self.members) < SIZE:
-            token = json.loads(self._insist(inviter, "invite"))["token"]
+            token = json.loads(self._invite(inviter))["token"]
             newcomers.append(host := self._add_host())
             try:
                 self._insist(host, "join", token, "--name", host.name)
@@ -87,10 +91,14 @@ class Cluster:
                 raise
         self.start(newcomers)
 
+    def _invite(self, inviter: Host) -> str:
+        self._restore_issuer(inviter)
+        return self._insist(inviter, "invite")
+
     def revoke(self, host: Host, at: Host, insist: bool = True) -> bool:
         """Runs `mesh revoke`, and returns whether the mesh agreed."""
         self._restore_issuer(at)
-        words = ("revoke", host.id, "--root-key", str(SAFE / "root.key"))
+        words = ("revoke", host.id, "--root-key", str(ROOT_KEY))
         return bool(self._insist(at, *words)) if insist else self._command(at, *words)[0]
 
     def retire(self, host: Host, insist: bool = True) -> None:
@@ -123,8 +131,10 @@ class Cluster:
         return ""
 
     def _add_host(self) -> Host:
-        self.hosts.append(Host(self._run, len(self.hosts) + 1, self._settings))
-        return self.hosts[-1]
+        host = Host(self._run, len(self.hosts) + 1, self._settings, self.runs_agents)
+        host.release = self.release
+        self.hosts.append(host)
+        return host
 
     def _remove(self, host: Host) -> None:
         host.state = "gone"

@@ -18,8 +18,18 @@ from tests.torture.sandbox import SCRATCH
 SWITCH = "switch"
 PORTS = (7400, 7401)
 DRAIN_S = 5
+SUBNET = "10.88.0"
 HOSTS_LIMIT = 254
 """The addresses of the subnet, none of which is used twice."""
+
+
+def command_in(name: str, *words: str) -> list[str]:
+    """A command of `mesh` in a machine's network namespace."""
+    return ["nsenter", f"--net=/run/netns/{name}", sys.executable, "-P", "-m", "mesh.cli", *words]
+
+
+def plug(name: str, state: Literal["up", "down"]) -> None:
+    ip("-n", SWITCH, "link", "set", f"to-{name}", state)
 
 
 class Host:
@@ -29,12 +39,16 @@ class Host:
         state: what was last done to it. A host that is "gone" never comes back.
         folder: its mesh folder, on its own disk.
         socket: the local socket of its peer, once that has started.
+        release: the environment in which `mesh` is the release that is installed here.
     """
 
-    def __init__(self, run: Path, number: int, settings: list[str]) -> None:
+    def __init__(
+        self, run: Path, number: int, settings: list[str], runs_agents: bool = True
+    ) -> None:
         assert number <= HOSTS_LIMIT, "the subnet has no address left: make the run shorter"
         self.name = f"h{number}"
-        self.address = f"10.88.0.{number}"
+        self.address = f"{SUBNET}.{number}"
+        self.release: dict[str, str] = {}
         self.state: Literal["down", "up", "paused", "gone"] = "down"
         self.id = self.socket = ""
         self.process: subprocess.Popen[bytes] | None = None
@@ -44,36 +58,39 @@ class Host:
         self._card = SCRATCH / f"{self.name}.json"
         self.disk = Disk(self._image, SCRATCH / "disks" / self.name)
         self.folder = self.disk.path / "mesh"
-        add_host(self.name, self.address, SWITCH, self._port)
-        lines = [
+        add_host(self.name, self.address, SWITCH, f"to-{self.name}")
+        self._settings = [
             f'dir = "{self.folder}"',
-            f"agents = [{json.dumps(str(run / 'agents.py'))}]",
+            f"agents = [{json.dumps(str(run / 'agents.py'))}]" if runs_agents else "",
             f"drain = {DRAIN_S}",
             *settings,
-            f'[listen]\nhost = "{self.address}"\ndoor = {PORTS[0]}\ndata = {PORTS[1]}\n',
         ]
-        (self._evidence / "mesh.toml").write_text("\n".join(lines))
-
-    @property
-    def _port(self) -> str:
-        return f"to-{self.name}"
 
     # The command line.
 
     def run(self, *words: str, timeout_s: float) -> "subprocess.CompletedProcess[str]":
         """Runs a command of `mesh` with --json. One that hangs gets the status of a timeout."""
-        command = self._command(*words, "--dir", str(self.folder), "--json")
+        command = command_in(self.name, *words, "--dir", str(self.folder), "--json")
         try:
             return subprocess.run(
-                command, capture_output=True, text=True, timeout=timeout_s, check=False
+                command,
+                capture_output=True,
+                text=True,
+                timeout=timeout_s,
+                check=False,
+                env=os.environ | self.release,
             )
         except subprocess.TimeoutExpired:
             return subprocess.CompletedProcess(command, 4, "", f"no end after {timeout_s:g} s")
 
     def launch(self) -> None:
-        command = self._command("serve", "--config", str(self._evidence / "mesh.toml"))
+        listen = f'[listen]\nhost = "{self.address}"\ndoor = {PORTS[0]}\ndata = {PORTS[1]}\n'
+        (self._evidence / "mesh.toml").write_text("\n".join([*self._settings, listen]))
+        command = command_in(self.name, "serve", "--config", str(self._evidence / "mesh.toml"))
         with self._card.open("w") as out, (self._evidence / "stderr.log").open("a") as errors:
-            self.process = subprocess.Popen(command, stdout=out, stderr=errors)
+            self.process = subprocess.Popen(
+                command, stdout=out, stderr=errors, env=os.environ | self.release
+            )
 
     def wait_until_up(self, timeout_s: float) -> bool:
         """Waits for the line that `mesh serve` prints once its peer is up."""
@@ -90,9 +107,6 @@ class Host:
         """The exit status of its peer, and the end of what that wrote."""
         written = (self._evidence / "stderr.log").read_text(errors="replace")
         return f"exit status {self.process.poll()}; {written[-400:].strip()}"
-
-    def _command(self, *words: str) -> list[str]:
-        return ["nsenter", f"--net={self._namespace}", sys.executable, "-m", "mesh.cli", *words]
 
     # Processes.
 
@@ -119,7 +133,12 @@ class Host:
     # The network.
 
     def set_cable(self, state: Literal["up", "down"]) -> None:
-        ip("-n", SWITCH, "link", "set", self._port, state)
+        plug(self.name, state)
+
+    def move_to(self, address: str) -> None:
+        self.address = address
+        ip("-n", self.name, "addr", "flush", "dev", INTERFACE)
+        ip("-n", self.name, "addr", "add", f"{address}/24", "dev", INTERFACE)
 
     def lose_packets_to(self, other: "Host") -> None:
         lose_packets(self.name, other.address)

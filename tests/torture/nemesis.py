@@ -36,6 +36,8 @@ STOPS = ("stop_two", "rolling_restart", "reboot_all", "reboot_and_lose_one")
 POWER = ("power_cut_one", "power_cut_all")
 MEMBERSHIP = ("replace_host", "revoke_lost_host", "revoke_running_hosts", "scale_in")
 FAULTS = (*CRASHES, *PAUSES, *NETWORK, *STOPS, *POWER, *MEMBERSHIP)
+MAINTENANCE = ("upgrade", "move_all", "replace_host", "far_host", "disturb_workers", "back_up")
+"""These are methods of `maintenance.Maintenance`."""
 OPENINGS = ("lose_newest", "power_cut_all")
 PLANS = {
     "calm": Plan("no faults, and each key is used at one peer", shares_keys=False),
@@ -47,7 +49,11 @@ PLANS = {
     "reboots": Plan("orderly stops and reboots, after which one host may stay away", STOPS),
     "power": Plan("power cuts of one host and of all at once", POWER),
     "membership": Plan("hosts are lost, revoked, drained and replaced", MEMBERSHIP),
-    "everything": Plan("all of the faults", FAULTS, OPENINGS),
+    "everything": Plan("all of the faults above", FAULTS, OPENINGS),
+    "maintenance": Plan(
+        "upgrades, moves, a far host and a restore, with all agents on workers",
+        (*MAINTENANCE, "kill_one", "pause_one", "split"),
+    ),
 }
 
 
@@ -76,6 +82,9 @@ class Nemesis:
                 self._strike(deck.pop())
             self._cluster.restart_crashed()
             self._wait(2, 6)
+
+    def close(self, rate: float) -> None:
+        """Does what the plan ends with, which is nothing for most plans."""
 
     def _strike(self, fault: str) -> None:
         self._cluster.note("fault", detail=fault)

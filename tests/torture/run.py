@@ -18,6 +18,7 @@ from tests.torture import agents
 from tests.torture.backlog import Backlog
 from tests.torture.cluster import Cluster, Stuck
 from tests.torture.history import Event, Record, Recorder
+from tests.torture.maintenance import MaintainedCluster, Maintenance
 from tests.torture.nemesis import Nemesis, plan_named
 from tests.torture.sandbox import SCRATCH
 from tests.torture.workload import Workload
@@ -38,6 +39,7 @@ class Settings(msgspec.Struct, frozen=True):
     shares_keys: bool
     peer_settings: list[str]
     backlog: int
+    workers: int
 
 
 class Progress(Recorder):
@@ -68,10 +70,12 @@ def run(folder: Path) -> None:
     plan, progress = plan_named(settings.plan), Progress(folder)
     shutil.copy(agents.__file__, folder)
     os.environ["XDG_RUNTIME_DIR"] = str(SCRATCH)
-    cluster = Cluster(folder, progress, settings.patience, settings.peer_settings)
+    is_maintenance = settings.plan == "maintenance"
+    given = (folder, progress, settings.patience, settings.peer_settings)
+    cluster = MaintainedCluster(*given, settings.workers) if is_maintenance else Cluster(*given)
     shares_keys = plan.shares_keys and settings.shares_keys
     workload = Workload(folder, cluster, progress, settings.seed, shares_keys)
-    nemesis = Nemesis(cluster, workload, settings.seed)
+    nemesis = (Maintenance if is_maintenance else Nemesis)(cluster, workload, settings.seed)
     backlog = Backlog(cluster, settings.backlog, settings.seed)
     threading.Thread(target=progress.keep_counting, args=(workload,), daemon=True).start()
 
@@ -86,6 +90,7 @@ def run(folder: Path) -> None:
         nemesis.open_with(plan)
         workload.add_schedule()
         nemesis.carry_out(plan, settings.seconds)
+        nemesis.close(settings.rate)
     cluster.heal()
     with contextlib.suppress(Stuck):
         cluster.restart_crashed()

@@ -7,7 +7,8 @@ import pytest
 
 from tests.torture.__main__ import main
 from tests.torture.history import HISTORY, LEDGER, Event, Execution
-from tests.torture.nemesis import FAULTS, OPENINGS, Nemesis
+from tests.torture.maintenance import Maintenance
+from tests.torture.nemesis import FAULTS, MAINTENANCE, OPENINGS, Nemesis
 from tests.torture.run import SETTINGS
 from tests.torture.test_checker import ACCEPTED, DONE, ended, ran
 
@@ -75,3 +76,4 @@ def test_bad_arguments_are_explained(capsys, arguments, complaint):
 
 def test_every_fault_that_a_plan_names_exists():
     assert [fault for fault in (*FAULTS, *OPENINGS) if not hasattr(Nemesis, fault)] == []
+    assert [fault for fault in MAINTENANCE if not hasattr(Maintenance, fault)] == []

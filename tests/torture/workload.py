@@ -53,6 +53,7 @@ class Workload:
         return sum(thread.is_alive() for thread in self._threads)
 
     def start(self, rate: float) -> None:
+        self._stopping.clear()
         self._generator = self._spawn("", self._generate, rate)
 
     def add_schedule(self) -> None:
@@ -69,6 +70,13 @@ class Workload:
                     self._cluster.note("no service", detail=f"no schedule was added: {error}")
                     raise Stuck(str(error)) from error
                 time.sleep(1)
+
+    def remove_schedule(self) -> None:
+        """Removes the schedule after `settle`, and waits until its runs have ended."""
+        with Client(address=self._cluster.having("up")[0].socket) as client:
+            client.unschedule("tick")
+            self._first_tick = None
+            self._eventually(lambda: all(t["state"] in ENDED for t in client.tasks(skill="tick")))
 
     def burst(self) -> None:
         """Submits tasks that are due later at all hosts, and returns right after the replies."""
