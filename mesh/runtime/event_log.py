@@ -39,7 +39,6 @@ from protocols.partitions.events import (
     RouteChanged,
 )
 from protocols.partitions.routes import peer_of
-from protocols.tasks.events import RosterReceived
 from protocols.reloads import ReloadReceived
 from protocols.signals import CredentialRenewed
 from protocols.tasks.events import (
@@ -55,6 +54,7 @@ from protocols.tasks.events import (
     PartsRead,
     QuestionsListed,
     RegisterSwapped,
+    RosterReceived,
     RunAnswered,
     Settled,
     StepAnswered,

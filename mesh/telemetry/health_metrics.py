@@ -12,7 +12,7 @@ from typing import Any
 
 from prometheus_client.core import Metric
 
-from protocols.voting.electorate import quorum
+from protocols.quorum import quorum
 
 Row = dict[str, Any]
 Sample = tuple[str, dict[str, str], float]

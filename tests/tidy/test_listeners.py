@@ -11,7 +11,7 @@ def kinds_looked_for(notify: ast.FunctionDef) -> set[str]:
     for node in ast.walk(notify):
         if isinstance(node, ast.MatchClass):
             kinds.add(ast.unparse(node.cls))
-        elif isinstance(node, ast.Call) and ast.unparse(node.func) == "isinstance":
+        elif isinstance(node, ast.Call) and ast.unparse(node).startswith("isinstance(event,"):
             kinds.update(ast.unparse(node.args[1]).split(" | "))
     return kinds
 

@@ -25,6 +25,7 @@ NEEDS = {
     "mesh/models/": "local-models",
     "mesh/serving.py": "ui",
     "mesh/web/": "ui",
+    "mesh/telemetry/health_metrics.py": "telemetry",
     "mesh/telemetry/otel.py": "telemetry",
     "mesh/telemetry/prometheus.py": "telemetry",
     "mesh/runtime/local_server/vectors.py": "vectors",
