@@ -5,6 +5,8 @@ credential, no invitation and no token, whether or not the backup knows of its r
 
 The files are built in the subfolder ``restoring``, and moved up when they are complete. The file
 ``mesh.json`` moves last, so no peer can start from a restore that failed or was interrupted.
+During the move the subfolder is called ``restoring.moving``. That tells the next restore that the
+keys beside it were never used, and may be deleted.
 """
 
 import contextlib
@@ -103,7 +105,10 @@ class Restore:
         make_private_folder(folder.path)
         staging = folder.path / STAGING
         with folder.locked(), refusing_unwritable(folder.path):
+            if folder.is_half_restored():
+                _undo_move(folder)
             _require_unused(folder)
+            shutil.rmtree(folder.restored, ignore_errors=True)
             shutil.rmtree(staging, ignore_errors=True)
             try:
                 new = create_mesh(staging, title)
@@ -118,7 +123,7 @@ class Restore:
                 report = self._report()
                 self._write_journal(new, place, material)
                 sync_folder(place.path)
-                _move_up(staging)
+                _move_up(staging.rename(folder.restored))
             finally:
                 shutil.rmtree(staging, ignore_errors=True)
         return report
@@ -171,6 +176,7 @@ class Restore:
             "taken": taken.isoformat(),
             "old_mesh": manifest.mesh,
             "absent": manifest.absent,
+            "missing_blobs": manifest.missing_blobs,
             "paused": self._is_paused,
             "board_keys": self._board.count_keys(),
             "board_rejected": self._board.rejected,
@@ -181,13 +187,25 @@ class Restore:
 
 
 def _require_unused(folder: MeshFolder) -> None:
-    keys = (folder.root_key, folder.root_public, folder.issuer_key)
-    for path in (folder.path / MESH_FILE, folder.path / PEERS, *keys):
+    for path in (folder.path / MESH_FILE, folder.path / PEERS, *_keys_in(folder)):
         if path.exists():
             raise ConfigurationError(
                 f"{folder.path} already has {path.name}, and a restore never overwrites a mesh or "
                 "its keys. Choose an empty folder with --dir; the restored mesh gets new keys"
             )
+
+
+def _undo_move(folder: MeshFolder) -> None:
+    """Delete what an interrupted move has left in the way. The next one replaces the rest."""
+    shutil.rmtree(folder.path / PEERS, ignore_errors=True)
+    for path in _keys_in(folder):
+        if not (folder.restored / path.name).exists():
+            path.unlink(missing_ok=True)
+    sync_folder(folder.path)
+
+
+def _keys_in(folder: MeshFolder) -> tuple[Path, ...]:
+    return folder.root_key, folder.root_public, folder.issuer_key
 
 
 def _batches(rows: Iterable[Row]) -> Iterator[tuple[Change, ...]]:
@@ -204,9 +222,11 @@ def _batches(rows: Iterable[Row]) -> Iterator[tuple[Change, ...]]:
 
 def _move_up(staging: Path) -> None:
     """Move the files one by one, because the folder itself may be a mount point."""
+    sync_folder(staging.parent)
     for path in sorted(staging.iterdir()):
         if path.name not in (MESH_FILE, LOCK_FILE):
             path.rename(staging.parent / path.name)
     sync_folder(staging.parent)
     (staging / MESH_FILE).rename(staging.parent / MESH_FILE)
     sync_folder(staging.parent)
+    shutil.rmtree(staging, ignore_errors=True)

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from mesh.backup.reader import Backup
 from mesh.core.routing import BLOBS, TASKS
+from mesh.runtime.local_server.blobs import PUT
 from mesh.storage.authorities import Authority
 from mesh.storage.blobs import BlobStore
 from protocols.blobs.records import HeldBlob, ShelvedBlob
@@ -17,7 +18,7 @@ from protocols.identity import peer_of_text
 from protocols.tasks.records import KeptTask, TasksCopiedRecorded, TasksKept
 from protocols.tasks.replication.snapshots import records_of_kept
 from protocols.trust import STATEMENTS_LIMIT
-from protocols.voting.blocks import GENESIS, STATE_EVERY
+from protocols.voting.blocks import EXCLUSIVE_PREFIX, GENESIS, STATE_EVERY
 from protocols.voting.ledger import State
 from protocols.voting.records import LogStateRecord
 from protocols.wire import Signed, encode
@@ -65,12 +66,20 @@ class LocalStores:
 
 
 def read_ledger(backup: Backup) -> State:
-    """Return the strong keys and the leases, without what concerned the old electors."""
+    """Return the strong keys and the leases, without what concerned the old electors.
+
+    The leases of tasks are marked as expired. Otherwise a suspended workflow would go on with its
+    old fencing token, which the old mesh may have used and superseded after the backup.
+    """
     try:
         old = msgspec.msgpack.decode(backup.ledger(), type=State)
-    except msgspec.MsgspecError as error:
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise backup.damaged(f"its strong keys do not decode ({error})") from None
-    return State(old.entries, old.leases, ())
+    leases = tuple(
+        (name, replace(lease, ends_ms=0) if name.startswith(EXCLUSIVE_PREFIX) else lease)
+        for name, lease in old.leases
+    )
+    return State(old.entries, leases, ())
 
 
 def log_start(ledger: State, now_ms: int) -> LogStateRecord:
@@ -90,8 +99,16 @@ def revocations(root: Authority, peers: Iterable[bytes]) -> Iterator[StatementKe
 
 
 def store_blobs(backup: Backup, store: BlobStore) -> Iterator[msgspec.Struct]:
-    """Write the blobs' files, and yield the records that describe them."""
+    """Write the blobs' files, and yield the records that describe them.
+
+    A fetched copy is normally deleted after minutes. If a peer was absent, it may be all that is
+    left of a blob that was put there, so it stays until somebody removes it.
+    """
+    holds = dict.fromkeys(r for r in records_of(backup, BLOBS) if isinstance(r, HeldBlob))
+    held = {each.blob for each in holds}
     for row in backup.blobs():
         blob, index = store.put([row.value])
         yield ShelvedBlob(blob, index.size, index.hashes)
-    yield from dict.fromkeys(r for r in records_of(backup, BLOBS) if isinstance(r, HeldBlob))
+        if backup.manifest.absent and blob not in held:
+            yield HeldBlob(blob, PUT)
+    yield from holds

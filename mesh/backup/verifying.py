@@ -3,6 +3,7 @@
 from itertools import pairwise
 
 from mesh.backup.reader import Backup
+from mesh.backup.restore_journal import read_ledger
 from mesh.core.routing import BLOBS, BOARD, TASKS
 from protocols.blobs.naming import hashes_of, name_of
 from protocols.blobs.records import ShelvedBlob
@@ -18,8 +19,7 @@ def verify(backup: Backup) -> None:
     for partition in range(backup.manifest.partitions):
         if any(one.key >= other.key for one, other in pairwise(backup.rows(partition))):
             raise backup.damaged(f"the rows of partition {partition} are out of order")
-    if not backup.ledger():
-        raise backup.damaged("the strong keys are missing")
+    read_ledger(backup)
     listed: set[bytes] = set()
     try:
         for peer in backup.manifest.peers:

@@ -94,6 +94,8 @@ def _print_report(report: dict[str, Any]) -> None:
     if report["absent"]:
         print("\nThese peers were away, so what only they had is missing:")
         print_table([{"peer": peer} for peer in report["absent"]], ["peer"])
+    if count := len(report["missing_blobs"]):
+        print(f"\nBlobs of which no peer had an intact copy are lost: {count}. --json lists them.")
     if count := report["board_rejected"]:
         print(f"\nBlackboard records without a valid signature were left out: {count}.")
     if unfinished := report["may_run_again"]:

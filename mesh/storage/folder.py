@@ -10,6 +10,7 @@
     issuer.key           signs the peers' credentials, with issuer.credential by the root
     founding             until the partitions are founded: their number, and that of replicas
     recovering           while the partitions of a copied folder are being recovered
+    restoring.moving/    the files of a restore, while they are moved into this folder
     migrating            while a folder of an earlier release is migrated
     before-partitions/   the journals as that release left them
     lock                 held while mesh.json changes
@@ -127,6 +128,7 @@ class MeshFolder:
         self.founding = self.path / "founding"
         self.recovering = self.path / "recovering"
         self.migrating = self.path / "migrating"
+        self.restored = self.path / "restoring.moving"
         self.backup = self.path / "before-partitions"
         self.roots = self.path / "roots"
         self.issuer_key = self.path / "issuer.key"
@@ -169,8 +171,17 @@ class MeshFolder:
         """Whether a mesh is in this folder."""
         return (self.path / MESH_FILE).exists()
 
+    def is_half_restored(self) -> bool:
+        """Return whether a restore has stopped while it moved its files into this folder."""
+        return (self.restored / MESH_FILE).exists() and not self.exists()
+
     def refuse_existing(self) -> None:
-        """Raise `ConfigurationError` if a mesh is in this folder."""
+        """Raise `ConfigurationError` if a mesh, or part of a restored one, is in this folder."""
+        if self.is_half_restored():
+            raise ConfigurationError(
+                f"{self.path} holds an unfinished restore: run `mesh restore` again, or choose "
+                "another folder by --dir"
+            )
         if self.exists():
             raise ConfigurationError(
                 f"{self.path} holds a mesh already: use it, or choose another folder by --dir"

@@ -16,13 +16,14 @@ from protocols.blobs.naming import hashes_of, name_of
 from protocols.blobs.records import ShelvedBlob
 from protocols.identity import text_id
 from protocols.partitions.store import Row
+from protocols.voting.ledger import Ledger
 
 MESH, HOUR_NS = b"m" * 32, 3600 * 10**9
 ROWS = [Row(b"%02d" % number, b"value") for number in range(20)]
 BLOB = ShelvedBlob(name_of(4, hashes_of(b"blob")), 4, hashes_of(b"blob"))
 SECTIONS = {
     "partition/0": ROWS,
-    "ledger": [Row(b"", b"state")],
+    "ledger": [Row(b"", Ledger().state())],
     "tasks/p": [],
     "board/p": [],
     "blobs/p": [Row(b"", encode_entries([("blobs", BLOB)]))],
@@ -78,6 +79,7 @@ def test_every_changed_truncated_or_missing_file_is_noticed(tmp_path: Path) -> N
     [
         ("partition/0", ROWS[::-1], "out of order"),
         ("ledger", [], "strong keys"),
+        ("ledger", ROWS, "strong keys"),
         ("tasks/p", ROWS, "does not decode"),
         ("contents", [Row(BLOB.blob, b"blot")], "wrong content"),
     ],

@@ -3,6 +3,7 @@
 import shutil
 import time
 from functools import partial
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -178,3 +179,30 @@ def test_only_a_limited_number_of_old_peers_is_revoked(tmp_path):
     root, limit = authorities.root(create_mesh(tmp_path, "")), restore_journal.REVOCATIONS_LIMIT
     peers = [number.to_bytes(32) for number in range(limit + 1)]
     assert len(list(restore_journal.revocations(root, peers))) == limit
+
+
+@pytest.mark.parametrize("name", ["peers", "root.pub", "mesh.json"])
+def test_a_restore_that_stops_while_it_moves_its_files_can_be_repeated(
+    saved, tmp_path, monkeypatch, name
+):
+    rename = Path.rename
+
+    def interrupted(path, target):
+        if target == tmp_path / name:
+            raise KeyboardInterrupt
+        return rename(path, target)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "rename", interrupted)
+        with pytest.raises(KeyboardInterrupt):
+            saved.restore().into(tmp_path, "first", "anna", [])
+    with pytest.raises(ConfigurationError, match="unfinished restore"):
+        create_mesh(tmp_path, "an empty mesh on top of the restored files")
+    saved.restore().into(tmp_path, "second", "bert", [])
+    assert LocalMesh(tmp_path).folder.read().name == "second"
+    assert [each.name for each in (tmp_path / "peers").iterdir()] == ["bert"]
+    assert not list(tmp_path.glob("restor*"))
+
+
+def test_the_report_names_the_blobs_that_the_backup_lacks(saved):
+    assert saved.restore(missing_blobs=["ab"]).rehearse()["missing_blobs"] == ["ab"]
