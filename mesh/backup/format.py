@@ -48,6 +48,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
         peers: The names of the peers that took part, by their ids as text.
         absent: The members that did not. What only they had is not in the backup.
         missing_blobs: The blobs in use of which no peer had an intact copy.
+        expected: The ids of the peers without which the next backup is not whole.
     """
 
     backup: str
@@ -62,6 +63,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     absent: list[str]
     sections: dict[str, list[Part]]
     missing_blobs: list[str] = []
+    expected: list[str] = []
 
     @property
     def partitions(self) -> int:

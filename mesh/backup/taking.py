@@ -10,12 +10,12 @@ from mesh.archive.stores import Store
 from mesh.backup import format as layout
 from mesh.backup.format import BackupError, Manifest
 from mesh.backup.live import Ask, LiveCut
-from mesh.backup.reader import backup_ids
+from mesh.backup.reader import Backup, backup_ids
 from mesh.backup.writer import BackupWriter, backup_id
 from mesh.core.records import decode_records, encode_entries
 from mesh.core.routing import BLOBS, BOARD, RECORD_KINDS, TASKS
 from mesh.local.errors import Refused
-from mesh.runtime.backups.descriptions import LEDGER, NO_ANSWER, Source
+from mesh.runtime.backups.descriptions import LEDGER, NO_ANSWER, Cut, Source
 from mesh.runtime.installed import installed_version
 from protocols.blobs.naming import hashes_of, name_of
 from protocols.blobs.records import HeldBlob, ShelvedBlob
@@ -23,8 +23,9 @@ from protocols.identity import text_id
 from protocols.partitions.store import Row
 
 PASSING = ("Unavailable", "Busy", NO_ANSWER)
-AGAIN_S = 2.0
-"""The longest pause between two tries. It is random, so that two backups do not keep colliding."""
+AGAIN_S, AGAIN_LIMIT_S = 2.0, 32.0
+"""The pause between two tries doubles from the first to the second, because each try holds up the
+peers' messages. It is partly random, so that two backups do not keep colliding."""
 
 
 def take_backup(ask: Ask, store: Store, wait_s: float, say: Callable[[str], None]) -> Manifest:
@@ -36,7 +37,7 @@ def take_backup(ask: Ask, store: Store, wait_s: float, say: Callable[[str], None
         StoreUnavailable: The folder or the bucket has failed.
     """
     earlier = backup_ids(store)
-    ends, said = None, ""
+    ends, said, pause_s = None, "", AGAIN_S
     while True:
         try:
             return _take_once(ask, store, earlier)
@@ -44,11 +45,12 @@ def take_backup(ask: Ask, store: Store, wait_s: float, say: Callable[[str], None
             if error.kind not in PASSING:
                 raise
             ends = ends or time.monotonic() + wait_s
-            if time.monotonic() >= ends:
+            if (left_s := ends - time.monotonic()) <= 0:
                 raise Refused("Unavailable", f"no backup was taken: {error.message}") from None
             if error.message != said:
                 say(f"trying again: {(said := error.message)}")
-        time.sleep(random.uniform(AGAIN_S / 4, AGAIN_S))
+        time.sleep(min(random.uniform(pause_s / 2, pause_s), left_s))
+        pause_s = min(2 * pause_s, AGAIN_LIMIT_S)
 
 
 def _take_once(ask: Ask, store: Store, earlier: list[str]) -> Manifest:
@@ -61,12 +63,18 @@ def _take_once(ask: Ask, store: Store, earlier: list[str]) -> Manifest:
                 f"the target has the backup {earlier[-1]} from the future, which a restore would "
                 "take for the newest. Correct this host's clock, or use another target"
             )
+        missed = _missed_peers(store, earlier, cut)
         live.wait_until_spooled()
         writer = BackupWriter(store, backup)
         try:
             generations = _add_partitions(live, writer)
             _add_machines(live, writer)
             missing_blobs = _add_blobs(live, writer)
+            with_data = [
+                text_id(each.peer)
+                for each in cut.sources
+                if each.is_trusted or writer.sections[_section(BLOBS, each)]
+            ]
             manifest = Manifest(
                 backup=backup,
                 mesh=text_id(cut.mesh),
@@ -77,15 +85,27 @@ def _take_once(ask: Ask, store: Store, earlier: list[str]) -> Manifest:
                 replicas=cut.replicas,
                 generations=generations,
                 peers={text_id(each.peer): each.name for each in cut.sources},
-                absent=cut.absent,
+                absent=sorted([*cut.absent.values(), *missed.difference(cut.absent)]),
                 sections=writer.sections,
                 missing_blobs=missing_blobs,
+                expected=sorted(missed.union(with_data)),
             )
             writer.finish(manifest)
         finally:
             with contextlib.suppress(StoreUnavailable):
                 writer.discard()
     return manifest
+
+
+def _missed_peers(store: Store, earlier: list[str], cut: Cut) -> set[str]:
+    """Return the peers that the previous backup expects in vain, even if the mesh forgot them."""
+    present = [text_id(each.peer) for each in cut.sources]
+    for backup in reversed(earlier):
+        with contextlib.suppress(BackupError):
+            manifest = Backup(store, backup).manifest
+            if manifest.mesh == text_id(cut.mesh):
+                return set(manifest.expected).difference(present, cut.departed)
+    return set()
 
 
 def _add_partitions(live: LiveCut, writer: BackupWriter) -> list[int]:

@@ -88,11 +88,27 @@ def _why_not_healthy(entry: Any) -> str:
         return f"agent {ailing['agent']} cannot work: {ailing['reason']}"
     if not own["ready"]:
         return f"{entry.name} is still loading its agents"
+    if why := why_no_elector_may_stop(own):
+        return why
     rows = ask_partitions([Path(entry.socket)])
     if not rows:
         return f"{entry.name} has not heard from the partitions"
     sick = (row for row in rows if not row["healthy"])
     return next((f"partition {row['partition']} is not healthy: {row['why']}" for row in sick), "")
+
+
+def why_no_elector_may_stop(own: dict[str, Any]) -> str:
+    """Given a peer's status, say if absent electors leave no margin above their quorum."""
+    from protocols.quorum import quorum
+
+    if own["electorate"] is None:
+        return f"{own['name']} has not heard from the electors"
+    electors = set(own["electorate"]["electors"])
+    alive = {own["id"], *(row["id"] for row in own["members"] if row["state"] == "alive")}
+    up, needed = len(electors & alive), quorum(len(electors))
+    if up == len(electors) or up > needed:
+        return ""
+    return f"only {up} of the {len(electors)} electors are up, and their quorum is {needed}"
 
 
 def _print(answer: dict[str, Any], as_json: bool) -> None:

@@ -194,6 +194,10 @@ class Gossip:
         """The names of the members in the journal, including those that stopped in good order."""
         return self._contacts.names()
 
+    def drained(self) -> list[bytes]:
+        """The latest peers that were drained. Some may have come back since."""
+        return [each.peer for each in self._drains.entries]
+
     def unmet(self) -> tuple[KnownDoor, ...]:
         """Whom this peer knew before its start, or was told of, and has not met since."""
         known = {*self._contacts.acquaintances, *self._contacts.given} - {*self._roster.members}

@@ -241,6 +241,10 @@ class Tasks:
         """Return the view of a task that this peer has, or None."""
         return self._custodian.queries.view(task)
 
+    def away(self) -> list[bytes]:
+        """Return the absent peers that may come back with tasks or replicas."""
+        return self._leaders.away()
+
     def named_peer(self, task: str) -> bytes:
         """Return the peer that a task of this peer was submitted for with ``to``, or b""."""
         found = self._custodian.queries.read(task)

@@ -7,6 +7,7 @@ import pytest
 
 from mesh.agent.code_digest import code_digest
 from mesh.cli.doctor import releases
+from mesh.cli.upgrade import why_no_elector_may_stop
 
 
 def test_the_digest_covers_imported_neighbours_and_nothing_else(tmp_path, monkeypatch):
@@ -40,3 +41,12 @@ def test_the_doctor_warns_of_an_unfinished_upgrade_or_reload(both, other, warnin
     row |= {"state": "alive", "skills": ["price@1"], **both}
     status = row | {"id": "a", "name": "anna", "members": [row | {"id": "b", "name": "b"} | other]}
     assert [each.check for each in releases.look([status]) if each.level != "ok"] == warnings
+
+
+@pytest.mark.parametrize(
+    ("count", "up", "waits"), [(1, 1, False), (4, 4, False), (4, 3, True), (7, 6, False)]
+)
+def test_an_upgrade_waits_while_the_next_restart_would_cost_the_electors_quorum(count, up, waits):
+    members = [{"id": n, "state": "alive" if n < up else "dead"} for n in range(1, count)]
+    own = {"id": 0, "members": members, "electorate": {"electors": range(count)}}
+    assert bool(why_no_elector_may_stop(own)) is waits

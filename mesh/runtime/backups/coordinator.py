@@ -18,8 +18,10 @@ from mesh.runtime.backups.source import require_right
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.refusals import UNAVAILABLE
+from mesh.runtime.membership.absentees import absentees, departed, known_electors
 from protocols.backups import Action, BackupReceived, BackupReply, BackupRequest, SendBackup
 from protocols.errors import Refused
+from protocols.identity import text_id
 from protocols.tasks.replication.tables import UNREADABLE
 from protocols.wire import CountField, PeerIdField
 
@@ -78,7 +80,7 @@ class BackupCoordinator:
         core, cut = self._core, _new_number()
         require_right(core, core.peer)
         peers = [core.peer, *core.gossip.alive()]
-        electors = core.log.electorate.electors if core.log.electorate else ()
+        electors = known_electors(core)
         if electors and set(electors).isdisjoint(peers):
             raise Refused(UNAVAILABLE, "no elector is up, and only they have the strong keys")
         # This round also keeps the others from holding their messages for a peer that has died.
@@ -94,7 +96,10 @@ class BackupCoordinator:
         except BaseException:
             self._tell_all(cut, "end")
             raise
-        return Cut(cut, self._mesh, core.partitions.replication, sources, self._absent(peers))
+        away = absentees(core).union(core.gossip.alive()).difference(peers)
+        absent = {text_id(peer): self._name_of(peer) for peer in away}
+        gone = sorted(map(text_id, departed(core)))
+        return Cut(cut, self._mesh, core.partitions.replication, sources, absent, gone)
 
     def _source(self, peer: bytes, body: bytes, is_elector: bool) -> Source:
         captured = self._decoded(peer, body, Captured)
@@ -110,13 +115,6 @@ class BackupCoordinator:
         led = [partition for each in sources for partition, _ in each.captured.generations]
         if unclear := [each for each in range(count) if led.count(each) != 1]:
             raise Refused(UNAVAILABLE, f"no single leader was found for {named(unclear)}")
-
-    def _absent(self, present: list[bytes]) -> list[str]:
-        gossip = self._core.gossip
-        known = {each.peer for each in gossip.members()} | {each.peer for each in gossip.unmet()}
-        drained = [peer for peer in known if (said := gossip.record_of(peer)) and said.for_good]
-        absent = known.difference(present, drained, self._core.trust.outcasts)
-        return sorted(map(self._name_of, absent))
 
     async def _read(self, arguments: Any) -> bytes:
         read = checked(arguments, _Read)

@@ -34,13 +34,19 @@ class Source(msgspec.Struct, frozen=True):
 
 
 class Cut(msgspec.Struct, frozen=True):
-    """The answer to ``backup.cut``. Each partition is at exactly one of the sources."""
+    """The answer to ``backup.cut``. Each partition is at exactly one of the sources.
+
+    Attributes:
+        absent: The names of the peers that are away, by their ids as text.
+        departed: The ids of the peers that were revoked or drained.
+    """
 
     cut: int
     mesh: bytes
     replicas: int
     sources: list[Source]
-    absent: list[str]
+    absent: dict[str, str]
+    departed: list[str]
 
 
 class SpoolStatus(msgspec.Struct, frozen=True):

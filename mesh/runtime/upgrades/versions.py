@@ -19,6 +19,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.installed import installed_version
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.views import software_fields
+from mesh.runtime.membership.absentees import absentees, known_electors
 from mesh.runtime.ticks import next_tick
 from mesh.storage.version_file import VERSION_FILE, read_version, write_version
 from protocols.errors import ConfigurationError, Refused
@@ -172,10 +173,11 @@ class VersionService:
 
     def _peers(self) -> list[dict[str, Any]]:
         """Describe this peer, and then every other one that runs or may come back."""
-        gossip = self._core.gossip
-        known = {door.peer: (door.name, "unmet") for door in gossip.unmet()}
+        core, gossip = self._core, self._core.gossip
         known = {
-            peer: each for peer, each in known.items() if self._core.partitions.is_listed(peer)
+            peer: ("", "unmet")
+            for peer in sorted(absentees(core))
+            if core.partitions.is_listed(peer) or peer in known_electors(core)
         }
         known |= {peer: (name, "unmet") for peer, name in gossip.remembered_names().items()}
         known |= {each.peer: (each.name, each.state) for each in gossip.members()}

@@ -1,0 +1,23 @@
+"""Which peers are away and may come back. Gossip alone forgets them after half an hour."""
+
+from mesh.core.peer import PeerCore
+
+
+def absentees(core: PeerCore) -> set[bytes]:
+    """Return the peers that are not up, and were neither revoked nor drained."""
+    gossip = core.gossip
+    known = {each.peer for each in gossip.members()} | {each.peer for each in gossip.unmet()}
+    known.update(gossip.remembered_names(), core.tasks.away(), known_electors(core))
+    return known.difference([core.peer], gossip.alive(), departed(core))
+
+
+def departed(core: PeerCore) -> set[bytes]:
+    """Return the peers that were revoked, or were drained and are not known to have returned."""
+    gossip = core.gossip
+    drained = set(gossip.drained()).difference(gossip.remembered_names(), gossip.alive())
+    return drained.union(core.trust.outcasts)
+
+
+def known_electors(core: PeerCore) -> tuple[bytes, ...]:
+    """Return the electors, as far as this peer knows them."""
+    return core.log.electorate.electors if core.log.electorate else ()
