@@ -178,6 +178,8 @@ LEASE_OVER = "lease-over"
 TOO_LATE = "too-late"
 RETURNED = "returned"
 NOT_HELD = "not-held"
+NOT_STOPPED = "NotStopped"
+"""The error kind of an attempt that was told to stop, if its remote worker did not confirm that."""
 
 
 class Rejected(Message, frozen=True, array_like=True, tag="tasks.rejected"):

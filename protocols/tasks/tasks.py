@@ -361,6 +361,11 @@ class Tasks:
         """How busy each skill is that this peer hosts."""
         return self._worker.occupancy
 
+    def lease_until(self, task: str, attempt: int) -> int:
+        """Return when an attempt at this peer must stop because its lease ends, or `NEVER`."""
+        job = self._worker.running(task, attempt)
+        return NEVER if job is None else job.lease_until
+
     # Commands and messages that concern several parts.
 
     def _on_submit(self, command: commands.SubmitTasks, now: Now) -> None:

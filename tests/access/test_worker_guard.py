@@ -4,6 +4,7 @@ import pytest
 
 from mesh.local import messages as local
 from mesh.local.codec import encode_value
+from mesh.runtime import probe
 from mesh.runtime.remote import guard as limits
 from mesh.runtime.remote.guard import WorkerGuard
 from protocols.errors import Refused
@@ -45,6 +46,7 @@ def refusal(guard, message):
         ask("export", task="mine"),
         ask("blob.rm", blob="0" * 64, holder="put/other"),
         ask("board.write", edits=[{"key": "a"}, {"key": "mesh/policies/a"}]),
+        ask("strong", actions=[{"do": "transact", "writes": {"mesh/budgets/ada": None}}]),
         local.Watch(request=1),
         local.Attach(request=1, tasks=["other"]),
         local.Cancel(request=1, task="other"),
@@ -93,6 +95,24 @@ def test_a_child_can_be_read_and_cancelled_until_it_ends(guard):
     guard.sent(local.Settled(tasks=[local.SettledTask("child", "done")]))
     assert refusal(guard, cancel) == "Forbidden"
     assert guard.screen(parts) == local.Answer(request=1, value=local.NIL)
+
+
+def test_the_open_calls_in_its_history_can_be_cancelled_while_an_attempt_runs(guard):
+    cancel = local.Cancel(request=2, task="child")
+    call = local.KeptStep(place="1", kind="call", label="b", state="open", task="child")
+    guard.screen(local.Recall(request=1, task="mine", attempt=2))
+    guard.sent(local.Kept(request=1, steps=[call]))
+    assert guard.screen(cancel) == cancel
+    guard.screen(local.Ended(ends=[local.JobEnd(job=1, status="ok")]))
+    assert refusal(guard, cancel) == "Forbidden"
+
+
+def test_only_the_built_in_skills_may_have_their_names():
+    guard = WorkerGuard("w1", ())
+    assert refusal(guard, register(name="echo")) == "SkillConflict"
+    assert refusal(guard, register(name="crash", version="2")) == "SkillConflict"
+    skills = [skill.declaration() for skill in probe.agent.skills.values()]
+    assert guard.screen(local.Register(agent="probe", skills=skills))
 
 
 def test_a_history_can_be_read_only_during_its_replay(guard):

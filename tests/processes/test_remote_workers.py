@@ -72,6 +72,24 @@ def test_handlers_have_the_whole_context_without_a_port_or_a_membership(client, 
         assert len(client.peers()) == 1
 
 
+def test_a_handler_can_hold_a_ballot_but_cannot_reset_a_budget(client, token):
+    with working(token):
+        assert client.submit("ballot").result(PATIENCE_S) == "aa"
+        with pytest.raises(TaskFailed, match="a worker may not write"):
+            client.options(retries=0).call("reset_budget")
+
+
+@pytest.mark.slow
+def test_a_workflow_can_cancel_a_child_that_it_started_at_another_worker(client, token):
+    with working(token):
+        run = client.options(retries=0).submit("call_off")
+        until(client.questions, "the question")
+    with working(token):
+        client.answer(client.questions()[0]["id"], "yes")
+        with pytest.raises(TaskFailed, match="cancelled"):
+            run.result(PATIENCE_S)
+
+
 def test_sigterm_lets_the_attempts_in_all_slots_finish(client, token, tmp_path):
     ready = tmp_path / "ready"
     with working(token, "--slots", "2", "--ready-file", str(ready)) as worker:
@@ -129,6 +147,10 @@ def test_what_a_restart_cannot_fix_ends_the_worker(mesh, token, tmp_path):
     assert "damaged" in refusal(token[:-9])
     (tmp_path / "bad.py").write_text("1 / 0")
     assert "ZeroDivisionError" in refusal(token, agents=str(tmp_path / "bad.py"))
+    (tmp_path / "own.py").write_text(
+        "from mesh import Agent\nagent = Agent('own')\n@agent.skill\ndef crash() -> None: ...\n"
+    )
+    assert "built-in skill named crash" in refusal(token, agents=str(tmp_path / "own.py"))
 
 
 @pytest.mark.slow

@@ -5,22 +5,29 @@ from types import SimpleNamespace
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from mesh.local.codec import pack
 from mesh.local.grants import Grant
-from mesh.local.messages import NIL, LocalJob, Ping, Run
+from mesh.local.messages import NIL, Ended, JobEnd, LocalJob, Ping, Run
 from mesh.runtime.access.tokens import unconfirmed
 from mesh.runtime.local_server.connection import Flusher
 from mesh.runtime.remote import service, wire
+from mesh.runtime.remote.revocations import Revocations
 from mesh.runtime.transport import handshake
 from protocols.identity import Ed25519Keyring
 from protocols.invitations.messages import Seed
+from protocols.machine import SECOND_NS
+from protocols.statements import Revocation
 from protocols.tasks.tokens.proofs import unauthorized
+from protocols.trust import Trust
+from protocols.wire import seal
 from tests.runtime.curve import new_curve_keys
 from tests.runtime.strangers import newcomer
 from tests.runtime.transport_rig import Authority, Neighbour, eventually
 
 KEYRING, PEER_KEY = Ed25519Keyring(bytes(32), bytes(32)), b"p" * 32
+ROOT = Ed25519Keyring(bytes([1]) * 32, Authority().root)
 
 
 class Peer:
@@ -33,7 +40,11 @@ class Peer:
         self.refusal = None
         self.is_full = self.is_leaving = False
         me = ("anna", Seed(PEER_KEY, "", PEER_KEY))
-        host = service.Host(self, self, self, lambda: me, bytes, tuple, lambda: self.is_leaving)
+        self.trust, self.credential, self.leases = Trust(ROOT.peer), b"first", {}
+        host = service.Host(
+            self, self, self, lambda: me, lambda: self.credential, tuple, lambda: self.is_leaving,
+            self.trust, lambda task, attempt: self.leases[task],
+        )  # fmt: skip
         self.service = service.WorkerService(host)
 
     def send_to_worker(self, route, frame):
@@ -127,6 +138,50 @@ async def test_a_draining_peer_keeps_only_workers_that_run_something(autojump_cl
         peer.is_leaving = True
         assert await peer.survives(2)
         assert not peer.service.is_attached("bb")
+
+
+async def test_a_workers_lease_ends_with_that_of_its_exclusive_attempt(autojump_clock, monkeypatch):
+    monkeypatch.setattr(service, "time", SimpleNamespace(monotonic_ns=lambda: 100 * SECOND_NS))
+    async with attached() as peer:
+        peer.hear(wire.Data(pack(Ping(request=1))))
+        assert await peer.survives(1)
+        peer.sent.clear()
+        peer.leases["t"] = 103 * SECOND_NS
+        job = LocalJob(
+            job=1, task="t", attempt=1, skill="a", version="1", input=NIL, fencing_token=9
+        )
+        peer.connections[0].send(Run(jobs=[job]))
+        assert peer.sent[0] == wire.Beat(0, 3 + service.EXCLUSIVE_GRACE_S)
+        peer.leases["t"] = 106 * SECOND_NS
+        peer.hear(wire.Beat(1))
+        assert peer.sent[-1] == wire.Beat(1, 6 + service.EXCLUSIVE_GRACE_S)
+        peer.connections[0].screen(Ended(ends=[JobEnd(job=1, status="ok")]))
+        assert peer.sent[-1] == wire.Beat(1, wire.LEASE_S)
+
+
+async def test_a_worker_is_told_once_of_a_renewal_and_of_each_revocation(autojump_clock):
+    async with attached() as peer:
+        peer.sent.clear()
+        peer.credential = b"renewed"
+        for serial in range(wire.STATEMENTS_PER_FRAME + 1):
+            said = Revocation(b"", serial + 1, "", 0)
+            peer.trust.restore(said, seal(ROOT, said))
+        await trio.sleep(3)
+        identity, first, second = peer.sent
+        assert identity == wire.Identity(b"renewed")
+        assert first.envelopes + second.envelopes == tuple(peer.trust.statements.values())
+        await peer.attach("bb")
+        assert peer.sent[3:-1] == [identity, first, second]
+
+
+def test_a_worker_believes_only_revocations_that_an_authority_has_signed():
+    known, said = Revocations(ROOT.peer, ROOT), Revocation(PEER_KEY, 0, "", 0)
+    chain = Authority().chain(PEER_KEY, PEER_KEY)
+    by_stranger = seal(Ed25519Keyring(bytes(32), ROOT.peer), said)
+    known.learn([by_stranger, replace(by_stranger, author=ROOT.peer)])
+    assert known.verify(chain).subject == PEER_KEY
+    known.learn([seal(ROOT, said)])
+    assert known.refusal(chain).kind == "revoked"
 
 
 async def test_a_worker_cannot_send_more_than_its_window(autojump_clock):

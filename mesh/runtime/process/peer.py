@@ -443,6 +443,7 @@ class PeerProcess:
             Host(
                 self._transport.door, self._server, self._tokens, self._me,
                 lambda: self._membership.credential, self._doors, self._is_leaving,
+                self._core.trust, self._core.tasks.lease_until,
             )
         )  # fmt: skip
         self._transport.door.accept_workers(remote, self._material.root)

@@ -1,5 +1,5 @@
 """Workers that are not members: both ends of their links. See docs/protocols/workers.md.
 
-`supervisor`, `handlers`, `dialling` and `link` run in `mesh worker`, and import neither trio nor
-the core. `service`, `connection`, `guard` and `inviting` run in a peer.
+`supervisor`, `handlers`, `dialling`, `link` and `revocations` run in `mesh worker`, and import
+neither trio nor the core. `service`, `connection`, `guard` and `inviting` run in a peer.
 """

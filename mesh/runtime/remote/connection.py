@@ -34,11 +34,14 @@ class RemoteConnection(LocalConnection):
         guard: WorkerGuard,
         transmit: Callable[[wire.Message], None],
         end: Callable[[wire.Closed], None],
+        renew: Callable[[], None],
     ) -> None:
         self._begin(flusher, OUTGOING_LIMIT, os.geteuid())
         self.guard = guard
         self._transmit = transmit
         self._end = end
+        self._renew = renew
+        """Tells the worker how long it may go on, which depends on its exclusive attempts."""
         self._window = wire.Window(wire.TO_WORKER_BYTES)
         self._incoming = bytearray()
         self._last_word: wire.Closed | None = None
@@ -60,10 +63,13 @@ class RemoteConnection(LocalConnection):
 
     def screen(self, message: local.LocalMessage) -> local.LocalMessage | None:
         """Return what the guard lets through, and answer the rest."""
+        leases = len(self.guard.exclusive)
         try:
             allowed = self.guard.screen(message)
         except Refused as refused:
             allowed = refusal_message(getattr(message, "request", 0), refused)
+        if len(self.guard.exclusive) < leases:
+            self._renew()
         if isinstance(allowed, local.Answer | local.Refused):
             self._tell(allowed)
             return None
@@ -71,7 +77,10 @@ class RemoteConnection(LocalConnection):
 
     def send(self, message: local.LocalMessage, *, may_linger: bool = False) -> None:
         """Send a message of the peer's services."""
+        leases = len(self.guard.exclusive)
         self.guard.sent(message)
+        if len(self.guard.exclusive) > leases:
+            self._renew()
         if isinstance(message, local.Welcome):
             message = replace(message, labels=[])  # The peer's labels describe another machine.
         self._tell(message, may_linger)

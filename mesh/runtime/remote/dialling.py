@@ -2,15 +2,17 @@
 
 import random
 import socket
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 
 import zmq
 
 from mesh.runtime.access.worker_token import WorkerToken
 from mesh.runtime.remote.link import CONNECT_S, Link, LinkLost, NoHandshake
+from mesh.runtime.remote.revocations import Revocations
 from mesh.runtime.remote.wire import Doors
 from mesh.runtime.transport.address import Address
 from mesh.runtime.transport.worker_frames import KEY_QUESTION, SIGNATURE_BYTES, masked
+from protocols.identity import Ed25519Keyring
 
 KEY_BYTES = 32
 REASONS_SHOWN = 4
@@ -28,10 +30,11 @@ class Dialler:
         self._token = token
         self._name = name
         self._connect = connect
+        self._revocations = Revocations(token.mesh, Ed25519Keyring(token.seed, token.mesh))
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
 
-    def dial(self, linked: Collection[bytes]) -> Link:
-        """Attach to a random peer other than those with these CURVE keys.
+    def dial(self, linked: Mapping[bytes, str]) -> Link:
+        """Attach to a random peer other than those with these CURVE keys and addresses.
 
         Raises:
             LinkLost: No peer has accepted the worker.
@@ -40,10 +43,9 @@ class Dialler:
         given, learned = _shuffled(self._connect), _shuffled(dict(self.doors))
         order = learned + given if linked else given + learned
         reasons = {}
-        taken = {door for door, key in self.doors if key in linked}
         for door in dict.fromkeys(order + _shuffled(known)):
             try:
-                addresses = [] if door in taken else _resolved(door)
+                addresses = [each for each in _resolved(door) if str(each) not in linked.values()]
             except (OSError, ValueError) as error:
                 reasons[door], addresses = str(error), []
             for address in addresses:
@@ -64,7 +66,7 @@ class Dialler:
         linked: Collection[bytes],
     ) -> Link:
         for key in self._keys(address, expected, others, linked):
-            link = Link(self._context, str(address), key)
+            link = Link(self._context, str(address), key, self._revocations)
             try:
                 link.attach(self._token, self._name)
             except (LinkLost, zmq.ZMQError) as error:

@@ -13,6 +13,7 @@ from mesh.limits import DURATION_LIMIT_MS
 from mesh.local import messages as local
 from mesh.local.codec import WITHDRAW
 from mesh.local.streams import PARTS
+from mesh.runtime import probe
 from mesh.runtime.workers.hosted_skills import skill_spec
 from protocols.errors import Refused
 from protocols.hosting import HostingLimit
@@ -27,7 +28,8 @@ CONTEXT_VERBS = frozenset({
     "decide", "publish", "send",
 })  # fmt: skip
 RESERVED_SPACE = "mesh/"
-"""The blackboard's keys that configure the mesh, such as its policies."""
+"""The keys of both boards that configure the mesh, such as its policies and budgets."""
+BUILT_IN = {skill.name: skill for skill in probe.agent.skills.values()}
 AGENTS_LIMIT, SKILLS_LIMIT, SLOTS_LIMIT = 256, 1024, 65_536
 REQUESTS_LIMIT = 4096
 """The requests of one worker that wait for their answers, not counting steps and calls."""
@@ -48,12 +50,21 @@ class _Edit(msgspec.Struct):
     key: str = ""
 
 
+class _Action(msgspec.Struct):
+    writes: dict[str, msgspec.Raw] = {}
+
+
 class _Arguments(msgspec.Struct):
     """The arguments of a request that the guard looks at."""
 
     task: str = ""
     holder: str | None = None
     edits: tuple[_Edit, ...] = ()
+    actions: tuple[_Action, ...] = ()
+
+    def written_keys(self) -> list[str]:
+        strong = [key for action in self.actions for key in action.writes]
+        return [edit.key for edit in self.edits] + strong
 
 
 class WorkerGuard:
@@ -67,6 +78,11 @@ class WorkerGuard:
         """By task and attempt, and then by job: two leaders may have assigned the same attempt."""
         self._children: dict[str, set[str]] = {}
         """The calls that have not ended, with the names under which their ends will be reported."""
+        self._recalls: dict[int, tuple[str, int]] = {}
+        self._open_calls: dict[tuple[str, int], set[str]] = {}
+        """By running attempt, the open calls in its history, which earlier attempts have made."""
+        self.exclusive: dict[int, tuple[str, int]] = {}
+        """By job, the running attempts that hold a lease."""
         self._replays: dict[int, str] = {}
         self._requests: set[int] = set()
         self._agents: set[str] = set()
@@ -85,6 +101,10 @@ class WorkerGuard:
                     key = self._jobs[job.job] = (job.task, job.attempt)
                     inherited = _Attempt(job.principal, job.space, job.depth + 1)
                     self._attempts.setdefault(key, {})[job.job] = inherited
+                    if job.fencing_token:
+                        self.exclusive[job.job] = key
+            case local.Kept():
+                self._recalled(message)
             case local.Accepted():
                 for task in message.tasks:
                     self._children.setdefault(task, set()).add(message.custodian)
@@ -94,8 +114,18 @@ class WorkerGuard:
                         self._children[each.task] = others
             case local.Answer() | local.Refused():
                 self._requests.discard(message.request)
+                self._recalls.pop(message.request, None)
             case local.Replay():
                 self._replays[message.request] = message.task
+
+    def _recalled(self, kept: local.Kept) -> None:
+        key = self._recalls.pop(kept.request, None)
+        if key is not None and key in self._attempts:
+            calls = [step.task for step in kept.steps if step.task and step.state == "open"]
+            self._open_calls.setdefault(key, set()).update(calls)
+
+    def _is_child(self, task: str) -> bool:
+        return task in self._children or any(task in each for each in self._open_calls.values())
 
     def screen(self, message: local.LocalMessage) -> local.LocalMessage | None:
         """Return the message to pass on, an `Answer` for the worker, or None to drop it.
@@ -107,9 +137,9 @@ class WorkerGuard:
             case local.Ended():
                 for end in message.ends:
                     self._ended(end.job)
-            case local.Recall() if message.after > COUNT_LIMIT:
-                raise _forbidden("skip that many steps")
-            case local.Keep() | local.Recall():
+            case local.Recall():
+                self._recall(message)
+            case local.Keep():
                 self._attempt(message.task, message.attempt)
             case local.Submit():
                 inherited = self._attempt(message.parent, message.attempt)
@@ -118,7 +148,7 @@ class WorkerGuard:
                 return self._ask(message)
             case local.Part():
                 return message if (message.task, message.attempt) in self._attempts else None
-            case local.Cancel() if message.task in self._children and not message.force:
+            case local.Cancel() if self._is_child(message.task) and not message.force:
                 pass
             case local.Replayed():
                 self._replays.pop(message.request, None)
@@ -146,11 +176,19 @@ class WorkerGuard:
                 return replace(message, sick=message.sick[:REASON_LIMIT])
         raise _forbidden(f"send this {type(message).__name__} message")
 
+    def _recall(self, recall: local.Recall) -> None:
+        if recall.after > COUNT_LIMIT:
+            raise _forbidden("skip that many steps")
+        self._attempt(recall.task, recall.attempt)
+        self._recalls[recall.request] = (recall.task, recall.attempt)
+
     def _ended(self, job: int) -> None:
+        self.exclusive.pop(job, None)
         if (key := self._jobs.pop(job, None)) is not None:
             del self._attempts[key][job]
             if not self._attempts[key]:
                 del self._attempts[key]
+                self._open_calls.pop(key, None)
 
     def _attempt(self, task: str, attempt: int) -> _Attempt:
         if (task, attempt) not in self._attempts:
@@ -174,6 +212,14 @@ class WorkerGuard:
                 f"the worker token does not allow {part}: remove it from the agents, or create a "
                 "token that allows it with `mesh invite --workers --skills …`",
             )
+        built_in = BUILT_IN.get(skill.name)
+        if built_in is not None and skill_spec(built_in.declaration()) != skill_spec(skill):
+            # Any peer may host it later, and would answer its calls while the workers are away.
+            raise Refused(
+                "SkillConflict",
+                f"peers without agent files have a built-in skill named {skill.name}, which would "
+                "run instead of this worker's: give the skill another name",
+            )
         if not 0 < skill.slots <= SLOTS_LIMIT:
             raise _forbidden(f"offer fewer than 1 or more than {SLOTS_LIMIT} slots for a skill")
         return replace(skill, inline=False)
@@ -196,7 +242,7 @@ class WorkerGuard:
             raise _forbidden("read a history that it was not asked to replay")
         if arguments.holder is not None:
             raise _forbidden("store or remove a blob for somebody else")
-        if any(edit.key.startswith(RESERVED_SPACE) for edit in arguments.edits):
+        if any(key.startswith(RESERVED_SPACE) for key in arguments.written_keys()):
             raise _forbidden(f"write the blackboard's keys under {RESERVED_SPACE}")
         if len(self._requests) >= REQUESTS_LIMIT or ask.request in self._requests:
             raise Refused("Busy", "too many requests are waiting for their answers", SECOND_NS)

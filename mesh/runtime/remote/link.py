@@ -9,10 +9,10 @@ from zmq.utils import z85
 
 from mesh.runtime.access.worker_token import WorkerToken
 from mesh.runtime.remote import wire
+from mesh.runtime.remote.revocations import Revocations
 from protocols.credentials import CredentialRefused
 from protocols.hosting import limit_in
 from protocols.identity import Ed25519Keyring
-from protocols.succession import verify_founded
 
 CONNECT_S = 3.0
 ATTACH_S = 10.0
@@ -49,9 +49,17 @@ class Link:
         ends_s: When the link counts as lost, unless a heartbeat is answered before.
     """
 
-    def __init__(self, context: "zmq.Context[zmq.Socket[bytes]]", address: str, key: bytes) -> None:
+    def __init__(
+        self,
+        context: "zmq.Context[zmq.Socket[bytes]]",
+        address: str,
+        key: bytes,
+        revocations: Revocations,
+    ) -> None:
         """Start to connect to a numeric address."""
         self.key = key
+        self._revocations = revocations
+        self._credential, self._checked = b"", 0
         self.peer, self.load = "", 0
         self.doors: wire.Doors = ()
         self.outgoing = bytearray()
@@ -81,7 +89,7 @@ class Link:
         self.monitor = self.socket.get_monitor_socket(
             zmq.EVENT_CLOSED | zmq.EVENT_DISCONNECTED, f"inproc://{self._own_key.hex()}"
         )
-        self._address = address
+        self.address = address
 
     def attach(self, token: WorkerToken, name: str) -> None:
         """Prove that this worker has the token, and verify that the peer is one of its mesh.
@@ -91,17 +99,14 @@ class Link:
         """
         keyring = Ed25519Keyring(token.seed, token.mesh)
         signature = keyring.sign(wire.DOMAIN, self._own_key + self.key)
-        self.socket.connect(self._address)
+        self.socket.connect(self.address)
         self._send(wire.Attach(wire.VERSION, name, token.proof, keyring.peer, signature))
         if not isinstance(identity := self._await_message(), wire.Identity):
             raise NoHandshake("no peer of the token's mesh answers there")
-        try:
-            shown = verify_founded(identity.credential, token.mesh, time.time_ns(), keyring)
-        except CredentialRefused as refused:
-            raise LinkLost(f"the peer's credential is not valid: {refused.message}") from None
-        if shown.curve != self.key or limit_in(shown.roles):
-            raise LinkLost("the peer's credential does not let it accept workers")
-        answer = self._await_message()
+        self._verify(identity)
+        while isinstance(answer := self._await_message(), wire.Statements) and now() < self.ends_s:
+            self._revocations.learn(answer.envelopes)
+        self.check_revocations()
         if isinstance(answer, wire.Closed):
             raise LinkLost(answer.reason, answer.is_final)
         if not isinstance(answer, wire.Attached):
@@ -109,6 +114,26 @@ class Link:
         self.peer, self.load, self.doors = answer.peer, answer.load, answer.doors
         self.ends_s = now() + wire.LEASE_S
         self.beat()
+
+    def _verify(self, identity: wire.Identity) -> None:
+        try:
+            shown = self._revocations.verify(identity.credential)
+        except CredentialRefused as refused:
+            raise LinkLost(f"the peer's credential is not valid: {refused.message}") from None
+        if shown.curve != self.key or limit_in(shown.roles):
+            raise LinkLost("the peer's credential does not let it accept workers")
+        self._credential = identity.credential
+
+    def check_revocations(self) -> None:
+        """Check the peer against what the worker has learned over any link.
+
+        Raises:
+            LinkLost: The peer has been revoked.
+        """
+        if self._checked != (changes := self._revocations.changes):
+            self._checked = changes
+            if (refused := self._revocations.refusal(self._credential)) is not None:
+                raise LinkLost(refused.message)
 
     def _await_message(self) -> wire.Message | None:
         zmq.select([self.socket, self.monitor], [], [], max(0.0, self.ends_s - now()))
@@ -134,7 +159,11 @@ class Link:
                 case wire.Taken():
                     self._window.widen(message)
                 case wire.Beat():
-                    self.ends_s = message.sent_s + wire.LEASE_S
+                    self.ends_s = message.sent_s + min(wire.LEASE_S, message.lease_s)
+                case wire.Identity():
+                    self._verify(message)
+                case wire.Statements():
+                    self._revocations.learn(message.envelopes)
                 case wire.Peers():
                     self.doors = message.doors
                 case wire.Closed():

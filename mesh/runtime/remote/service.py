@@ -4,6 +4,7 @@ A link is *opening* while its token is checked, then a *standby*, and *active* f
 `Data`. Nothing about it is stored, or told to another peer.
 """
 
+import time
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -24,8 +25,11 @@ from protocols.errors import Refused
 from protocols.hosting import HostingLimit, limit_of
 from protocols.invitations.messages import Seed
 from protocols.machine import SECOND_NS
+from protocols.statements import IssuerNamed
 from protocols.tasks.tokens.proofs import INVALID, unauthorized
 from protocols.tasks.tokens.rows import SUSPENDED
+from protocols.trust import Trust
+from protocols.wire import Signed, tag_of
 
 LINKS_LIMIT = 1024
 CREDENTIAL_S = 60.0
@@ -33,6 +37,9 @@ CREDENTIAL_S = 60.0
 UNSENT_LIMIT, UNSENT_BYTES = 16_384, 2 * wire.WINDOW_BYTES
 """The frames of one link that wait for room in ZeroMQ's queue, and their size."""
 RESEND_S = 0.005
+EXCLUSIVE_GRACE_S = 1.0
+"""How long an exclusive attempt may take to stop at the end of its lease. This is within the margin
+by which that end comes before the key passes on."""
 LEAVING = "the peer is stopping or draining"
 
 
@@ -46,6 +53,9 @@ class Host(NamedTuple):
     credential: Callable[[], bytes]
     doors: Callable[[], wire.Doors]
     is_leaving: Callable[[], bool]
+    trust: Trust
+    lease_until: Callable[[str, int], int]
+    """When an attempt at a task must stop, in nanoseconds of the monotonic clock."""
 
 
 def doors_of(core: PeerCore, me: Seed) -> wire.Doors:
@@ -67,6 +77,11 @@ class _Link:
         """What it may host, once its token has been accepted."""
         self.connection: RemoteConnection | None = None
         self.doors: wire.Doors = ()
+        self.credential = b""
+        self.statements = 0
+        """How many of the mesh's statements it has been sent."""
+        self.beat: tuple[float, int] | None = None
+        """The worker's time in its last heartbeat, and this peer's time when that arrived."""
         self.silent_beats = self.unsent_bytes = 0
         self.unsent: deque[bytes] = deque()
         self.life = trio.CancelScope()
@@ -96,21 +111,34 @@ class WorkerService:
         message, link = wire.decode(frame, wire.FROM_WORKER), self._links.get(key)
         if link is None and isinstance(message, wire.Attach):
             link = self._links[key] = _Link(key, route, message.name)
-            self._transmit(link, wire.Identity(self._host.credential()))
+            self._identify(link)
             self._spawn(partial(self._serve, link, message))
         if link is None or link.limit is None or route != link.route:
             return
         link.silent_beats = 0
         if isinstance(message, wire.Beat):
-            self._transmit(link, message)
+            link.beat = (message.sent_s, time.monotonic_ns())
+            self._renew(link)
         elif isinstance(message, wire.Data | wire.Taken | wire.Closed):
             if link.connection is None:
                 link.connection = RemoteConnection(
                     self._host.server.flusher, WorkerGuard(link.name, link.limit),
                     partial(self._transmit, link), partial(self._end, link),
+                    partial(self._renew, link),
                 )  # fmt: skip
                 self._spawn(partial(self._work, link.connection))
             link.connection.take(message)
+
+    def _renew(self, link: _Link) -> None:
+        """Answer the last heartbeat. A worker that is cut off must not outlast an exclusive key."""
+        if link.beat is not None:
+            sent_s, heard_ns = link.beat
+            attempts = () if link.connection is None else link.connection.guard.exclusive.values()
+            left_s = [
+                (self._host.lease_until(*each) - heard_ns) / SECOND_NS + EXCLUSIVE_GRACE_S
+                for each in attempts
+            ]
+            self._transmit(link, wire.Beat(sent_s, min([wire.LEASE_S, *left_s])))
 
     async def _work(self, connection: RemoteConnection) -> None:
         try:
@@ -180,7 +208,25 @@ class WorkerService:
     def _accept(self, link: _Link, use: TokenUse) -> None:
         link.limit, link.doors = use.grant.workers or (), self._host.doors()
         load = sum([each.connection is not None for each in self._links.values()])
+        self._tell_statements(link, self._statements())
         self._transmit(link, wire.Attached(self._host.me()[0], load, link.doors))
+
+    def _identify(self, link: _Link) -> None:
+        if link.credential != (credential := self._host.credential()):
+            link.credential = credential
+            self._transmit(link, wire.Identity(credential))
+
+    def _statements(self) -> tuple[Signed, ...]:
+        """Return what workers need to judge peers. Without the namings, the list only grows."""
+        naming = tag_of(IssuerNamed)
+        return tuple(
+            [each for each in self._host.trust.statements.values() if each.domain != naming]
+        )
+
+    def _tell_statements(self, link: _Link, statements: tuple[Signed, ...]) -> None:
+        while page := statements[link.statements : link.statements + wire.STATEMENTS_PER_FRAME]:
+            link.statements += len(page)
+            self._transmit(link, wire.Statements(page))
 
     # The link.
 
@@ -188,16 +234,19 @@ class WorkerService:
         """Count periods instead of time, so that a peer that stood still blames no worker."""
         while self._links:
             await trio.sleep(wire.BEAT_S)
-            doors, why = self._host.doors(), self._why_closed()
+            doors, why, statements = self._host.doors(), self._why_closed(), self._statements()
             for link in list(self._links.values()):
                 link.silent_beats += 1
                 if link.silent_beats > wire.SILENT_BEATS:
                     self._end(link, wire.Closed("the worker's heartbeats did not arrive"))
                 elif why and (link.connection is None or link.connection.guard.is_idle):
                     self._end(link, wire.Closed(why))
-                elif link.limit is not None and link.doors != doors:
-                    link.doors = doors
-                    self._transmit(link, wire.Peers(doors))
+                elif link.limit is not None:
+                    self._identify(link)
+                    self._tell_statements(link, statements)
+                    if link.doors != doors:
+                        link.doors = doors
+                        self._transmit(link, wire.Peers(doors))
         self._is_watching = False
 
     def _transmit(self, link: _Link, message: wire.Message) -> None:

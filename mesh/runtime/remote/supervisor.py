@@ -22,13 +22,15 @@ from mesh.local.messages import Goodbye, Ping
 from mesh.runtime.remote.dialling import Dialler
 from mesh.runtime.remote.handlers import HandlerProcess
 from mesh.runtime.remote.link import Link, LinkLost, now
-from mesh.runtime.remote.wire import BEAT_S, LEASE_S, WINDOW_BYTES
+from mesh.runtime.remote.wire import BEAT_S, WINDOW_BYTES
 from protocols.errors import ConfigurationError
 
 LINKS = 2
 CHOICE_S = 0.5
 """How long the first link waits for a second one, whose peer may have fewer workers."""
 REDIAL_S, STANDBY_REDIAL_S = 1.0, 5.0
+ALONE_REDIAL_S = 30.0
+"""A worker keeps looking although its peer knows no other, because that may have been revoked."""
 RESTART_S = (0.1, 10.0)
 """The first and the longest pause before handlers that keep failing to start are tried again."""
 _IN, _OUT = int(zmq.POLLIN), int(zmq.POLLOUT)
@@ -121,17 +123,18 @@ class Supervisor:
         if self._dialling is not None and self._dialling.done():
             dialled, self._dialling = self._dialling, None
             self._take(dialled)
-        if self._links:
+        if self._links and self._dialler.doors != self._links[0].doors:
             self._dialler.doors = self._links[0].doors
-        if self._dialling is None and self._lacks_link() and now() >= self._dial_at:
+            self._dial_at = min(self._dial_at, now() + STANDBY_REDIAL_S)
+        if self._dialling is None and len(self._links) < LINKS and now() >= self._dial_at:
             self._dialling = Future()
-            linked = [link.key for link in self._links]
+            linked = {link.key: link.address for link in self._links}
             threading.Thread(target=self._dial, args=(self._dialling, linked), daemon=True).start()
 
     def _lacks_link(self) -> bool:
         return not self._links or len(self._links) < min(LINKS, len(self._dialler.doors))
 
-    def _dial(self, dialled: Future[Link], linked: list[bytes]) -> None:
+    def _dial(self, dialled: Future[Link], linked: dict[bytes, str]) -> None:
         try:
             dialled.set_result(self._dialler.dial(linked))
         except Exception as error:  # noqa: BLE001  # The main thread raises it.
@@ -148,7 +151,8 @@ class Supervisor:
                     f"no peer accepts this worker yet, so it keeps trying ({lost}). If the peers "
                     "have moved, name one with --connect HOST:PORT"
                 )
-            self._redial_after(STANDBY_REDIAL_S if self._links else REDIAL_S)
+            standby_s = STANDBY_REDIAL_S if self._lacks_link() else ALONE_REDIAL_S
+            self._redial_after(standby_s if self._links else REDIAL_S)
             return
         self._choose_at = now() + CHOICE_S if link.load and not self._links else 0.0
         self._links.append(link)
@@ -159,7 +163,6 @@ class Supervisor:
     def _lose(self, link: Link, why: Exception) -> None:
         _give_up_if_final(why)
         self._links.remove(link)
-        link.close()
         was_refused = link is self._active and not self._peer
         self._redial_after(STANDBY_REDIAL_S if was_refused else REDIAL_S / 10)
         if not self._links and self._dialling is not None:
@@ -168,9 +171,10 @@ class Supervisor:
             self._dialling = None
         if link is self._active:
             self._active = None
-            self._reporter.warn(f"left {link.peer}: {why}")
             if self._handlers is not None and not self._handlers.is_idle:
                 self._end_handlers("was killed to stop its attempts")
+            self._reporter.warn(f"left {link.peer}: {why}")
+        link.close()  # This comes last, because it makes the peer run the attempts elsewhere.
 
     # Handlers.
 
@@ -219,6 +223,7 @@ class Supervisor:
         time = now()
         deadlines = (self._dial_at, self._choose_at, self._restart_at, self._stop_at)
         due = min(self._beat_at, *[each for each in deadlines if each > time], time + BEAT_S)
+        due = min([due, *[link.ends_s for link in self._links]])
         return dict(zmq.zmq_poll(watched, max(0, int((due - time) * 1000) + 1)))
 
     def _relay(self, ready: dict[Any, int]) -> None:
@@ -241,10 +246,11 @@ class Supervisor:
             if link is self._active and self._handlers is not None:
                 self._handlers.give(data)
                 self._is_settled = self._is_settled and self._handlers.is_idle
+        link.check_revocations()
         if link.monitor in ready:
             raise LinkLost("the connection was closed")
         if now() >= link.ends_s:
-            raise LinkLost(f"it has not answered for {LEASE_S:g} s")
+            raise LinkLost("it has not renewed this worker's lease in time")
 
     def _keep_time(self) -> None:
         if is_due := now() >= self._beat_at:

@@ -5,6 +5,7 @@ from typing import Annotated
 import msgspec
 
 from mesh.runtime.transport.worker_frames import WORKER_MARK
+from protocols.wire import Signed
 
 VERSION = 1
 DOMAIN = "worker-link"
@@ -19,6 +20,7 @@ LEASE_S = 10.0
 SILENT_BEATS = 15
 """A peer gives a worker up after this many periods without a message, so after `LEASE_S`."""
 PEERS_LIMIT = 64
+STATEMENTS_PER_FRAME = 128
 NAME_PATTERN = r"\A[A-Za-z0-9][A-Za-z0-9._-]{0,127}\Z"
 
 Key = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
@@ -42,7 +44,7 @@ class Attach(Message, frozen=True, tag="attach"):
 
 
 class Identity(Message, frozen=True, tag="identity"):
-    """A peer's first message. The worker believes nothing until it has verified this chain."""
+    """A peer's first message, repeated after a renewal. The worker trusts only a valid chain."""
 
     credential: bytes
 
@@ -61,6 +63,12 @@ class Peers(Message, frozen=True, tag="peers"):
     doors: Doors
 
 
+class Statements(Message, frozen=True, tag="statements"):
+    """Revocations and successions of roots that have not been sent over this link yet."""
+
+    envelopes: Annotated[tuple[Signed, ...], msgspec.Meta(max_length=STATEMENTS_PER_FRAME)]
+
+
 class Data(Message, frozen=True, tag="data"):
     """The next bytes of the local protocol."""
 
@@ -77,6 +85,8 @@ class Beat(Message, frozen=True, tag="beat"):
     """A heartbeat with the worker's own time, which the peer sends back."""
 
     sent_s: float
+    lease_s: float = LEASE_S
+    """From the peer: how long after `sent_s` the worker may still run its attempts."""
 
 
 class Closed(Message, frozen=True, tag="closed"):
@@ -87,7 +97,9 @@ class Closed(Message, frozen=True, tag="closed"):
 
 
 FROM_WORKER = msgspec.msgpack.Decoder(Attach | Data | Taken | Beat | Closed)
-FROM_PEER = msgspec.msgpack.Decoder(Identity | Attached | Peers | Data | Taken | Beat | Closed)
+FROM_PEER = msgspec.msgpack.Decoder(
+    Identity | Attached | Peers | Statements | Data | Taken | Beat | Closed
+)
 
 
 def encode(message: Message) -> bytes:

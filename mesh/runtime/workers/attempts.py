@@ -27,6 +27,7 @@ from protocols.tasks.messages import (
     AWAY,
     COMPENSATED,
     INPUT_LIMIT,
+    NOT_STOPPED,
     RETURNED,
     SPENT,
     Outcome,
@@ -327,6 +328,11 @@ def _lost(job: RunningJob, worker: WorkerLink) -> JobEnd:
         return JobEnd(job=number, status="rejected", error_kind="Killed", error_message=job.stuck)
     if why := worker.overfull:
         return JobEnd(job=number, status="crashed", error_kind="OutOfMemory", error_message=why)
+    if stopped and worker.is_remote:
+        why = f"its worker {worker.connection.name} did not report that it had stopped ({stopped})"
+        return JobEnd(
+            job=number, status=stop_status(stopped), error_kind=NOT_STOPPED, error_message=why
+        )
     if stopped:
         return JobEnd(
             job=number,

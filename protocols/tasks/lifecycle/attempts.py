@@ -28,6 +28,7 @@ from protocols.tasks.messages import (
     NIL,
     NO_TIME_MS,
     NOT_HELD,
+    NOT_STOPPED,
     UNDO,
     Adopt,
     Assign,
@@ -330,11 +331,12 @@ class Attempts:
                     self._outbox.blame(link, "a result of an attempt that it was never given")
                     is_blamed = True
                 continue
-            if attempt.token and outcome.status != LOST:
+            has_stopped = outcome.status != LOST and outcome.error_kind != NOT_STOPPED
+            if attempt.token and has_stopped:
                 attempt.is_over = True
                 self._exclusion.heard_end(task.id, attempt.number)
             if task.state in SETTLED:
-                self._stopped(task, attempt)
+                self._stopped(task, attempt if has_stopped else None)
                 continue
             if attempt is task.current:
                 if outcome.spent is not None:

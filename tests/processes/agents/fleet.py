@@ -31,6 +31,34 @@ def held(folder: str) -> int:
 
 
 @agent.skill
+def is_running(pid: int) -> bool:
+    try:
+        os.kill(pid, 0)
+    except ProcessLookupError:
+        return False
+    return True
+
+
+@agent.skill
+async def reset_budget(ctx: Context) -> None:
+    await ctx.board.strong.compare_and_set("mesh/budgets/ada", None, {})
+
+
+@agent.workflow
+async def call_off(ctx: Context) -> str:
+    child = await ctx.submit("sleep", seconds=600)
+    await ctx.ask("Cancel it?", options=["yes", "no"])
+    child.cancel()
+    await ctx.sleep(0.01)
+    return await child
+
+
+@agent.workflow
+async def ballot(ctx: Context) -> str:
+    return (await ctx.decide("double", {"text": "a"})).outcome
+
+
+@agent.skill
 def hold_interpreter(ctx: Context, seconds: int) -> int:
     ctypes.PyDLL(None).sleep(seconds)
     return ctx.attempt
