@@ -4,6 +4,7 @@ import contextlib
 import signal
 from functools import partial
 
+import psutil
 import pytest
 import trio
 from msgspec.structs import replace
@@ -13,7 +14,7 @@ from mesh.runtime.transport.address import Address
 from mesh.storage import authorities
 from protocols.identity import peer_of_text
 from tests.processes.fleet import first_line, invite, started, working
-from tests.processes.rig import local_mesh
+from tests.processes.rig import local_mesh, until
 from tests.processes.test_remote_workers import began
 
 pytestmark = pytest.mark.slow
@@ -39,16 +40,23 @@ class Cable:
                     await target.send_all(data)
 
 
-async def test_an_exclusive_attempt_is_killed_before_its_key_passes_on(tmp_path, nursery):
+@pytest.mark.parametrize(
+    ("prefix", "options", "inputs"),
+    [("", {"exclusive": "book"}, {}), ("desk_", {}, {"key": "a"})],
+    ids=["exclusive", "actor"],
+)
+async def test_a_cancelled_attempt_is_killed_before_its_key_passes_on(
+    tmp_path, nursery, prefix, options, inputs
+):
     def work():
         token = invite(mesh)
         (key,) = dict(read_token(token).doors).values()
         far = replace(read_token(token), doors=((door, key),)).text()
         with working(far, "--label", "far"), working(token, "--label", "near"):
-            held = partial(client.options, exclusive="book")
-            first = held(requires="far").submit("held", folder=str(tmp_path))
+            held = partial(client.options, **options)
+            first = held(requires="far").submit(f"{prefix}held", folder=str(tmp_path), **inputs)
             (pid,) = began(tmp_path)
-            second = held(requires="near").submit("is_running", pid=pid)
+            second = held(requires="near").submit(f"{prefix}is_running", pid=pid, **inputs)
             cable.is_cut = True
             first.cancel()
             assert second.result(60) is False
@@ -69,6 +77,7 @@ def test_a_worker_leaves_a_peer_that_has_not_heard_of_its_own_revocation(tmp_pat
             mesh.client("peer-1") as client,
         ):
             assert first_line(worker)["peer"] == "peer-3"
+            until(lambda: len(psutil.Process(worker.pid).net_connections()) == 2, "the standby")
             mesh.signal("peer-3", signal.SIGSTOP)
             try:
                 client.ask("proclaim", {"statement": revocation})

@@ -168,7 +168,8 @@ def test_crashed_and_stuck_handlers_are_replaced(client, token, tmp_path):
 @pytest.mark.slow
 def test_a_handler_that_holds_the_interpreter_misses_no_heartbeat(client, token):
     with working(token):
-        assert client.submit("hold_interpreter", seconds=SILENT_BEATS + 2).result(60) == 1
+        exclusive = client.options(exclusive=True)  # Its lease has to be renewed several times.
+        assert exclusive.submit("hold_interpreter", seconds=SILENT_BEATS + 2).result(60) == 1
 
 
 @pytest.mark.slow

@@ -110,6 +110,19 @@ async def tally(ctx: Context, key: str) -> int:
     return len(await ctx.memory.tail("calls", 10))
 
 
+desk = agent.actor("desk", key="key")
+
+
+@desk.handler
+async def desk_held(ctx: Context, key: str, folder: str) -> int:
+    return await ctx.step(held, folder)
+
+
+@desk.handler
+async def desk_is_running(ctx: Context, key: str, pid: int) -> bool:
+    return await ctx.step(is_running, pid)
+
+
 async def parked(ctx: Context) -> str:
     return await ctx.receive("go")
 
