@@ -191,6 +191,6 @@ class Maintenance(Nemesis):
         self._cluster.back_up()
         self._cluster.restore()
         for expect_replication in waiting:
-            expect_replication()
+            expect_replication(*self._some(1))
         self._workload.start(rate)
         self._wait(15, 25)

@@ -145,7 +145,7 @@ class Nemesis:
         self._workload.expect_service(host, "keyless")
         expect_replication = self._workload.leave_waiting(host)
         self._cluster.heal()
-        expect_replication()
+        expect_replication(host)
 
     def split(self) -> None:
         hosts = self._some()

@@ -108,12 +108,12 @@ class Workload:
             self._cluster.note("no service", [host], "the task did not end", operation=name)
         self._begin(user, user.follow)
 
-    def leave_waiting(self, host: Host) -> Callable[[], None]:
+    def leave_waiting(self, host: Host) -> Callable[[Host], None]:
         """Submits a keyless workflow that waits. Returns a function that expects it replicated."""
         user = self._new_user("mailbox", keyless=True)
         self._in_parallel(user.operation.name, user.submit, [host], self._cluster.patience_s)
 
-        def expect_replication() -> None:
+        def expect_replication(host: Host) -> None:
             if user.task and not self._eventually(lambda: _copies(user.read(host)) > 1):
                 why = "a task that was accepted alone got no second copy"
                 self._cluster.note("stuck", [host], why, operation=user.operation.name)
