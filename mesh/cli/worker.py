@@ -84,7 +84,7 @@ def worker(
     """Run agents for a mesh without becoming a peer. It opens no port, and stores nothing."""
     import gc
 
-    from mesh.agent.loading import resolved_target
+    from mesh.agent.loading import BadAgentFile, resolved_target, targets_of
     from mesh.agent.vault import name_sources
     from mesh.cli.settings import checked_secrets
     from mesh.local.exit_statuses import NEEDS_REPAIR
@@ -98,7 +98,8 @@ def worker(
     reporter = _Reporter(name, ready_file, as_json)
     try:
         read = read_token(_token_text(token))
-        start = partial(HandlerProcess, [resolved_target(each) for each in agents], options)
+        targets = [resolved_target(target) for each in agents for target in targets_of(each)]
+        start = partial(HandlerProcess, targets, options)
         gc.freeze()  # A collection would write to the pages that the two processes share.
         handlers = start(may_fork=True)
         # These are imported while the agents load, and the handlers' process does not need them.
@@ -107,7 +108,7 @@ def worker(
 
         dialler = Dialler(read, name, doors)
         Supervisor(dialler, handlers, partial(start, may_fork=False), reporter, drain_s).run()
-    except ConfigurationError as error:
+    except (BadAgentFile, ConfigurationError) as error:
         fail(line_of(f"the worker {name} stops: {error}"), NEEDS_REPAIR)
 
 
