@@ -9,11 +9,12 @@ from pathlib import Path
 from typing import Any
 
 from mesh.bootstrap.commands import run_command
-from mesh.bootstrap.preparation import synchronise
+from mesh.bootstrap.preparation import is_current_root, synchronise
 from mesh.bootstrap.record import Host, changing_record
 from mesh.bootstrap.store import NotYet, Store
 from mesh.storage.folder import MeshFolder
-from mesh.storage.keys import create_key, load_key
+from mesh.storage.keys import create_key, public_of
+from mesh.storage.succession import current_root
 
 TOKEN_LIFE = "3650d"  # noqa: S105 - a duration
 
@@ -52,7 +53,7 @@ class Maintenance:
         if len(names) != 1:
             raise NotYet(f"{self._folder.path} needs one peer: run `mesh bootstrap prepare` first")
         (name,) = names
-        record = synchronise(self._folder, self._store, name)
+        record = synchronise(self._folder, self._store, name, self._root_key)
         self._copy_root_key(record.root_key)
         if name not in record.hosts:
             raise NotYet(f"{name} is not recorded: run `mesh bootstrap prepare` with --door first")
@@ -69,13 +70,11 @@ class Maintenance:
             self._publish(token, command)
 
     def _copy_root_key(self, key: bytes) -> None:
-        if self._root_key.exists():
-            if load_key(self._root_key, "root-key") == key:
-                return
-            # It may be the only copy of a key that an operator has just rotated in this place.
-            count = len(list(self._root_key.parent.iterdir()))
-            self._root_key.rename(f"{self._root_key}.{count}.replaced")
-        create_key(self._root_key, "root-key", key)
+        # If the record is behind, the copy may hold a key that an operator has just rotated there.
+        is_recorded = public_of(key) == current_root(self._folder)
+        if is_recorded and not is_current_root(self._folder, self._root_key):
+            self._root_key.unlink(missing_ok=True)
+            create_key(self._root_key, "root-key", key)
 
     def _appoint(self, host: Host) -> None:
         """Make the peer an elector and an issuer in place of its predecessors, and revoke those."""

@@ -12,6 +12,7 @@ no second mesh ever runs. Every step can be interrupted and repeated.
 import os
 import socket
 from collections.abc import Callable
+from pathlib import Path
 
 import msgspec
 
@@ -22,10 +23,9 @@ from mesh.local.discovery import SeedEntry
 from mesh.runtime.transport.sockets import Address
 from mesh.storage import authorities
 from mesh.storage.authority import FOUNDERS, has_issuer_key, named_by, sign_by
-from mesh.storage.electorate import present_root
 from mesh.storage.files import remove_durably, write_atomically
 from mesh.storage.folder import MeshFolder
-from mesh.storage.keys import SEED_BYTES, load_key, load_or_create, load_peer_keys
+from mesh.storage.keys import SEED_BYTES, load_key, load_or_create, load_peer_keys, public_of
 from mesh.storage.settling import Settling
 from mesh.storage.succession import catch_up, current_root, load_successions, next_key
 from protocols.credentials import ROLE_NO_REPLICAS, ROLE_PEER
@@ -81,8 +81,10 @@ def prepare(folder: MeshFolder, store: Store, plan: Plan, say: Callable[[str], N
     return outcome
 
 
-def synchronise(folder: MeshFolder, store: Store, name: str) -> Record:
+def synchronise(folder: MeshFolder, store: Store, name: str, *key_files: Path) -> Record:
     """Pass a rotated root from the folder to the store or back, and return the record.
+
+    A new root key is looked for in the folder, and in `key_files`.
 
     Raises:
         NotYet: The store has no record, or cannot be reached.
@@ -91,15 +93,20 @@ def synchronise(folder: MeshFolder, store: Store, name: str) -> Record:
     successions = load_successions(folder)
     with changing_record(store) as record:
         _refuse_contradiction(folder, store, record, name)
-        if len(successions) > len(record.successions) and folder.root_key.exists():
-            present_root(folder)  # This refuses while a rotation is unfinished.
-            record.root_key, record.successions = _root_key(folder), successions
+        for place in (folder.root_key, *key_files):
+            if len(successions) > len(record.successions) and is_current_root(folder, place):
+                record.root_key, record.successions = load_key(place, "root-key"), successions
     catch_up(folder, record.successions)
     root = authorities.of_root(folder, record.root_key)
     is_outdated = folder.issuer_key.exists() and not has_issuer_key(folder)
     if is_outdated and root.keyring.peer == current_root(folder):
         authorities.reissue(folder, root)
     return record
+
+
+def is_current_root(folder: MeshFolder, place: Path) -> bool:
+    """Return whether a file holds the key of the latest root that the folder knows of."""
+    return place.exists() and public_of(load_key(place, "root-key")) == current_root(folder)
 
 
 def _has_peer(folder: MeshFolder) -> bool:

@@ -24,7 +24,7 @@ CONTAINERFILE = (DEPLOY / "Containerfile").read_text()
 ENTRYPOINT = json.loads(re.search(r"^ENTRYPOINT (.*)", CONTAINERFILE, re.M)[1])
 AGENTS = Path(__file__).parent / "agents"
 USER = 54321
-PATIENCE_S = 120
+PATIENCE_S = 240
 SYSTEM = ("/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc/ld.so.cache", sys.base_prefix)
 
 

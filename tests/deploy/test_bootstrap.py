@@ -129,7 +129,10 @@ def test_a_rotated_root_reaches_the_store_and_the_other_issuers(founded, prepare
     old, mesh = read_record(store).root_key, peer_of_text(founded["mesh"])
     signed = succession.succession(mesh, old, new, 2**32)
     succession.keep(a, encode([(signed.body, signed.signature)]))
-    create_key(a.root_key, "root-key", new)
+    create_key(a.root_key, "root-key", old)
+    create_key(succession.next_key(a.root_key), "root-key", new)
+    prepare("a")  # The peer has to start, so that an interrupted rotation can be finished.
+    succession.put_in_place(a, a.root_key)
     prepare("a")
     assert (read_record(store).root_key, a.root_key.exists()) == (new, False)
     prepare("b")

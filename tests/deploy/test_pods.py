@@ -15,6 +15,7 @@ from tests.deploy.pods import API_PORT, KEDA, PEERS, Pod, render, secret
 from tests.deploy.secrets_api import make_account
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes, pytest.mark.namespaces]
+ROOT_KEY = "--root-key=/run/keys/root.key"
 
 
 @contextlib.contextmanager
@@ -92,10 +93,15 @@ def test_a_first_start_a_rescheduling_and_a_lost_volume(engine):
         eventually(lambda: scaler_reading(engine, chart, gateway) == 1)
         start(engine, chart, "m-worker-b")
         eventually(lambda: scaler_reading(engine, chart, gateway) == 0)
-        print(founder["peer"].execute("mesh", "doctor"))
+        assert founder["peer"].mesh("backup", "/tmp/backup")[0]["absent"] == []
+        founder["peer"].mesh("doctor")
+
+        # This is how the manual removes a peer.
+        assert founder["maintain"].mesh("revoke", PEERS[2], "--member-only", ROOT_KEY)[0]["left"]
+        ticket(engine, gateway, token, "third")
 
 
-def test_a_mesh_is_founded_from_a_backup_and_grows_after_its_root_is_rotated(engine):
+def test_a_restore_a_root_rotation_and_the_loss_of_most_volumes(engine):
     values = (
         "gateways.inPeerPods=true,backup.target=/backups/mesh,"
         "peers.volumes[0].name=backups,peers.volumes[0].persistentVolumeClaim.claimName=backups,"
@@ -114,11 +120,22 @@ def test_a_mesh_is_founded_from_a_backup_and_grows_after_its_root_is_rotated(eng
         (founder,) = start(engine, chart, PEERS[0])
         start(engine, chart, "m-worker-a")
         founder["peer"].mesh("restore", "--resume")
-        founder["maintain"].execute("cp", "/run/keys/root.key", "/var/lib/mesh/data/")
-        founder["maintain"].mesh("root", "rotate")
+        founder["maintain"].mesh("root", "rotate", ROOT_KEY)
         eventually(lambda: json.loads(secret(engine, "m-mesh")["value"])["successions"])
 
-        _, last = start(engine, chart, *PEERS[1:])
+        middle, last = start(engine, chart, *PEERS[1:])
         eventually(lambda: is_whole(last["peer"], PEERS), 5)
         assert last["peer"].mesh("board", "get", "colour")[0]["value"] == "green"
         ticket(engine, last, last["peer"].mesh("token", "create", "shop")[0]["token"], "first")
+
+        for pod in (founder, middle):
+            pod.kill()
+            shutil.rmtree(pod.volumes["data"])
+        new = start(engine, chart, *PEERS[:2])
+        operate = last["maintain"].mesh
+        eventually(lambda: operate("recover")[0]["recovered"], 5)
+        eventually(lambda: operate("electors", "recover", *PEERS, ROOT_KEY), 5)
+        operate("token", "resume", "--all")
+        eventually(lambda: all("appointed" in pod["maintain"].log.read_text() for pod in new))
+        eventually(lambda: is_whole(last["peer"], PEERS), 5)
+        operate("call", "ticket")

@@ -7,6 +7,6 @@ from mesh import Agent
 agent = Agent("tickets")
 
 
-@agent.skill
+@agent.skill(wait_for_workers=True)
 def ticket() -> str:
     return uuid.uuid4().hex

@@ -51,6 +51,14 @@ spec:
         - name: peer
           restartPolicy: Always
           {{- include "mesh.container" . | nindent 10 }}
+          # This peer never returns. Draining says so, and then backups and upgrades do not miss it.
+          command:
+            - tini
+            - --
+            - sh
+            - -c
+            - mesh "$@" & trap 'mesh drain "$POD_NAME" || kill $!' TERM; wait $! || wait $!
+            - sh
           args: [serve, --config=/etc/mesh/gateway.toml, --host=$(POD_IP)]
           env: {{- include "mesh.env" . | nindent 12 }}
           {{- include "mesh.peerPortsAndProbes" . | nindent 10 }}
