@@ -57,7 +57,7 @@ spec:
             - --
             - sh
             - -c
-            - mesh "$@" & trap 'mesh drain "$POD_NAME" || kill $!' TERM; wait $! || wait $!
+            - mesh "$@" & trap 'mesh drain "$POD_NAME" --wait; kill $!' TERM; wait $! || wait $!
             - sh
           args: [serve, --config=/etc/mesh/gateway.toml, --host=$(POD_IP)]
           env: {{- include "mesh.env" . | nindent 12 }}
