@@ -3,6 +3,7 @@
 import contextlib
 import io
 import os
+import signal
 import sys
 from typing import Any, NoReturn
 
@@ -38,12 +39,37 @@ def die_with(parent: int) -> None:
     """Has the kernel end this process with its parent, where it can (Linux)."""
     if sys.platform == "linux":
         import ctypes
-        import signal
 
         pr_set_pdeathsig = 1
         ctypes.CDLL(None).prctl(pr_set_pdeathsig, signal.SIGKILL)
     if os.getppid() != parent:
         leave(0)
+
+
+def outlast_sigterm() -> None:
+    """Leave SIGTERM to the supervisor, which drains. Service managers send it to every process.
+
+    Children must still end on it. They would inherit ``SIG_IGN``, so this installs a handler. A
+    fork blocks the signal until it has removed that handler.
+    """
+
+    def ignore(*_: object) -> None:
+        pass
+
+    def block() -> None:
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+
+    def unblock() -> None:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
+
+    def reset() -> None:
+        if signal.getsignal(signal.SIGTERM) is ignore:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        unblock()
+
+    signal.signal(signal.SIGTERM, ignore)
+    signal.siginterrupt(signal.SIGTERM, False)
+    os.register_at_fork(before=block, after_in_parent=unblock, after_in_child=reset)
 
 
 def offer_itself_first() -> None:

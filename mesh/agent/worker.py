@@ -529,6 +529,8 @@ def serve(
     process.clean_output()
     # Else any handler's error may be Ctrl-C, and Ctrl-C any handler's error.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
+    if at.startswith(INHERITED):
+        process.outlast_sigterm()
     if parent:
         process.die_with(parent)
         process.offer_itself_first()

@@ -19,6 +19,7 @@ from mesh.agent.worker import INHERITED
 from mesh.local.codec import LENGTH_BYTES, RECEIVE_BYTES, ProtocolError
 from mesh.local.messages import MESSAGE_LIMIT, Ended, JobEnd
 from mesh.runtime.workers.forked_worker import command, fork_connected
+from mesh.runtime.workers.lifeline import lifeline
 
 
 class _Job(msgspec.Struct):
@@ -64,6 +65,7 @@ class HandlerProcess:
                     pass_fds=[theirs.fileno()], start_new_session=True,
                 )  # fmt: skip
                 self._pid = self._spawned.pid
+        self._lifeline = lifeline(self._pid)
         self.is_registered = False
         self.unsent = bytearray()
         self.pong = 0
@@ -150,6 +152,7 @@ class HandlerProcess:
             os.kill(self._pid, signal.SIGKILL)  # A new fork may not have its own group yet.
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self._pid, signal.SIGKILL)
+        self._lifeline.close()
         self.socket.close()
         self._wait(0)
         return self._status

@@ -18,6 +18,7 @@ from mesh.runtime.log import get_logger
 from mesh.runtime.process_table import ps
 from mesh.runtime.ticks import next_tick
 from mesh.runtime.workers.forked_worker import ForkedWorker, arguments_of, command
+from mesh.runtime.workers.lifeline import lifeline
 
 FILLING_BYTES_S = 4_000_000_000
 """How fast one thread fills fresh memory, at most; measured at 1 to 4 GB/s."""
@@ -170,6 +171,7 @@ class WorkerProcess:
                 return EXIT_NO_PYTHON
             return os.EX_OSERR
         self.pid = process.pid
+        tie = lifeline(process.pid)
         try:
             # A thread of its own: workers live long, and must not use up the shared ones.
             async with trio.open_nursery() as nursery:
@@ -185,6 +187,7 @@ class WorkerProcess:
             # Also what it started and left behind.
             self.kill()
             self.pid = 0
+            tie.close()
         return status
 
     def limit_memory(self, limits: list[int]) -> None:
