@@ -1,5 +1,6 @@
 """The `Store` for an S3 bucket. Unlike a folder, it needs the extra `archive`."""
 
+import re
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from datetime import timedelta
@@ -66,12 +67,18 @@ class Bucket:
         try:
             yield
         except (BaseError, OSError) as error:
-            raise StoreUnavailable(
-                f"{self._url} cannot be used: {_reason(error)}. Check that the server runs and has "
-                "the bucket, and the AWS_ environment variables"
-            ) from None
+            advice = (
+                "Use an https:// endpoint, or set AWS_ALLOW_HTTP=true for an http:// one"
+                if "BadScheme" in str(error)
+                else "Check that the server runs and has the bucket, and the AWS_ environment "
+                "variables"
+            )
+            text = f"{self._url} cannot be used: {_reason(error)}. {advice}"
+            raise StoreUnavailable(text) from None
 
 
 def _reason(error: Exception) -> str:
-    """Return obstore's message without the dump that follows it."""
-    return " ".join(str(error).partition("\n\nDebug source")[0].split())
+    """Return the server's explanation, or obstore's message without the dump that follows it."""
+    text = " ".join(str(error).partition("\n\nDebug source")[0].split())
+    answer = re.search(r"<Code>([^<]+)</Code> ?<Message>([^<]+)</Message>", text)
+    return f"{answer[1]}: {answer[2].rstrip('.')}" if answer else text

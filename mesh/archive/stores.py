@@ -21,6 +21,7 @@ STAGING = ".staging"
 ABANDONED_S = 24 * 3600
 """A staged file of this age was left by a writer that was killed."""
 _URL = re.compile(r"([A-Za-z][A-Za-z0-9+.-]*)://")
+_MISTYPED_S3 = re.compile(r"\s*s3(:|//)", re.IGNORECASE)
 
 
 class Store(Protocol):
@@ -46,7 +47,7 @@ def store_at(target: str, content: str = "an archive") -> Store:
         ArchiveError: It is neither.
     """
     url = _URL.match(target)
-    if not target or (url is not None and url[1] != "s3"):
+    if not target or (url[1] != "s3" if url else _MISTYPED_S3.match(target)):
         raise ArchiveError(f"{target!r} cannot hold {content}: give a folder or s3://BUCKET/PREFIX")
     if url is None:
         return Folder(Path(target))

@@ -87,7 +87,8 @@ class Backup:
         """Return the error for something that is wrong with this backup."""
         return BackupError(
             f"the backup {self._id} is damaged: {finding}. Use another copy of it, or another "
-            "backup from `mesh backup --list`"
+            f"backup. To discard it, delete {layout.manifest_name(self._id)}; "
+            "`mesh backup --keep` later deletes its other files"
         )
 
     def _read_manifest(self) -> Manifest:

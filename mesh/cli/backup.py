@@ -119,7 +119,8 @@ def _take(target: str, keep: int | None, wait_s: float, folder: Path | None, as_
         print_json({**row, "deleted": deleted})
     else:
         older = f", and deleted {', '.join(deleted)}" if deleted else ""
-        print(f"took the backup {manifest.backup} ({row['bytes']:,} bytes){older}", flush=True)
+        stored = f"{row['bytes']:,} bytes in {target}"
+        print(f"took the backup {manifest.backup} ({stored}){older}", flush=True)
     _warn_of_gaps(manifest)
 
 

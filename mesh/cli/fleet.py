@@ -44,8 +44,9 @@ def backlog(
     with client_of(folder) as client:
         answer = client.ask("backlog.forget" if forget else "backlog", {"skill": skill})
     rows = [answer] if forget else answer["skills"]
-    _print(rows, BACKLOG_COLUMNS, as_json)
-    _require_all("partitions", answer.get("missing", []))
+    missing = answer.get("missing", [])
+    _print([row | {"complete": not missing} for row in rows], BACKLOG_COLUMNS, as_json)
+    _require_all("partitions", missing)
     if skill and not rows:
         fail_refused("UnknownSkill", f"there is no skill {skill!r}; `mesh backlog` lists them")
 

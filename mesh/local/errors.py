@@ -38,7 +38,8 @@ class NoPeer(MeshError):
 
 NOBODY_ANSWERS = (
     "`mesh peers` shows which peers are running; `mesh up` starts those that are missing, and "
-    "`mesh resume PEER` resumes a paused one"
+    "`mesh resume PEER` resumes a paused one. If `mesh serve` runs the peer, start that, or try "
+    "again when it has restarted"
 )
 """What to try where no peer answers."""
 AFTER_REVOCATION = (

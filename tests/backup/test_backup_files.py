@@ -113,3 +113,13 @@ def test_pruning_spares_other_meshes_running_backups_and_the_last_whole_one(tmp_
     kept = [each.backup for each in (foreign, whole, *newest)]
     assert backup_ids(store) == kept
     assert {name.rpartition(".")[0] for name in store.names("data")} == {*kept, running.backup}
+
+
+def test_a_damaged_backup_goes_away_as_its_error_says(tmp_path) -> None:
+    store, name = Folder(tmp_path), layout.manifest_name(written(tmp_path).backup)
+    (tmp_path / name).write_text("{")
+    with pytest.raises(BackupError, match=f"To discard it, delete {name}"):
+        open_backup(str(tmp_path))
+    store.delete(name)
+    prune(store, newest := written(tmp_path, 25), 1)
+    assert all(part.startswith(newest.backup) for part in store.names("data"))

@@ -75,7 +75,10 @@ class Dialler:
                     raise
             else:
                 return link
-        raise LinkLost("this is not the handshake port of a peer of the token's mesh")
+        raise LinkLost(
+            "this is not the handshake port of a peer of the token's mesh. A restored mesh needs "
+            "a new token from `mesh invite --workers`"
+        )
 
     def _keys(
         self,
