@@ -13,6 +13,7 @@ from tests.processes import fleet
 from tests.processes.rig import AGENTS, RUNNING, LocalMesh, local_mesh, until
 
 BANK = str(AGENTS / "bank.py")
+ELASTIC = str(AGENTS / "elastic.py")
 pytestmark = pytest.mark.slow
 
 
@@ -115,10 +116,10 @@ def test_every_kind_of_state_goes_on_at_new_hosts(tmp_path, host):
 
 def test_each_restore_shuts_the_old_mesh_out_and_has_higher_fencing_tokens(tmp_path, host):
     source = str(tmp_path / "backups")
-    with local_mesh(tmp_path, 1) as old:
+    with local_mesh(tmp_path, 1, [ELASTIC]) as old:
         access, workers = old.cli("token", "create", "ada").row["token"], fleet.invite(old)
         with Client(dir=old.path, token=access) as client:
-            run = client.submit("echo", text="mine")
+            run = client.submit("render")
             result = run.result(30)
         old.cli("root", "rotate")
         with old.client() as client:
@@ -135,6 +136,10 @@ def test_each_restore_shuts_the_old_mesh_out_and_has_higher_fencing_tokens(tmp_p
         assert tokens == sorted(set(tokens))
 
         assert new.cli("board", "get", "rates/tea").row["value"] == 3
+        with new.client() as client:
+            client.submit("render")
+        row = new.cli("backlog", "render").row
+        assert (row["queued"], row["wait_for_workers"]) == (1, True)
 
         door = new.door("peer-1").removeprefix("tcp://")
         assert old.cli("connect", door, expect=None, timeout_s=60).status
