@@ -41,7 +41,7 @@ def remove(
         typer.Option(
             "--force",
             help="Remove a peer even if it is not running, has the only copy of dead letters, "
-            "holds blobs, or cannot hand over its replicas. That data stays in the peer's "
+            "or cannot hand over its replicas. That data stays in the peer's "
             "folder.",
         ),
     ] = False,
@@ -149,14 +149,6 @@ def _refuse_unfit(entry: Any, runs: bool) -> None:
             "leaves them in its folder",
             FAILED,
         )
-    blobs = [blob for blob in ask_peer(entry, "blob.ls", None)["blobs"] if blob["kept"]]
-    if blobs:
-        fail(
-            f"{entry.name} keeps {len(blobs)} blobs that were put there, perhaps the only copies: "
-            f"`mesh blob ls --peer {entry.name}`; `mesh blob get` and `put` carry them to another "
-            "peer, and --force leaves them in its folder",
-            FAILED,
-        )
 
 
 def _staying(folder: Any, leaving: list[str]) -> list[Any]:
@@ -214,7 +206,7 @@ def drain(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Have a peer finish its work, hand over its replicas and leave the mesh.
+    """Have a peer finish its work, hand over its replicas and blobs, and leave the mesh.
 
     Afterwards, stop it with `mesh down PEER`.
     """
@@ -269,7 +261,7 @@ def _left_to_do(told: dict[str, Any]) -> str:
     if told["undecided"]:
         parts.append(f"{told['undecided']} tasks that it accepted have not finished")
     elif told.get("keeps") and not told.get("blocked"):
-        parts.append("its replicas or tasks have not all moved to other peers yet")
+        parts.append("its replicas, tasks or blobs have not all moved to other peers yet")
     if told.get("blocked"):
         parts.append(f"it cannot leave now, because {told['blocked']}")
     return ", ".join(parts) or DONE

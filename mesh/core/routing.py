@@ -286,6 +286,8 @@ COMMANDS: dict[type[msgspec.Struct], str] = {
     blob_commands.ChunkRead: BLOBS,
     blob_commands.ChunkWritten: BLOBS,
     blob_commands.BlobClosed: BLOBS,
+    blob_commands.SendCopyMessage: BLOBS,
+    blob_commands.ConfirmCopy: BLOBS,
     **dict.fromkeys(PARTITION_COMMANDS, PARTITIONS),
     SendReload: RELOADS,
     **dict.fromkeys(BACKUP_COMMANDS, BACKUPS),

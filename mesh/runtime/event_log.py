@@ -27,6 +27,7 @@ from protocols.blobs.events import (
     BlobKept,
     BlobNotFetched,
 )
+from protocols.blobs.messages import CopyMessageReceived
 from protocols.credentials import decode_chain
 from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import SECOND_NS, Instant
@@ -90,6 +91,7 @@ ANSWERS = frozenset(
         QuestionsListed, StepAnswered, StepsRecalled, TaskLookedUp, TasksAttached, TasksListed,
         PartsRead, RegisterSwapped, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
         EndsRead, LeaderAnswered, ReloadReceived, RosterReceived, BackupReceived,
+        CopyMessageReceived,
     }
 )  # fmt: skip
 """What only answers one client or handler: whoever looks shall not fill the log with it."""

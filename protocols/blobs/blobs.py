@@ -24,7 +24,16 @@ from protocols.blobs import commands, events, jobs
 from protocols.blobs.commands import ChunkRead
 from protocols.blobs.fetch import CHUNKS_WANTED, CLOSING, INDEX_WANTED, PLACE_WANTED, Fetch
 from protocols.blobs.inventory import Inventory
-from protocols.blobs.messages import BlobChunk, BlobIndex, Lacks, WantChunks, WantIndex
+from protocols.blobs.messages import (
+    BlobChunk,
+    BlobIndex,
+    CopyMessageReceived,
+    CopyReply,
+    Lacks,
+    TakeCopy,
+    WantChunks,
+    WantIndex,
+)
 from protocols.blobs.naming import SIZE_LIMIT, Index
 from protocols.blobs.parameters import BlobParameters
 from protocols.blobs.records import DroppedBlob, HeldBlob, ReleasedBlob, ShelvedBlob
@@ -137,6 +146,10 @@ class Blobs:
             case commands.HoldBlob():
                 if self._inventory.hold(command.blob, command.holder):
                     self._outbox.persist(HeldBlob(command.blob, command.holder))
+            case commands.SendCopyMessage():
+                self._outbox.send(command.peer, command.message)
+            case commands.ConfirmCopy():
+                self._confirm(command)
             case commands.ReleaseBlob():
                 self._release(command.blob, command.holder, instant)
             case commands.RemoveBlob():
@@ -182,6 +195,8 @@ class Blobs:
                 self._index_came(link, message, instant)
             case BlobChunk():
                 self._chunk_came(link, message, instant)
+            case TakeCopy() | CopyReply():
+                self._outbox.emit(CopyMessageReceived(link, message))
             case Lacks():
                 fetch = self._fetches.get(message.blob)
                 if fetch is not None:
@@ -287,6 +302,14 @@ class Blobs:
         if command.holder and self._inventory.hold(command.blob, command.holder):
             self._outbox.persist(HeldBlob(command.blob, command.holder))
         self._outbox.emit(events.BlobKept(command.number, command.blob))
+
+    def _confirm(self, command: commands.ConfirmCopy) -> None:
+        request = command.request
+        self._inventory.require_share(request.blob, command.share)
+        self._inventory.hold(request.blob, request.holder)
+        # A hold that exists is written again, because its first record may not have been synced.
+        self._outbox.persist(HeldBlob(request.blob, request.holder), sync=True)
+        self._outbox.send(command.peer, CopyReply(request.id, True))
 
     def _fetch(self, command: commands.FetchBlob, now: Instant) -> None:
         kept = self._inventory.blobs.get(command.blob)

@@ -2,6 +2,8 @@
 
 import msgspec
 
+from protocols.blobs.messages import CopyReply, TakeCopy
+
 
 class KeepBlob(msgspec.Struct, frozen=True, gc=False):
     """All bytes of a blob are on this peer's disk, synced: keep it. Ends with `BlobKept`.
@@ -29,6 +31,24 @@ class HoldBlob(msgspec.Struct, frozen=True, gc=False):
 
     blob: bytes
     holder: str
+
+
+class SendCopyMessage(msgspec.Struct, frozen=True, gc=False):
+    """Ask a peer for a lasting copy, or tell it that its copy is under way or refused."""
+
+    peer: bytes
+    message: TakeCopy | CopyReply
+
+
+class ConfirmCopy(msgspec.Struct, frozen=True, gc=False):
+    """Keep a fetched blob as a peer has asked, and reply once that is synced.
+
+    It is refused if the needed blobs would then take more than `share` of the quota.
+    """
+
+    peer: bytes
+    request: TakeCopy
+    share: float
 
 
 class ReleaseBlob(msgspec.Struct, frozen=True, gc=False):

@@ -56,6 +56,19 @@ class Inventory:
             )
         return going
 
+    def require_share(self, blob: bytes, share: float) -> None:
+        """Check that the needed blobs stay within a share of the quota if this one joins them.
+
+        Raises:
+            Refused: QuotaExceeded.
+        """
+        if blob not in self.unneeded:
+            return
+        others = [self.blobs[each].index.size for each in self.unneeded if each != blob]
+        size, count = self.bytes - sum(others), len(self.blobs) - len(others)
+        if size > share * self._parameters.quota_bytes or count > share * self._parameters.shelved:
+            raise Refused("QuotaExceeded", f"its blobs would take over {share:.0%} of its quota")
+
     def touch(self, blob: bytes, now: Instant) -> None:
         """Somebody asked for a blob: where nobody needs it, its time of grace begins anew."""
         if blob in self.unneeded:

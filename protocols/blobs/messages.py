@@ -5,7 +5,8 @@ from typing import Annotated
 import msgspec
 
 from protocols.blobs.naming import BlobField, ChunkField, DataField, HashesField, SizeField
-from protocols.wire import Message
+from protocols.blobs.records import HolderField
+from protocols.wire import CountField, Message, TextField
 
 WANTED_LIMIT = 16
 """Chunks in one request: 1 MiB, as much as waits for one peer's credit."""
@@ -46,4 +47,27 @@ class Lacks(Message, frozen=True, array_like=True, tag="blobs.lacks"):
     blob: BlobField
 
 
-KINDS = (WantIndex, BlobIndex, WantChunks, BlobChunk, Lacks)
+class TakeCopy(Message, frozen=True, array_like=True, tag="blobs.take-copy"):
+    """Asks the receiver to fetch a blob from the sender, and to keep it for this holder."""
+
+    id: CountField
+    blob: BlobField
+    holder: HolderField
+
+
+class CopyReply(Message, frozen=True, array_like=True, tag="blobs.copy-reply"):
+    """Says how far a copy is. It is durable if it has ended without an error."""
+
+    id: CountField
+    has_ended: bool
+    error: TextField = ""
+
+
+KINDS = (WantIndex, BlobIndex, WantChunks, BlobChunk, Lacks, TakeCopy, CopyReply)
+
+
+class CopyMessageReceived(msgspec.Struct, frozen=True, tag="blobs.copy-message"):
+    """Passes a message to `mesh.runtime.blob_copies`. Users never see this event."""
+
+    peer: bytes
+    message: TakeCopy | CopyReply

@@ -46,10 +46,7 @@ def test_a_peer_that_is_removed_finishes_its_work_and_is_missed_by_nobody(tmp_pa
 @pytest.mark.slow
 def test_a_peer_that_would_be_missed_is_not_removed(tmp_path: Path) -> None:
     with local_mesh(tmp_path, 2) as mesh:
-        with mesh.client("peer-2") as client:
-            client.blobs.put(b"the only copy")
         assert "needs at least one" in mesh.cli("remove", "peer-1", "peer-2", expect=FAILED).err
-        assert "1 blobs" in mesh.cli("remove", "peer-2", expect=FAILED).err
         assert "mesh remove peer-2" in mesh.cli("up", "-n", "1", "--detach", expect=2).err
         mesh.kill("peer-2")
         assert "is not running" in mesh.cli("remove", "peer-2", expect=FAILED).err

@@ -2,6 +2,7 @@
 
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import AsyncMock
 
 import msgspec
 import pytest
@@ -43,7 +44,8 @@ class Steps:
         )
         core: Any = SimpleNamespace(peer=ME, tasks=self.tasks, partitions=partitions)
         self.departures = Departures(self, core, NAMES.__getitem__)
-        self.draining = Draining(self, core, self.departures)
+        blobs: Any = SimpleNamespace(obstacle="", hand_over=AsyncMock(return_value=True))
+        self.draining = Draining(self, core, self.departures, blobs)
 
     def submit(self, command: msgspec.Struct) -> None:
         self.given.append(command)

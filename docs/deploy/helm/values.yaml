@@ -76,7 +76,7 @@ workers:
 gateways:
   enabled: true
   replicas: 2
-  # Run a gateway in each peer's pod instead of a Deployment, so that uploaded blobs are on volumes.
+  # Run a gateway in each peer's pod instead of a Deployment.
   inPeerPods: false
   # More options of `mesh gateway`, such as [--public-url=https://mesh.example.com].
   args: []

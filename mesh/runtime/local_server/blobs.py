@@ -18,6 +18,7 @@ import msgspec
 import trio
 
 from mesh.core.peer import PeerCore
+from mesh.runtime.blob_copies import BlobCopies
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.storage.blobs import BlobStore, Upload
@@ -174,6 +175,7 @@ class BlobService:
         driver: CommandSink,
         find_peer: Callable[[str], bytes | None],
         folder: Path,
+        is_temporary: bool = False,
     ) -> None:
         """Takes the core, the way to it, who knows peers, and the folder of the files."""
         self._core = core
@@ -187,6 +189,7 @@ class BlobService:
         self._fetches: dict[bytes, _Fetching] = {}
         self._ends: dict[int, Callable[[msgspec.Struct], None]] = {}
         self._nursery: trio.Nursery | None = None
+        self.copies = BlobCopies(core, driver, self._fetched, self._spawn, is_temporary)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """The verbs of ``ask``, and what answers them."""
@@ -294,6 +297,7 @@ class BlobService:
         # Nobody may remove what was just put, for having dropped an older copy of it.
         self._disk_queue.drop(blob)
         command = commands.KeepBlob(self._next(), blob, index.size, index.hashes, holder)
+        was_held = holder in self._core.blobs.holders(blob)
         kept = trio.Event()
         self._ends[command.number] = lambda _: kept.set()
         try:
@@ -305,6 +309,12 @@ class BlobService:
             raise
         self._driver.flush()
         await kept.wait()
+        try:
+            await self.copies.secure_upload(blob, holder)
+        except Refused:
+            if not was_held:
+                self._driver.submit(commands.ReleaseBlob(blob, holder))
+            raise
         return {"blob": blob.hex(), "size": index.size, "at": text_id(self._core.peer)}
 
     async def _abandon(self, number: int) -> None:
@@ -432,6 +442,10 @@ class BlobService:
         return {"blob": wanted.blob, "removed": not self._core.blobs.has(blob)}
 
     # Inside.
+
+    def _spawn(self, work: Callable[..., Any], *arguments: Any) -> None:
+        assert self._nursery is not None, "messages come while it runs"
+        self._nursery.start_soon(work, *arguments)
 
     def _next(self) -> int:
         self._number += 1

@@ -4,6 +4,7 @@
 
 A draining peer takes no submissions and no attempts, gives its slots back, and finishes what runs.
 Meanwhile its replicas move to other peers, and its local store is imported into the partitions.
+Its blobs move last, so that of several draining peers, the one with the replicas still takes them.
 Then it says goodbye, and its process goes on until it is stopped.
 
 The last peer of a mesh has nobody to give its replicas to. It keeps them on its disk, leaves when
@@ -20,6 +21,7 @@ import msgspec
 import trio
 
 from mesh.core.peer import PeerCore
+from mesh.runtime.blob_copies import BlobCopies
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.membership.departures import Departures
 from protocols.errors import Refused
@@ -40,11 +42,15 @@ class Draining:
 
     hears = (Drained,)
 
-    def __init__(self, steps: CommandSink, core: PeerCore, departures: Departures) -> None:
-        """Take the driver, the core, which is only read, and what moves replicas away."""
+    def __init__(
+        self, steps: CommandSink, core: PeerCore, departures: Departures, blobs: BlobCopies
+    ) -> None:
+        """Take the driver, the core, which is only read, and what moves replicas and blobs away."""
         self._steps = steps
         self._core = core
         self._departures = departures
+        self._blobs = blobs
+        self._moves_blobs = False
         self._ordered = trio.Event()
         self._evacuated: trio.Event | None = None
         self._has_left = False
@@ -81,9 +87,10 @@ class Draining:
             self._evacuate()
             self._steps.flush()  # where nothing runs, that is told at once
         told = self.told()
+        why = self._departures.why_waiting(self._core.peer) if told["keeps"] else ""
         return told | {
             "only_copy": self._left_as_last if self._has_left else self._is_last,
-            "blocked": self._departures.why_waiting(self._core.peer) if told["keeps"] else "",
+            "blocked": why or self._blobs.obstacle,
         }
 
     def told(self) -> dict[str, Any]:
@@ -94,7 +101,7 @@ class Draining:
             "state": state,
             "idle": self.drained.is_set(),
             "undecided": tasks.kept_undecided if self._is_last else tasks.undecided,
-            "keeps": not self._has_left and self._keeps,
+            "keeps": not self._has_left and (self._keeps or self._moves_blobs),
         }
 
     def shown(self, status: dict[str, Any]) -> dict[str, Any]:
@@ -109,6 +116,12 @@ class Draining:
             # No call can begin here any more, so the ended ones have to be moved only once.
             self._steps.submit(EmptyLocalStore())
             self._steps.flush()
+            await self._until_nothing_is_left()
+        has_moved_blobs = False
+        while not (has_moved_blobs or self._is_last):
+            self._moves_blobs = True
+            has_moved_blobs = await self._blobs.hand_over(lambda: self._is_last)
+            self._moves_blobs = False
             await self._until_nothing_is_left()
         self._left_as_last = self._is_last
         self.leave(for_good=not self._left_as_last)

@@ -395,7 +395,11 @@ class PeerProcess:
         self._ballots = BallotService(self._core, self._driver, self._views)
         self._board = BoardService(self._core.board, self._driver, self._clock.now, self._views)
         self._blobs = BlobService(
-            self._core, self._driver, self._views.find_peer, self._place.blobs
+            self._core,
+            self._driver,
+            self._views.find_peer,
+            self._place.blobs,
+            self._serving.temporary_disk,
         )
         self._queries = QueryService(
             self._core, self._views, self._events, self._place.events, self._clock.now,
@@ -419,7 +423,7 @@ class PeerProcess:
         )
         self._departures = Departures(self._driver, self._core, self._views.name_of)
         self._recovering = Recovering(self._driver, self._core, self._views.name_of)
-        self._draining = Draining(self._driver, self._core, self._departures)
+        self._draining = Draining(self._driver, self._core, self._departures, self._blobs.copies)
         self._health = OwnHealth(self._draining, self._membership, self._workers)
         self._versions = VersionService(
             self._core, self._driver, self._place.path, self._workers.code, self._show
@@ -460,7 +464,7 @@ class PeerProcess:
             self._teller, self._leaderships, self._departures, self._recovering, self._reports,
             self._activity, self._ended_runs, self._leaders, self._versions, self._reloads,
             self._listing,
-            self._backup_source, self._backups,
+            self._backup_source, self._backups, self._blobs.copies,
         )  # fmt: skip
         self._driver.attach(self)
         self._driver.answer_in(self._server.flusher)

@@ -44,6 +44,7 @@ class Serving(msgspec.Struct, frozen=True, omit_defaults=True):
         seeds: members to meet, besides those that the folder knows.
         connect: doors of members whose peers are known by other addresses, ``tcp://host:port``.
         monitor: the host and port at which probes and metrics are served, if any.
+        temporary_disk: whether an upload needs a copy at another peer before it is acknowledged.
         in_foreground: whether somebody waits to be told that it is up.
     """
 
@@ -59,6 +60,7 @@ class Serving(msgspec.Struct, frozen=True, omit_defaults=True):
     connect: list[str] = []
     in_foreground: bool = False
     monitor: tuple[str, int] | None = None
+    temporary_disk: bool = False
 
 
 AS_UP = Serving()
@@ -98,6 +100,7 @@ class ServeFile(msgspec.Struct, frozen=True):
     notify: str | None = None
     monitor: str | None = None
     durability: Durability = "process"
+    temporary_disk: bool = False
     drain: Seconds = DRAIN_S
     listen: Listen = Listen()
     advertise: Advertise = Advertise()
@@ -114,6 +117,7 @@ class ServeFile(msgspec.Struct, frozen=True):
             shown_door=self.advertise.door,
             shown_data=self.advertise.data,
             durability=self.durability,
+            temporary_disk=self.temporary_disk,
             drain_s=self.drain,
             seeds=self.seeds,
             connect=self.connect,

@@ -5,4 +5,4 @@ data:
   mesh.toml: |
     {{- include "mesh.peerConfig" . | nindent 4 }}
   gateway.toml: |
-    {{- include "mesh.toml" (dict "agents" list "recording" 0 "monitor" "0.0.0.0:7402") | nindent 4 }}
+    {{- include "mesh.toml" (dict "agents" list "recording" 0 "temporary_disk" true "monitor" "0.0.0.0:7402") | nindent 4 }}

@@ -1,0 +1,178 @@
+"""Has a lasting peer take a durable copy of a blob, and takes such copies for other peers.
+
+A lasting peer may hold replicas, and its disk is neither temporary nor about to leave the mesh. It
+gets the bytes with an ordinary fetch, and keeps them for the same holder as the original.
+
+Invariants:
+    copy-before-acknowledgement: A peer whose disk does not last acknowledges an upload only after a
+        lasting peer has synced its copy.
+    copies-move-on: A peer confirms no copy once it has listed the blobs that it must hand over.
+"""
+
+import hashlib
+import secrets
+from collections import deque
+from collections.abc import Awaitable, Callable
+
+import msgspec
+import trio
+
+from mesh.core.peer import PeerCore
+from mesh.runtime.driver import CommandSink
+from protocols.blobs.commands import ConfirmCopy, SendCopyMessage
+from protocols.blobs.messages import CopyMessageReceived, CopyReply, TakeCopy
+from protocols.errors import Refused
+from protocols.wire import TEXT_LIMIT
+
+Fetcher = Callable[[bytes, tuple[bytes, ...]], Awaitable[Refused | None]]
+REPEAT_S = 1.0
+SILENCE_S = 4.0
+"""The next peer is asked if one has not replied for this long."""
+ATTEMPT_S = 300.0
+"""The same happens if its fetch takes longer than this."""
+UPLOAD_S = 20.0
+"""How long an upload waits for its copy."""
+COPIES_LIMIT = 8
+"""The copies that a peer fetches for others at once, and that it hands over at once."""
+UNTRUSTED_SHARE = 1 / 2
+"""How far members that may not hold replicas, such as a gateway's peer, can fill a peer's quota."""
+
+
+class BlobCopies:
+    """Both sides of the exchange.
+
+    Attributes:
+        obstacle: Why the hand-over cannot go on at the moment, or "".
+    """
+
+    hears = (CopyMessageReceived,)
+
+    def __init__(
+        self,
+        core: PeerCore,
+        driver: CommandSink,
+        fetch: Fetcher,
+        spawn: Callable[..., None],
+        is_temporary: bool,
+    ) -> None:
+        """Take the core, which is only read, and ways to fetch a blob and to start a task."""
+        self._core = core
+        self._driver = driver
+        self._fetch = fetch
+        self._spawn = spawn
+        self._lasts = not is_temporary
+        self._asked: dict[tuple[bytes, int], tuple[trio.CancelScope, list[CopyReply]]] = {}
+        self._fetching: set[tuple[bytes, int]] = set()
+        self.obstacle = ""
+
+    async def secure_upload(self, blob: bytes, holder: str) -> None:
+        """Return once an upload is on a lasting disk, which may be this peer's own.
+
+        Raises:
+            Refused: Unavailable, if no peer has taken a copy in time.
+        """
+        if self._lasts:
+            return
+        why = "the transfer has not ended"
+        with trio.move_on_after(UPLOAD_S):
+            while why := await self._copy(blob, holder):  # noqa: ASYNC110  a retry, not a poll
+                await trio.sleep(REPEAT_S)
+        if why:
+            raise Refused(
+                "Unavailable",
+                "this peer's disk is temporary or drained, and no other peer took a copy of the "
+                f"blob within {UPLOAD_S:g} s ({why}): try again later",
+            )
+
+    async def hand_over(self, is_last: Callable[[], bool]) -> bool:
+        """Give all kept blobs to lasting peers. Return False if this peer became the last first."""
+        self._lasts = False
+        blobs = self._core.blobs
+        waiting = deque((blob, each) for blob, *_ in blobs.listed() for each in blobs.holders(blob))
+
+        async def work() -> None:
+            while waiting and not is_last():
+                blob, holder = waiting.popleft()
+                if holder in blobs.holders(blob) and (why := await self._copy(blob, holder)):
+                    self.obstacle = (
+                        f"no peer takes the blob {blob.hex()} ({why}): start or add a peer with "
+                        "room for it, or remove it with `mesh blob rm`"
+                    )
+                    waiting.append((blob, holder))
+                    await trio.sleep(REPEAT_S)
+
+        async with trio.open_nursery() as nursery:
+            for _ in range(COPIES_LIMIT):
+                nursery.start_soon(work)
+        self.obstacle = ""
+        return not waiting
+
+    async def _copy(self, blob: bytes, holder: str) -> str:
+        """Ask one peer after another. Return why none has taken a copy, or "" if one has."""
+        gossip = self._core.gossip
+        peers = filter(gossip.may_hold_replicas, gossip.alive())
+        why = "no other peer that may hold replicas is reachable"
+        # Rendezvous hashing spreads the blobs, and sends a repeated request to the same peer.
+        for peer in sorted(peers, key=lambda each: hashlib.sha256(blob + each).digest()):
+            refusal = await self._ask(peer, TakeCopy(secrets.randbits(62), blob, holder))
+            if not refusal:
+                return ""
+            why = f"at the last peer that was asked: {refusal}"
+        return why
+
+    async def _ask(self, peer: bytes, request: TakeCopy) -> str:
+        silence = trio.move_on_at(trio.current_time() + SILENCE_S)
+        replies: list[CopyReply] = []
+        self._asked[peer, request.id] = silence, replies
+        try:
+            with trio.move_on_after(ATTEMPT_S), silence:
+                while True:
+                    self._driver.submit(SendCopyMessage(peer, request))
+                    await trio.sleep(REPEAT_S)
+        finally:
+            del self._asked[peer, request.id]
+        return replies[0].error if replies else "no answer in time"
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Take a request or a reply."""
+        assert isinstance(event, CopyMessageReceived), "it hears nothing else"
+        self._receive(event.peer, event.message)
+
+    def _receive(self, peer: bytes, message: TakeCopy | CopyReply) -> None:
+        if isinstance(message, TakeCopy):
+            self._answer(peer, message)
+        elif (asked := self._asked.get((peer, message.id))) is not None:
+            silence, replies = asked
+            silence.deadline = trio.current_time() + SILENCE_S
+            if message.has_ended:
+                replies.append(message)
+                silence.cancel()
+
+    def _answer(self, peer: bytes, request: TakeCopy) -> None:
+        if (peer, request.id) in self._fetching:
+            self._driver.submit(SendCopyMessage(peer, CopyReply(request.id, False)))
+        elif len(self._fetching) >= COPIES_LIMIT:
+            self._refuse(peer, request, "it is busy with other copies")
+        else:
+            self._fetching.add((peer, request.id))
+            self._spawn(self._take, peer, request)
+
+    async def _take(self, peer: bytes, request: TakeCopy) -> None:
+        try:
+            self._require_lasting()
+            if (fault := await self._fetch(request.blob, (peer,))) is not None:
+                raise fault
+            self._require_lasting()  # The hand-over may have begun during the fetch.
+            share = 1.0 if self._core.gossip.may_hold_replicas(peer) else UNTRUSTED_SHARE
+            self._driver.submit(ConfirmCopy(peer, request, share))
+        except Refused as refused:
+            self._refuse(peer, request, refused.message or refused.kind)
+        finally:
+            self._fetching.remove((peer, request.id))
+
+    def _require_lasting(self) -> None:
+        if not (self._lasts and self._core.gossip.may_hold_replicas(self._core.peer)):
+            raise Refused("Unavailable", "its disk does not last either")
+
+    def _refuse(self, peer: bytes, request: TakeCopy, why: str) -> None:
+        self._driver.submit(SendCopyMessage(peer, CopyReply(request.id, True, why[:TEXT_LIMIT])))

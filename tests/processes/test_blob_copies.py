@@ -1,0 +1,54 @@
+"""Blobs outlive a peer that is drained, or whose disk is temporary."""
+
+import os
+
+import pytest
+
+from mesh.runtime.process.serve_file import ServeFile
+from tests.processes.rig import finish, local_mesh, start_serving, until
+
+pytestmark = pytest.mark.slow
+CONTENT = os.urandom(3 * 1024 * 1024)
+
+
+def kept(client):
+    return [row.blob for row in client.blobs.ls().blobs if row.kept]
+
+
+def test_an_acknowledged_upload_outlives_a_temporary_disk(tmp_path):
+    with local_mesh(tmp_path, 2) as mesh:
+        mesh.cli("renew", "peer-2", "--no-replicas")
+        mesh.cli("down", "peer-2")
+        gateway = start_serving(mesh, "peer-2", ServeFile("", temporary_disk=True).serving())
+        try:
+            with mesh.client("peer-2") as client:
+                ref = client.blobs.put(CONTENT)
+                gateway.kill()
+        finally:
+            gateway.kill()
+            finish(gateway)
+        mesh.kill("peer-1")
+        lasting = start_serving(mesh, "peer-1", ServeFile("").serving())
+        try:
+            with mesh.client("peer-1") as client:
+                assert kept(client) == [ref.blob]
+                assert client.blobs.get(ref) == CONTENT
+        finally:
+            lasting.kill()
+            finish(lasting)
+
+
+def test_blobs_move_on_with_each_drain_and_stay_at_the_last_peer(tmp_path):
+    with local_mesh(tmp_path, 3) as mesh, mesh.client("peer-1") as last:
+        with mesh.client("peer-3") as client:
+            refs = {each: client.blobs.put(each) for each in (CONTENT, b"", b"a", b"b", b"c")}
+        assert kept(last) == []
+        mesh.cli("remove", "peer-3", timeout_s=90)
+        with mesh.client("peer-2") as client:
+            assert client.blobs.get(refs[CONTENT]) == CONTENT
+        mesh.cli("drain", "peer-2", "--wait", timeout_s=90)
+        mesh.kill("peer-2")
+        assert set(kept(last)) == {ref.blob for ref in refs.values()}
+        assert [last.blobs.get(ref) for ref in refs.values()] == list(refs)
+        until(lambda: mesh.state_of("peer-2", "peer-1") in ("left", "dead"), "the departure")
+        assert mesh.cli("drain", "peer-1", "--wait").row["only_copy"]

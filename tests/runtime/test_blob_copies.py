@@ -1,0 +1,104 @@
+"""What happens when a lasting copy of a blob cannot be made at once."""
+
+from types import SimpleNamespace
+
+import pytest
+import trio
+
+from mesh.runtime.blob_copies import COPIES_LIMIT, BlobCopies
+from protocols.blobs.blobs import Blobs
+from protocols.blobs.commands import KeepBlob, RemoveBlob
+from protocols.blobs.messages import CopyMessageReceived, TakeCopy
+from protocols.blobs.naming import hashes_of, name_of
+from protocols.blobs.parameters import BlobParameters
+from protocols.blobs.records import HeldBlob
+from protocols.effects import Persist, Send
+from protocols.errors import Refused
+from protocols.machine import Now
+
+HASHES, HOLDER = hashes_of(b"abcd"), "put/ada"
+BLOB = name_of(4, HASHES)
+
+
+class Peer:
+    """A peer whose fetches take ten seconds. Only the one named gateway may not hold replicas."""
+
+    def __init__(self, peers, nursery, name, quota=8, is_temporary=False):
+        self.peers, self.name, self.effects, self.is_deaf = peers, name, [], False
+        self.blobs = Blobs(name, BlobParameters(quota_bytes=quota))
+        gossip = SimpleNamespace(
+            alive=lambda: set(peers) - {name}, may_hold_replicas=lambda peer: peer != b"gateway"
+        )
+        core = SimpleNamespace(peer=name, blobs=self.blobs, gossip=gossip)
+        self.copies = BlobCopies(core, self, self.fetch, nursery.start_soon, is_temporary)
+        peers[name] = self
+
+    async def fetch(self, blob, sources):
+        await trio.sleep(10)
+        self.submit(KeepBlob(0, BLOB, 4, HASHES))
+
+    def submit(self, command):
+        for effect in self.blobs.submit(command, Now(0, 0)):
+            self.effects.append(effect)
+            if isinstance(effect, Send) and not self.peers[effect.to].is_deaf:
+                self.peers[effect.to].copies.notify(CopyMessageReceived(self.name, effect.message))
+
+
+@pytest.fixture
+def gateway(nursery):
+    peer = Peer({}, nursery, b"gateway", is_temporary=True)
+    peer.submit(KeepBlob(0, BLOB, 4, HASHES, HOLDER))
+    return peer
+
+
+@pytest.mark.parametrize("silent", [0, 1])
+async def test_a_peer_that_answers_syncs_a_copy_for_the_same_holder(
+    autojump_clock, gateway, nursery, silent
+):
+    others = [Peer(gateway.peers, nursery, name) for name in (b"a", b"b")]
+    others.pop(silent).is_deaf = True
+    await gateway.copies.secure_upload(BLOB, HOLDER)
+    assert Persist(HeldBlob(BLOB, HOLDER), True) in others[0].effects
+
+
+@pytest.mark.parametrize(
+    ("other", "why"), [({"quota": 7}, "50% of its quota"), ({"is_temporary": True}, "not last")]
+)
+async def test_an_upload_without_a_copy_is_refused(autojump_clock, gateway, nursery, other, why):
+    Peer(gateway.peers, nursery, b"a", **other)
+    with pytest.raises(Refused, match=why):
+        await gateway.copies.secure_upload(BLOB, HOLDER)
+
+
+async def test_a_peer_that_is_drained_during_its_fetch_confirms_nothing(
+    autojump_clock, gateway, nursery
+):
+    other = Peer(gateway.peers, nursery, b"a")
+    other.copies.notify(CopyMessageReceived(gateway.name, TakeCopy(1, BLOB, HOLDER)))
+    await trio.sleep(5)
+    await other.copies.hand_over(lambda: False)
+    await trio.sleep(60)
+    assert "not last" in other.effects[-1].message.error
+
+
+async def test_copies_over_the_limit_are_refused(autojump_clock, gateway, nursery):
+    other = Peer(gateway.peers, nursery, b"a")
+    for number in range(COPIES_LIMIT + 1):
+        other.copies.notify(CopyMessageReceived(gateway.name, TakeCopy(number, BLOB, HOLDER)))
+    assert [each.message.id for each in other.effects if each.message.error] == [COPIES_LIMIT]
+
+
+@pytest.mark.parametrize("end", ["a peer joins", "the blob is removed", "it is the last peer"])
+async def test_a_hand_over_says_why_it_waits_until(autojump_clock, gateway, nursery, end):
+    is_last = trio.Event()
+    nursery.start_soon(gateway.copies.hand_over, is_last.is_set)
+    await trio.sleep(60)
+    assert BLOB.hex() in gateway.copies.obstacle
+    if end == "a peer joins":
+        Peer(gateway.peers, nursery, b"a")
+    elif end == "the blob is removed":
+        gateway.submit(RemoveBlob(BLOB, HOLDER))
+    else:
+        is_last.set()
+    await trio.sleep(60)
+    assert gateway.copies.obstacle == ""
