@@ -10,7 +10,7 @@ from typing import Annotated, Any
 import typer
 
 from mesh.cli.inputs import STDIN, text_from_stdin
-from mesh.cli.options import JsonOption, addresses_of, parse_seconds
+from mesh.cli.options import JsonOption, addresses_of, duration_option, parse_seconds
 from mesh.cli.output import USAGE, fail, line_of, print_json, say
 
 TOKEN_VARIABLE = "MESH_WORKER_TOKEN"  # noqa: S105
@@ -63,10 +63,9 @@ def worker(
             help="A peer's handshake port to try before those in the token. Can be repeated.",
         ),
     ] = None,
-    drain: Annotated[
-        str,
-        typer.Option("--drain", metavar="TIME", help="How long attempts may go on after SIGTERM."),
-    ] = "25s",
+    drain_s: Annotated[
+        float, duration_option("--drain", "How long attempts may go on after SIGTERM.")
+    ] = 25.0,
     secrets: Annotated[
         Path | None,
         typer.Option("--secrets", metavar="FILE", help="A TOML file with the sources of secrets."),
@@ -92,7 +91,7 @@ def worker(
     from mesh.runtime.remote.handlers import HandlerProcess
     from protocols.errors import ConfigurationError
 
-    name, drain_s = _checked_name(name), parse_seconds(drain)
+    name = _checked_name(name)
     doors, options = addresses_of(connect or [], "--connect"), _handlers_options(slots, labels)
     name_sources(checked_secrets(secrets) if secrets else "")
     reporter = _Reporter(name, ready_file, as_json)
