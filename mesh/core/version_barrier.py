@@ -27,7 +27,7 @@ HELD_LIMIT = 1024
 """Messages that wait for one member. The oldest one makes room."""
 HELD_MEMBERS_LIMIT = 256
 HELD_NS = 5 * SECOND_NS
-PASSING = frozenset(map(tag_of, GOSSIP_KINDS)).difference(INTRODUCED)
+PASSING = frozenset(tag_of(kind) for kind in GOSSIP_KINDS).difference(INTRODUCED)
 
 
 def _name_of(value: msgspec.Struct) -> object:

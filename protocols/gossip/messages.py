@@ -140,14 +140,4 @@ class DrainedPeers(Message, frozen=True, array_like=True, tag="gossip.drained"):
     entries: Annotated[tuple[DrainedPeer, ...], msgspec.Meta(max_length=DRAINS_LIMIT)]
 
 
-KINDS: tuple[type[Message], ...] = (
-    MemberRecord,
-    Accusation,
-    Ping,
-    Ack,
-    PingRequest,
-    Nack,
-    Digest,
-    DrainedPeers,
-    *STATEMENTS,
-)
+KINDS = (MemberRecord, Accusation, Ping, Ack, PingRequest, Nack, Digest, DrainedPeers, *STATEMENTS)
