@@ -117,7 +117,8 @@ def _plain(value: Any) -> Any:
     if isinstance(value, msgspec.Raw):
         return _value(value)
     if isinstance(value, msgspec.Struct):
-        fields = {name: _plain(getattr(value, name)) for name in value.__struct_fields__}
+        named = msgspec.structs.asdict(value).items()
+        fields = {name: _plain(each) for name, each in named if each is not msgspec.UNSET}
         tag = value.__struct_config__.tag
         return {"type": tag, **fields} if tag else fields
     if isinstance(value, list):

@@ -126,6 +126,8 @@ def default(field):
     if field.required:
         return "required"
     value = field.default_factory() if field.default is msgspec.NODEFAULT else field.default
+    if value is msgspec.UNSET:
+        return "left out"
     return repr(msgspec.msgpack.decode(msgspec.msgpack.encode(value)))
 
 
