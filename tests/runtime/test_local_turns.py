@@ -33,6 +33,6 @@ async def test_the_messages_of_one_read_are_handled_in_order_over_several_turns(
                 theirs.sendall(b"".join(pack(Ping(request=first + n)) for n in range(COUNT)))
             connection = LocalConnection(ours, local.flusher, server.OUTGOING_LIMIT)
             local._connections[connection] = None  # noqa: SLF001
-            nursery.start_soon(local._serve_connection, connection)  # noqa: SLF001
+            nursery.start_soon(local.serve_connection, connection)
     assert sorted(handled, key=lambda request: request >= COUNT) == list(range(2 * COUNT))
     assert {request >= COUNT for request in handled[:COUNT]} == {False, True}
