@@ -72,13 +72,21 @@ def some_peer(folder: Any, avoid: str | None = None) -> tuple[Any, dict[str, Any
     _nobody_runs(folder)
 
 
-def ask_peer(entry: Any, verb: str, arguments: Any, timeout_s: float = ASK_S) -> Any:
-    """The answer of a local peer; where there is none the verb ends."""
+def ask_peer(
+    entry: Any, verb: str, arguments: Any, timeout_s: float = ASK_S, may_leave: bool = False
+) -> Any:
+    """Return the answer of a local peer, or end the command if there is none.
+
+    A peer closes its clients' connections when it leaves the mesh. With `may_leave`, a request
+    whose connection was closed is sent once more.
+    """
     from mesh.local.ask import NoAnswer, QuestionRefused, ask
 
     try:
         return ask(Path(entry.socket), verb, arguments, timeout_s=timeout_s)
     except NoAnswer as error:
+        if may_leave and error.refused:
+            return ask_peer(entry, verb, arguments, timeout_s)
         name = entry.name
         helps = f"`mesh resume {name}` if it is paused, `mesh kill {name}` if it hangs"
         fail(f"{name} does not answer: {error}; {helps}", NO_PEER)

@@ -233,7 +233,7 @@ def drain(
 def drained(entry: Any, timeout_s: float, quiet: bool) -> dict[str, Any]:
     """Has a local peer drain, and waits for so long until it has left; how far it is then."""
     ends = time.monotonic() + timeout_s
-    told: dict[str, Any] = ask_peer(entry, "drain", None)
+    told: dict[str, Any] = ask_peer(entry, "drain", None, may_leave=True)
     said = None
     while told["state"] != "left" and time.monotonic() < ends:
         waits_for = _left_to_do(told)
@@ -241,7 +241,7 @@ def drained(entry: Any, timeout_s: float, quiet: bool) -> dict[str, Any]:
             say(f"{entry.name} drains: {waits_for}")
             said = waits_for
         time.sleep(LOOK_S)
-        told = ask_peer(entry, "drain", None)
+        told = ask_peer(entry, "drain", None, may_leave=True)
     return told
 
 

@@ -41,7 +41,7 @@ def test_remove_says_that_a_peer_which_became_the_last_one_has_been_drained(monk
     monkeypatch.setattr(remove, "open_folder", lambda _: folder)
     monkeypatch.setattr(remove, "running_peers", Mock())
     monkeypatch.setattr(remove, "_staying", lambda *_: [])
-    monkeypatch.setattr(remove, "ask_peer", lambda _, verb, __: answers[verb])
+    monkeypatch.setattr(remove, "ask_peer", lambda _, verb, __, **___: answers[verb])
     with pytest.raises((typer.Exit, SystemExit)):
         remove.remove(["anna"])
     said = capsys.readouterr().err
@@ -67,7 +67,7 @@ def test_a_drain_says_when_it_leaves_a_single_copy(states, blocked, remedy, monk
     state = "draining" if blocked else "left"
     told = {"state": state, "idle": True, "undecided": 0, "blocked": blocked}
     monkeypatch.setattr(remove, "open_folder", lambda _: folder)
-    monkeypatch.setattr(remove, "ask_peer", lambda *_: told)
+    monkeypatch.setattr(remove, "ask_peer", lambda *_, **__: told)
     monkeypatch.setattr("mesh.local.leaving.ask", lambda _, verb, **__: answers[verb])
     remove.drain("b")
     said = capsys.readouterr().err
