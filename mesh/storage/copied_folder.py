@@ -17,7 +17,6 @@ from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
 from protocols.errors import MeshError
 from protocols.identity import peer_of_text
-from protocols.partitions.refounding import refound
 
 
 def recover_copied_folder(folder: MeshFolder) -> bool:
@@ -45,6 +44,8 @@ def recover_copied_folder(folder: MeshFolder) -> bool:
             writers[peer] = opened.enter_context(contextlib.closing(writer))
             if not (writer.is_copy or is_resumed):
                 return False
+        from protocols.partitions.refounding import refound  # Other starts need not import Raft.
+
         readers = {
             peer: opened.enter_context(contextlib.closing(StoreReader(writer.path)))
             for peer, writer in writers.items()

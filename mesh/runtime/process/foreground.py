@@ -7,9 +7,13 @@ so in one line on stdout; its log goes to stderr. SIGTERM drains it and lets it 
 second one hastens that.
 """
 
+import gc
 import signal
 import sys
 from pathlib import Path
+
+if __name__ == "__main__":
+    gc.disable()  # Imports leave almost no garbage. `calm_collector` enables it again.
 
 import msgspec
 

@@ -2,6 +2,8 @@
 
 The launcher coordinates nothing: it makes keys where they are missing, and starts
 processes. When it is gone the peers go on.
+
+Many commands only find or stop peers here, so the code that creates them is imported on first use.
 """
 
 import contextlib
@@ -18,18 +20,16 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from mesh.local.ask import NoAnswer, QuestionRefused, ask
 from mesh.local.discovery import PeerEntry
-from mesh.migration.automatic import migrate_if_needed
-from mesh.storage.authority import create_mesh, enrol
-from mesh.storage.copied_folder import recover_copied_folder
-from mesh.storage.electorate import found_electorate
 from mesh.storage.files import make_private_folder, refusing_unwritable
 from mesh.storage.folder import MeshFolder
-from mesh.storage.founding import DEFAULT_FOUNDING, FoundingSettings, found_partitions
 from protocols.errors import ConfigurationError
+
+if TYPE_CHECKING:
+    from mesh.storage.founding import FoundingSettings
 
 PROBE = "probe"
 """The agent that peers run when none is named."""
@@ -53,7 +53,7 @@ def prepare(
     agents: Sequence[str],
     name: str = "",
     recording_mb: int | None = None,
-    founding: FoundingSettings = DEFAULT_FOUNDING,
+    founding: "FoundingSettings | None" = None,
 ) -> MeshFolder:
     """Makes a mesh folder, or opens it, and enrols peers until there are `count`.
 
@@ -70,12 +70,14 @@ def prepare(
     Raises:
         ConfigurationError: with what to try.
     """
+    from mesh.storage.founding import DEFAULT_FOUNDING
+
     was_absent = not path.exists()
     with _one_at_a_time(path):
         # Somebody else may have made it while this one waited.
         is_new = was_absent and not MeshFolder(path).exists()
         try:
-            folder = _prepare(path, count, agents, name, founding)
+            folder = _prepare(path, count, agents, name, founding or DEFAULT_FOUNDING)
         except ConfigurationError:
             if is_new:
                 discard(path)
@@ -113,8 +115,11 @@ def _one_at_a_time(path: Path) -> Iterator[None]:
 
 
 def _prepare(
-    path: Path, count: int | None, agents: Sequence[str], name: str, founding: FoundingSettings
+    path: Path, count: int | None, agents: Sequence[str], name: str, founding: "FoundingSettings"
 ) -> MeshFolder:
+    from mesh.storage.authority import create_mesh, enrol
+    from mesh.storage.electorate import found_electorate
+
     exists = MeshFolder(path).exists()
     name = name or path.parent.name
     folder = MeshFolder.open(path) if exists else create_mesh(path, name, founding)
@@ -219,6 +224,8 @@ class Prefork:
         Raises:
             ConfigurationError: they could not even be forked.
         """
+        from mesh.migration.automatic import migrate_if_needed
+
         _reserve_doors(folder, names)
         try:
             migrate_if_needed(folder)
@@ -245,6 +252,9 @@ def prepare_stores(folder: MeshFolder) -> None:
     Raises:
         MeshError: The folder or a store cannot be used.
     """
+    from mesh.storage.copied_folder import recover_copied_folder
+    from mesh.storage.founding import found_partitions
+
     found_partitions(folder)
     if recover_copied_folder(folder):
         sys.stderr.write(

@@ -23,6 +23,9 @@ import time
 import traceback
 from pathlib import Path
 
+if __name__ == "__main__":
+    gc.disable()  # Imports leave almost no garbage. `calm_collector` enables it again.
+
 import msgspec
 from cryptography.hazmat.backends.openssl import backend
 
@@ -82,9 +85,9 @@ def calm_collector() -> None:
 
     Forked peers share what nobody touches, and a collection would touch everything.
     """
-    gc.collect()
     gc.freeze()
     gc.set_threshold(COLLECT_AFTER)
+    gc.enable()
 
 
 def warm_up() -> None:
@@ -173,3 +176,4 @@ def main() -> None:
 
 if __name__ == "__main__":
     main()
+    os._exit(0)  # Its caller waits, and unloading the modules would take a tenth of a second.

@@ -15,7 +15,6 @@ from mesh.local.durations import retention_ms_of
 from mesh.local.options import labels
 from mesh.local.sizes import bytes_of, disk_quota, worker_limit
 from mesh.local.texts import parse_toml, read_at_most
-from mesh.runtime.telling import placed
 from protocols.errors import ConfigurationError
 
 ANY_HOSTS = ("*", "0.0.0.0", "::")  # noqa: S104  compared with, never bound to
@@ -165,7 +164,7 @@ def read_serve_file(path: Path) -> ServeFile:
         # Not resolved: the interpreter of a virtual environment is a link, and known by its place.
         python=found.python and os.path.abspath(base / found.python),
         secrets=found.secrets and str(base / found.secrets),
-        notify=found.notify and placed(found.notify, base),
+        notify=found.notify and _notify_target(found.notify, base),
     )
 
 
@@ -222,7 +221,7 @@ def _refuse_unfit(found: ServeFile) -> None:
                 raise ValueError(f"{error} - at `$.{key}`") from None
     if found.notify:
         try:
-            placed(found.notify, Path())
+            _notify_target(found.notify, Path())
         except ConfigurationError as error:
             raise ValueError(f"{error} - at `$.notify`") from None
     for index, seed in enumerate(found.seeds):
@@ -256,6 +255,12 @@ def _refuse_unknown(path: Path, told: Mapping[str, Any]) -> None:
 
 def _listed(value: Any) -> list[Any]:
     return value if isinstance(value, list) else []
+
+
+def _notify_target(notify: str, base: Path) -> str:
+    from mesh.runtime.telling import placed  # This imports trio, which only the peer needs.
+
+    return placed(notify, base)
 
 
 def _placed(message: str) -> str:
