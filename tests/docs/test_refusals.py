@@ -39,7 +39,7 @@ def raised():
 def told():
     """The same of the table."""
     page = (ROOT / "docs" / "reference" / "python-api.md").read_text("utf-8")
-    section = page.partition("### What is settled\n")[2].partition("\n### ")[0]
+    section = page.partition("### Strongly consistent keys and leases\n")[2].partition("\n### ")[0]
     table = section.partition("| kind | of | meaning |")[2]
     for row in re.findall(r"^\| `(\w+)` \| ([^|]+) \|", table, re.MULTILINE):
         for what in re.findall(r"`(\w+)`", row[1]):
