@@ -1,4 +1,4 @@
-# `make` lists the targets. Everything happens in .venv, made from requirements.lock.
+# `make` lists the targets. They all run in .venv, which is created from requirements.lock.
 
 SHELL := /bin/sh
 .DEFAULT_GOAL := help
@@ -6,7 +6,7 @@ SHELL := /bin/sh
 BIN := .venv/bin
 STAMP := .venv/.ready
 DEMO_STAMP := .venv/.ready-for-demo
-# More than two cores: many tests wait for processes and clocks. Each costs an import of all.
+# Use more workers than cores, because many tests wait. Each extra worker repeats all imports.
 PYTEST_WORKERS ?= 3
 JOBS ?= 2
 DEMO_ARGS ?=
@@ -19,15 +19,15 @@ TORTURE_ARGS ?=
 COMPILE := env -u PIP_FIND_LINKS CUSTOM_COMPILE_COMMAND="make lock" $(BIN)/pip-compile --quiet \
 	--generate-hashes --allow-unsafe --strip-extras --no-emit-options
 
-# pip's settings from the environment may say where packages come from, but not
-# where they go or which are taken; and nothing may shadow what .venv holds.
+# The environment may choose pip's package index, but not which packages are installed or where.
+# It must not put other packages ahead of those in .venv either.
 unexport PIP_USER PIP_TARGET PIP_PREFIX PIP_ROOT PIP_PYTHON PIP_REQUIRE_VIRTUALENV
 unexport PIP_REQUIRE_HASHES PIP_REQUIREMENT PIP_CONSTRAINT PIP_EDITABLE PIP_NO_DEPS PIP_DRY_RUN
 unexport PIP_NO_BINARY PIP_ONLY_BINARY PIP_IGNORE_INSTALLED PIP_FORCE_REINSTALL PIP_UPGRADE
 unexport PIP_NO_BUILD_ISOLATION PIP_BUILD_CONSTRAINT PIP_PRE PIP_SRC PIP_CONFIG_SETTINGS
 unexport PIP_PLATFORM PIP_PYTHON_VERSION PIP_IMPLEMENTATION PIP_ABI PIP_REPORT
 unexport PYTHONPATH PYTHONHOME PYTHONOPTIMIZE PYTHONSAFEPATH VIRTUAL_ENV
-# Without bytecode on disk each of the many processes compiles 460 modules anew, for 0.7 s.
+# Without cached bytecode, every process that the tests start would compile its modules again.
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help
@@ -35,13 +35,13 @@ help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-8s %s\n", $$1, $$2 }' Makefile
 
 .PHONY: demo
-# Only the page and the language model need more than the demo's own packages.
+# Only the web UI and the language model need more than the demo's own packages.
 demo: $(if $(filter --ui --ask%,$(DEMO_ARGS)),$(STAMP),$(DEMO_STAMP))
-demo: ## agents audit a source tree together, and lose a peer half-way
+demo: ## run agents that audit a source tree, and kill a peer half-way
 	$(BIN)/mesh demo $(DEMO_ARGS)
 
 .PHONY: test
-test: $(STAMP) ## lint, and every test that is not slow
+test: $(STAMP) ## lint, and run every test that is not slow
 	@$(MAKE) --no-print-directory -j 2 tests-that-are-not-slow lint
 
 .PHONY: tests-that-are-not-slow
@@ -49,42 +49,42 @@ tests-that-are-not-slow: $(STAMP)
 	$(BIN)/python -m pytest -n $(PYTEST_WORKERS) -m "not slow" $(PYTEST_ARGS)
 
 .PHONY: check
-check: lint ## lint, then every test, slow ones too
+check: lint ## lint, then run every test, including the slow ones
 	$(BIN)/python -m pytest -n $(PYTEST_WORKERS) $(PYTEST_ARGS)
 
 .PHONY: browser
-browser: $(STAMP) ## the page in a headless Chromium, which has to be installed
+browser: $(STAMP) ## test the web UI in a headless Chromium, which has to be installed
 	$(BIN)/python -m pytest tests/browser $(PYTEST_ARGS)
 
 .PHONY: pictures
-pictures: $(STAMP) ## make the manual's screenshots anew; PICTURES_ARGS="--all FOLDER" for all views
+pictures: $(STAMP) ## retake the manual's screenshots; PICTURES_ARGS="--all FOLDER" for all views
 	PYTHONPATH=docs/examples $(BIN)/python -m tests.browser.screenshots $(PICTURES_ARGS)
 
 .PHONY: lint
-lint: $(STAMP) ## style, types and who may import whom
+lint: $(STAMP) ## check style, types and import rules
 	$(BIN)/ruff check .
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 	$(BIN)/lint-imports --no-logo
 
 .PHONY: unasync
-unasync: $(STAMP) ## write the modules for synchronous code from those for coroutines
+unasync: $(STAMP) ## generate the synchronous modules from the async ones
 	$(BIN)/python -m tests.tidy.unasync
 
 .PHONY: bench
-bench: $(STAMP) ## measure; BENCH_ARGS="rivals --rivals FOLDER" beside JetStream and Ray
+bench: $(STAMP) ## run benchmarks; BENCH_ARGS="rivals --rivals FOLDER" adds JetStream and Ray
 	$(BIN)/python -m tests.benchmarks $(BENCH_ARGS)
 
 .PHONY: mutants
-mutants: $(STAMP) ## take the guards out one at a time: does a sweep notice each?
+mutants: $(STAMP) ## remove safety checks one at a time, and test that the simulator notices
 	$(BIN)/python -m simulations.mutants --jobs $(JOBS) $(MUTANTS_ARGS)
 
 .PHONY: torture
-torture: $(STAMP) ## five real hosts under faults, as root; TORTURE_ARGS=--help for the plans
+torture: $(STAMP) ## test five real hosts under faults, as root; TORTURE_ARGS=--help for the plans
 	@$(BIN)/python -m tests.torture $(TORTURE_ARGS)
 
 .PHONY: lock
-lock: $(STAMP) ## pin what pyproject.toml asks for, with hashes; LOCK_ARGS=--upgrade for newer
+lock: $(STAMP) ## pin the dependencies with hashes; LOCK_ARGS=--upgrade takes newer releases
 	$(COMPILE) $(LOCK_ARGS) --all-extras --output-file requirements.lock pyproject.toml
 	$(COMPILE) --constraint requirements.lock --extra demo --build-deps-for wheel --no-annotate \
 		--output-file requirements-demo.lock pyproject.toml
@@ -97,7 +97,7 @@ clean: ## remove .venv and everything that was generated
 		.import_linter_cache
 	find mesh protocols simulations tests -name __pycache__ -type d -prune -exec rm -rf {} +
 
-# An interrupted run leaves no stamp, and the next one starts .venv anew.
+# An interrupted installation leaves no stamp file, so the next run recreates .venv.
 $(STAMP): requirements.lock pyproject.toml .ci/venv
 	@.ci/venv requirements.lock $(STAMP) $(DEMO_STAMP)
 

@@ -50,7 +50,7 @@ def next_after(cron: str, zone: str, second: int) -> int:
             f"{cron!r} is not a valid cron expression ({str(error).lower()}): write minute, hour, "
             'day of month, month and day of week, such as "0 8 * * 1-5"'
         ) from None
-    raise ValueError(f"{cron!r} is never due")
+    raise ValueError(f"{cron!r} is never due, because no date matches this cron expression")
 
 
 def _fields(cron: str) -> list[str]:

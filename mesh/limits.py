@@ -1,12 +1,11 @@
-"""What every client, worker and peer accepts of a value: one set of limits, the same everywhere.
+"""The limits on values, which every client, worker and peer enforces in the same way.
 
-A decoder goes as deep as its interpreter lets it, and what just passed where it came in
-lies some levels deeper in the message to its worker, and again in a record. So a value is
-measured before anything is accepted, by limits of our own that are far below: in one pass
-over its bytes that keeps nothing, whatever they hold.
+A decoder's own depth limit depends on the interpreter, and a value that barely passes it on arrival
+is nested more deeply in later messages and records. So each value is checked against much lower
+limits before it is accepted, in one pass over its bytes that builds no objects.
 
-This module imports nothing of ours and does no I/O: both sides of the local socket, and
-the protocols, stand on it.
+This module imports nothing from the project and does no I/O, because the protocols and both sides
+of the local socket depend on it.
 """
 
 import re
@@ -169,7 +168,7 @@ def _check_depth(data: bytes, around: int) -> None:
     except (msgpack.UnpackException, ValueError):
         end = -1
     if end != len(data):
-        raise NotAValue("not a value in MessagePack")
+        raise NotAValue("a value that is not valid MessagePack")
 
 
 def _sizes() -> bytes:

@@ -1,6 +1,6 @@
-"""HTTP as `mesh mcp` and `mesh ui` serve it: the socket, the token, the server.
+"""The HTTP server, listening socket and token handling that `mesh mcp` and `mesh ui` share.
 
-Either extra brings what this imports.
+Either of their package extras installs the dependencies of this module.
 """
 
 import hmac

@@ -63,5 +63,5 @@ class TopicEvent(msgspec.Struct, frozen=True, omit_defaults=True):
 
     @property
     def time(self) -> float:
-        """When it was published, in seconds since 1970."""
+        """The time at which the event was published, in seconds since 1970."""
         return self.time_ms / 1000

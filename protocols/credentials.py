@@ -1,8 +1,8 @@
-"""Credentials: who may be a peer of a mesh, on whose word, and until when.
+"""Credentials: signed, expiring statements that allow a peer to be a member of a mesh.
 
-A chain has two links: the root's word for an issuer, and the issuer's word for
-a peer. The mesh's id is the root's public key. Each link is an encoded
-`Credential`, signed; the bytes are kept as they were signed.
+A chain has two links: the root signs an issuer's credential, and the issuer signs the peer's. The
+mesh's id is the root's public key. Each link is an encoded and signed `Credential`, whose bytes are
+stored exactly as they were signed.
 
     root key --signs--> issuer credential --key signs--> peer credential
 """
@@ -138,7 +138,7 @@ def decode_chain(encoded: bytes) -> tuple[CredentialChain, Credential, Credentia
         Malformed: too long, or not a chain.
     """
     if len(encoded) > CHAIN_LIMIT:
-        raise Malformed(f"a credential of {len(encoded)} bytes is over {CHAIN_LIMIT}")
+        raise Malformed(f"a credential of {len(encoded)} bytes is over the limit of {CHAIN_LIMIT}")
     try:
         chain = _chain_decoder.decode(encoded)
         issuer = _credential_decoder.decode(chain.issuer.body)
@@ -200,7 +200,7 @@ def verify_chain(
     if ROLE_ISSUER not in issuer.roles or chain.peer.signer != issuer.subject:
         raise CredentialRefused("not-an-issuer", "its signer is not an issuer of this mesh")
     if ROLE_PEER not in peer.roles:
-        raise CredentialRefused("not-a-peer", "the credential does not name the role of a peer")
+        raise CredentialRefused("not-a-peer", "the credential does not grant the peer role")
     for signed in (chain.issuer, chain.peer):
         if not keyring.verify(CREDENTIAL_DOMAIN, signed.signer, signed.body, signed.signature):
             raise CredentialRefused("bad-signature", "a signature of the credential is wrong")
@@ -210,7 +210,8 @@ def verify_chain(
     if retires_s is not None and wall_ns // 1_000_000_000 > retires_s + CLOCK_TOLERANCE_S:
         raise CredentialRefused(
             "root-retired",
-            "the root key behind it has been retired: have an issuer sign a new credential",
+            "the root key that the credential derives from has been retired: have an issuer sign "
+            "a new credential",
         )
     return peer
 

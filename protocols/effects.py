@@ -1,4 +1,7 @@
-"""What a machine may ask of the world. Effects are data: frozen, and compared by value."""
+"""Effects: the actions that a state machine asks its driver to perform, such as sending.
+
+They are immutable data, and are compared by value.
+"""
 
 import msgspec
 

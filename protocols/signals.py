@@ -1,6 +1,6 @@
-"""What the machines of one peer tell each other: of members, slots for tasks, and partitions.
+"""Signals between the state machines of one peer, about members, task slots and partitions.
 
-Whoever needs to know takes these as they are; `mesh.core.routing` says who does.
+`mesh.core.routing` passes each signal unchanged to the machines that need it.
 """
 
 from typing import Annotated, Literal

@@ -1,9 +1,8 @@
-"""What a mesh's authorities state, signed, for every peer to keep: docs/protocols/trust.md.
+"""Signed statements of root keys and issuers, which every peer stores: docs/protocols/trust.md.
 
-Each travels and is stored in the envelope that its author signed (`Signed`). A root
-states that it names an issuer, or its own successor; a root or an issuer states that
-somebody is revoked. An issuer shows its own credential with what it states, so that
-whoever knows the roots can judge it offline.
+Each is sent and stored in the envelope that its author signed (`Signed`). A root can appoint an
+issuer or its own successor, and a root or an issuer can revoke. An issuer attaches its own
+credential, so that anyone who knows the root keys can verify the statement offline.
 """
 
 from typing import Annotated

@@ -1,8 +1,8 @@
-"""From a mesh's first root to the one that signs today: each named the next, which agreed.
+"""Root key rotation: the chain from a mesh's first root key to its current one.
 
-A credential that goes back to a later root carries the words by which that key became
-one. So whoever knows the mesh's id alone can check it: a newcomer, a peer that was down
-meanwhile, one that starts and has not read its journal yet.
+Each root names the next, which confirms that. A credential that derives from a later root includes
+this chain, so the mesh's id is enough to verify it. That matters to a new peer, to one that was
+down during a rotation, and to one that has not read its journal yet.
 
     root key --names--> second root --names--> third root --signs--> issuer credential
 """
@@ -89,7 +89,7 @@ def founded(encoded: bytes, successions: Iterable[Succession]) -> bytes:
             break
         said = named_in(succession)
         if said is None:
-            raise Malformed("not a succession of roots")
+            raise Malformed("a record of a root key rotation is not valid")
         needed.append(succession)
         author = said.successor
     return encode_chain(chain.issuer, chain.peer, tuple(needed))

@@ -112,7 +112,7 @@ def decode_frame(data: bytes) -> Frame:
         Malformed: too long, too many messages, or not a frame.
     """
     if len(data) > FRAME_LIMIT:
-        raise Malformed(f"a frame of {len(data)} bytes is over {FRAME_LIMIT}")
+        raise Malformed(f"a frame of {len(data)} bytes is over the limit of {FRAME_LIMIT}")
     return decode_as(_frame_decoder, data, "a frame")
 
 
@@ -139,7 +139,7 @@ class Codec:
             Malformed: too long, or not what its kind should hold.
         """
         if len(data) > limit:
-            raise Malformed(f"a message of {len(data)} bytes is over {limit}")
+            raise Malformed(f"a message of {len(data)} bytes is over the limit of {limit}")
         try:
             return self._decoder.decode(data)
         except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:

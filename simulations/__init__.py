@@ -1,1 +1,1 @@
-"""Many peers in virtual time, with faults: the production core, driven from one heap of events."""
+"""A deterministic simulator that runs many peers' production code in virtual time, with faults."""

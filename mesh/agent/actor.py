@@ -21,7 +21,9 @@ _TYPE = re.compile(r"(?!mesh\.)[A-Za-z0-9_.-]{1,64}")
 
 
 class Actor:
-    """A type of actor, which `Agent.actor` returns. Each of its keys has a memory and a queue.
+    """A type of actor, which `Agent.actor` returns.
+
+    Each key, such as a customer's id, has its own durable state and its own queue of calls.
 
     Attributes:
         type: The name of the type.
@@ -62,7 +64,9 @@ class Actor:
     def handler(self, /, *, busy: Busy = "queue", **options: Any) -> Callable[[F], F]: ...
 
     def handler(self, function: Any = None, /, *, busy: Busy = "queue", **options: Any) -> Any:
-        """Registers a workflow of which one call at a time runs for each key, in order of arrival.
+        """Registers a workflow as a handler. Calls with the same key run one at a time, in order.
+
+        One such call is a turn, and it holds the key like a lock while it runs.
 
         Args:
             function: The handler, if the decorator is used without parentheses.
@@ -87,7 +91,7 @@ class Actor:
     def query(self, /, **options: Any) -> Callable[[F], F]: ...
 
     def query(self, function: Any = None, /, **options: Any) -> Any:
-        """Registers a workflow that reads the actor's memory without waiting for a running turn.
+        """Registers a workflow that reads the actor's memory without waiting for a running call.
 
         Args:
             function: The handler, if the decorator is used without parentheses.

@@ -162,7 +162,7 @@ class Skill:
         return compile_signature(self.function, Context)
 
     def subscribe(self, terms: dict[str, Any]) -> None:
-        """Adds a subscription. Use `Agent.subscribe` instead."""
+        """Subscribes this skill to a topic. Internal: use `Agent.subscribe` instead."""
         if "cache_ms" in self._terms or (self.actor is not None and self.actor.query):
             raise ValueError(
                 f"skill {self.name}: a subscriber has to act on every event, so it cannot have "
@@ -406,7 +406,9 @@ class Agent:
         )
 
     def actor(self, type: str, *, key: str, expire: float | str | timedelta | None = None) -> Actor:
-        """Declares a type of actor. Each of its keys has a memory, and runs one handler at a time.
+        """Declares a type of actor: an entity with durable state that handles one call at a time.
+
+        There is one actor for each key, such as a customer's id. Its state is ``ctx.memory``.
 
         Args:
             type: The name of the type. All handlers of a type share the memory of a key, also if

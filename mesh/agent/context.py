@@ -182,7 +182,10 @@ class Context(Publishing):
 
     @property
     def principal(self) -> str:
-        """The owner of this run, or "". For a caller with a token, it is the token's principal."""
+        """The user or tenant that owns this run and is charged for it, or "" if there is none.
+
+        If the caller used an access token, this is the token's principal.
+        """
         return self._job.principal
 
     @property
@@ -424,7 +427,9 @@ class Context(Publishing):
                 in the list instead.
         """
         if fail_fast and return_exceptions:
-            raise ValueError("fail_fast raises the first error: leave return_exceptions out")
+            raise ValueError(
+                "fail_fast raises the first error, so it cannot be combined with return_exceptions"
+            )
         each, journal = list(inputs), self._journal
         if journal is None:
             children = await self._submit(skill, each)
@@ -462,7 +467,9 @@ class Context(Publishing):
         """
         if fail_fast and allow_partial:
             _close(awaitables)
-            raise ValueError("fail_fast raises the first error: leave allow_partial out")
+            raise ValueError(
+                "fail_fast raises the first error, so it cannot be combined with allow_partial"
+            )
         values, errors = await self._side_by_side(awaitables, "fail_fast" if fail_fast else "")
         missing = [Missing(index, errors[index]) for index in sorted(errors)]
         if missing and not allow_partial:

@@ -46,7 +46,7 @@ class _Operation(NamedTuple):
 
 
 class Memory:
-    """The values and lists that belong to an actor's key: ``ctx.memory``.
+    """An actor's durable state, which consists of named values and lists: ``ctx.memory``.
 
     Each method is a workflow step: a change is applied exactly once, and a replay reads what the
     first run read. A name holds either a value or a list. Values come back as plain data, unless
@@ -148,32 +148,32 @@ class MemoryBatch:
         self._operations = operations
 
     def get(self, name: str, default: Any = None, *, type: Any = None) -> "MemoryBatch":
-        """Adds the reading of a value."""
+        """Adds an operation that reads a value. `commit` returns the result."""
         return self._add(_Operation("get", _name(name), type=type, default=default))
 
     def set(self, name: str, value: Any, *, sensitive: bool = False) -> "MemoryBatch":
-        """Adds the storing of a value, as the value is now."""
+        """Adds an operation that stores a value. Later changes to the object are not stored."""
         return self._add(_Operation("set", _name(name), [Value.of(value, is_sensitive=sensitive)]))
 
     def delete(self, name: str) -> "MemoryBatch":
-        """Adds the deletion of a value or a list."""
+        """Adds an operation that deletes a value or a list."""
         return self._add(_Operation("delete", _name(name)))
 
     def append(self, name: str, *items: Any, sensitive: bool = False) -> "MemoryBatch":
-        """Adds the appending of items to a list, as the items are now."""
+        """Adds an operation that appends items to a list. Later changes to them are not stored."""
         values = [Value.of(item, is_sensitive=sensitive) for item in items]
         return self._add(_Operation("append" if items else "length", _name(name), values))
 
     def pop(self, name: str, default: Any = None, *, type: Any = None) -> "MemoryBatch":
-        """Adds the removal of a list's last item."""
+        """Adds an operation that removes a list's last item. `commit` returns that item."""
         return self._add(_Operation("pop", _name(name), type=type, default=default))
 
     def length(self, name: str) -> "MemoryBatch":
-        """Adds the reading of a list's length."""
+        """Adds an operation that reads a list's length. `commit` returns the result."""
         return self._add(_Operation("length", _name(name)))
 
     def clear(self) -> "MemoryBatch":
-        """Adds the deletion of all values and lists."""
+        """Adds an operation that deletes all of the actor's values and lists."""
         return self._add(_Operation("clear", ""))
 
     async def commit(self) -> list[Any]:

@@ -38,7 +38,7 @@ async def answer_replay(
     except Refused as error:
         return Replayed(request=request.request, refusal=error.kind, message=error.message)
     except (Exception, SystemExit, BaseExceptionGroup) as error:  # noqa: BLE001  # The peer waits.
-        text = redactor.clean(f"its replay broke off with {name_of(error)}: {text_of(error)}")
+        text = redactor.clean(f"its replay failed with {name_of(error)}: {text_of(error)}")
         return Replayed(request=request.request, refusal="ReplayFailed", message=text)
     return Replayed(
         request=request.request,

@@ -51,7 +51,7 @@ def follow_marks(marks: Mapping[K, float], rng: random.Random, *, explore: float
     if not marks:
         raise ValueError("marks must not be empty")
     if min(marks.values()) < 0:
-        raise ValueError("a mark must not be below 0")
+        raise ValueError("a mark (the strength of a pheromone) must not be below 0")
     each = list(marks)
     if not any(marks.values()) or rng.random() < explore:
         return rng.choice(each)

@@ -777,6 +777,11 @@ class _Watched:
                 except BaseException as thrown:  # noqa: BLE001  # passed on to the branch
                     error = thrown
                     if isinstance(thrown, GeneratorExit | Abandoned):
-                        scheduler.close(Cancelled("the handler is being thrown away"))
+                        scheduler.close(
+                            Cancelled(
+                                "this execution of the handler was abandoned, so it can no longer "
+                                "use ctx"
+                            )
+                        )
         finally:
             scheduler.paused(branch, has_ended=True)

@@ -276,7 +276,7 @@ class Spending(StreamingSteps):
 
     async def _reserve(self, reservation: Reservation) -> None:
         if any(reservation.most) and len(self.meter.open) >= OPEN_LIMIT:
-            text = f"this attempt has {OPEN_LIMIT} reservations already"
+            text = f"this attempt has {OPEN_LIMIT} open budget reservations already"
             raise Refused(
                 "TooLarge", f"{text}: make fewer at once, or split the work into several tasks"
             )

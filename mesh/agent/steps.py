@@ -323,7 +323,7 @@ class Steps(Shared):
 
     @property
     def memory(self) -> Memory:
-        """The values and lists that belong to this actor's key, and outlive the call.
+        """This actor's durable state: named values and lists that are kept between calls.
 
         Raises:
             Refused: This skill is not a handler or a query of an actor.

@@ -88,7 +88,10 @@ class _Collector:
             async with aclosing(generate(*args, **kwargs)) as generator:
                 async for part in generator:
                     if self.is_left:
-                        raise LeftEarly("the handler stopped reading, so the rest was not made")
+                        raise LeftEarly(
+                            "the handler stopped reading the stream, so its remaining parts were "
+                            "not generated"
+                        )
                     parts.add(part)
                     if self.emit is not None:
                         self.emit(parts.encoded[-1])

@@ -94,13 +94,15 @@ class Turn:
         return str(decode_value(self._steps.journal.job.input)[self._steps.terms.key])
 
     async def steering(self) -> list[dict[str, Any]]:
-        """Takes the calls of this handler that have arrived meanwhile, and returns their inputs.
+        """Takes over the calls of this handler that are queued, and returns their inputs.
 
-        It does not wait. The calls that it takes end with this turn's outcome, and a call that no
-        turn takes runs as a turn of its own.
+        Use it to handle a user's follow-up messages within the running call (the turn). It does not
+        wait. The calls that it takes get this turn's outcome, and a call that no turn takes runs as
+        a turn of its own.
 
         Raises:
-            Refused: The handler was not declared with ``busy="steer"``, or this is in a race.
+            Refused: The handler was not declared with ``busy="steer"``, or this is a branch of
+                ``ctx.first`` or ``fail_fast``.
         """
         steps = self._steps
         if self.busy != "steer":
@@ -122,7 +124,7 @@ class Turn:
 
     @asynccontextmanager
     async def released(self) -> AsyncIterator[None]:
-        """Lets other turns of this actor run during an ``async with`` block.
+        """Unlocks the actor, so that its other calls (turns) can run during ``async with``.
 
         The turn cannot change the memory inside the block. When the block ends, also with an error,
         the turn waits for the key at the end of the queue. Read the memory again afterwards,
@@ -134,7 +136,9 @@ class Turn:
         steps, journal = self._steps, self._steps.journal
         if self.is_query:
             raise Refused(
-                "InvalidRelease", "a query does not hold its actor's key, so it cannot release it"
+                "InvalidRelease",
+                "a query does not lock its actor's key, so it has nothing to release: remove "
+                "`ctx.actor.released()`",
             )
         if RACE.get() is not None:
             raise Refused(

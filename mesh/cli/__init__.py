@@ -1,4 +1,4 @@
-"""The command line: one file per group of verbs, and what errors become for people.
+"""The command line: one module for each group of commands, and the reporting of errors.
 
 Exit status: 0 done; 1 the task or check failed; 2 usage; 3 no peer reachable;
 4 timed out, or a partition is unavailable.

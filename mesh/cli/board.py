@@ -138,7 +138,7 @@ def get(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> 
         if not as_json:
             meant = "/".join(part.strip() for part in key.split("/") if part.strip())
             other = f"; {_whole(meant)} is another key" if meant not in ("", key) else ""
-            say(f"mesh: nothing is at {_whole(key)}{other}")
+            say(f"mesh: there is no entry at {_whole(key)}{other}")
         raise SystemExit(FAILED)
 
 

@@ -34,7 +34,7 @@ def bounds_lines(task: Mapping[str, Any]) -> list[str]:
     if task.get("limited_ms"):
         lines.append(f"waited {task['limited_ms'] / 1000:.3f} s for rate limits")
     if task.get("cached"):
-        lines.append("from the cache: an equal task had this result")
+        lines.append("from the cache: a task with the same inputs had this result")
     spent, budget = task.get("spent") or {}, task.get("budget") or {}
     if budget:
         whose = f" (principal {task['principal']})" if task.get("principal") else ""
@@ -89,7 +89,7 @@ def target_lines(story: Mapping[str, Any]) -> list[str]:
         verdict = "missed" if story["latency_ms"] > story["target_ms"] else "met"
         lines.append(f"target {verdict}: {_against(story)}{'' if story['settled'] else ' so far'}")
     if story["late"]:
-        lines.append("targets missed below it:")
+        lines.append("child tasks that missed their targets:")
         lines += _first([f"{row['skill']} {row['task']}: {_against(row)}" for row in story["late"]])
     return lines
 

@@ -40,7 +40,7 @@ PeerOrId = Annotated[
     str | None, typer.Argument(metavar="PEER", help="A peer's name or id, or an issuer's id.")
 ]
 RENEW_S = 60.0
-FORCED = "--force revokes it all the same"
+FORCED = "--force revokes it anyway"
 EVACUATE_S = 30.0
 
 

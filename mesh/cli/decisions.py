@@ -169,7 +169,7 @@ def verify(
         if found["compared"] in EARLIER_RULES:
             say(f"made by an earlier version, {EARLIER_RULES[found['compared']]}")
     else:
-        say(f"mesh: {file} proves nothing: {found['reason']}")
+        say(f"mesh: {file} failed verification: {found['reason']}")
     if not found["valid"]:
         raise SystemExit(FAILED)
 
@@ -250,7 +250,7 @@ def _tell(decision: "Decision", path: Path, reasons: dict[str, str]) -> None:
     say(f"{decision.status}: margin {decision.margin}, needed above {decision.needed}")
     for vote in decision.votes:
         said = f"{vote.answer}" if not decision.look_alikes else repr(vote.answer)
-        said = said if not vote.contradicts else "two answers: it lies"
+        said = said if not vote.contradicts else "signed two conflicting answers"
         sure = f", {vote.confidence:.0%} sure" if vote.confidence is not None else ""
         if vote.abstains:
             why = reasons.get(vote.id, "only its own peer's log says why")
@@ -268,4 +268,4 @@ def _tell(decision: "Decision", path: Path, reasons: dict[str, str]) -> None:
     if not decision.tolerates:
         say("with fewer than four voters, a single dishonest voter can change the outcome")
     say(f"certificate: {path}; `mesh verify {shlex.quote(str(path))}` checks it anywhere")
-    say(f"how voters came to their answers: mesh why {decision.ballot}")
+    say(f"to see how the voters reached their answers: mesh why {decision.ballot}")

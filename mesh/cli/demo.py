@@ -258,7 +258,7 @@ def _shown(mesh: RunningMesh, is_wanted: bool) -> Iterator[None]:
         say(f"watch it at {url}")
         yield
         if os.isatty(0):
-            say(f"it is done, and stays at {url} until you press Enter")
+            say(f"the demo has finished; its page stays at {url} until you press Enter")
             with suppress(KeyboardInterrupt):
                 sys.stdin.readline()
 

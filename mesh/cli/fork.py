@@ -18,7 +18,8 @@ def fork(
     place: Annotated[
         str,
         typer.Option(
-            "--from", help="The place of the first step to run again, as `mesh steps` shows it."
+            "--from",
+            help="The position (place) of the first step to run again, as `mesh steps` shows it.",
         ),
     ],
     version: Annotated[

@@ -23,7 +23,7 @@ def parse_inputs(words: list[str]) -> dict[str, Any]:
     for word in words:
         key, equals, text = word.partition("=")
         if not equals or not key.rstrip(":"):
-            raise typer.BadParameter(f"{word!r} is neither key=text nor key:=json")
+            raise typer.BadParameter(f"{word!r} is not a valid input: write key=text or key:=json")
         value: Any = text
         if key.endswith(":"):
             key = key[:-1]

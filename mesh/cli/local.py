@@ -258,11 +258,12 @@ def _say_up(summary: dict[str, Any], folder: Any) -> None:
     if folder.read().seeds:
         print("`mesh peers` shows the other peers of the mesh as they are met")
     elif summary["tolerates"]:
-        print(f"f={summary['tolerates']}: voting tolerates this many faulty electors")
-    else:
-        print("f=0: voting needs at least four electors to tolerate a faulty one")
-        if count > 3:
-            print("`mesh electors add PEER…` makes more peers electors")
+        print(
+            f"decisions by vote tolerate {summary['tolerates']} of the voting peers being dishonest"
+        )
+    elif count > 3:
+        print("decisions by vote need four electors (voting peers) to tolerate a dishonest one")
+        print("`mesh electors add PEER…` makes more peers electors")
     print(f"try:  mesh {_first_words(folder)}{dir_words(Path(summary['dir']))}")
 
 

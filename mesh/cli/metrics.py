@@ -50,7 +50,7 @@ def metrics(
         server = prometheus.Server(collector, host, port)
     except OSError as error:
         fail(f"cannot serve metrics at {host}:{port}: {error.strerror}; try another --port", USAGE)
-    say(f"{SERVED} {folder} at http://{host}:{server.port}/metrics, Ctrl-C ends it")
+    say(f"{SERVED} {folder} at http://{host}:{server.port}/metrics; press Ctrl-C to stop")
     try:
         _until_ended(folder, with_mesh, GATHER_S, collector.gather)
     finally:
@@ -94,7 +94,10 @@ def spans(
             exporter.OTLPSpanExporter(endpoint=endpoint or None), read_mesh(folder).name
         )
         send, close = sender.send, sender.close
-        say(f"spans of {folder} go to {endpoint or 'the configured collector'}, Ctrl-C ends it")
+        say(
+            f"spans of {folder} go to {endpoint or 'the configured collector'}; press Ctrl-C to "
+            "stop"
+        )
     following = Following(folder, only_events=True)
     made = Spans()
 

@@ -62,7 +62,11 @@ def reload(
     if (peer is not None) + all_local + everywhere != 1:
         fail("say whose agents to replace: a peer's name, or --all, or --everywhere", USAGE)
     if everywhere and (watch or file):
-        fail("--agents and --watch name files of this host: leave out them or --everywhere", USAGE)
+        fail(
+            "--agents and --watch use this host's files, so they cannot be combined with "
+            "--everywhere",
+            USAGE,
+        )
     folder = MeshFolder.open(find_folder(at))
     if everywhere:
         _roll(some_peer(folder)[0], as_json)
@@ -125,7 +129,7 @@ def _watch(folder: Any, names: list[str], file: Path | None, as_json: bool) -> N
         runs = {path: None for entry in running for path in _files(entry)}
         now = _stamps([path for path in runs if file is None or path == file.resolve()])
         if seen is None:
-            say(f"watching {', '.join(map(str, now)) or 'nothing'}; Ctrl-C ends it")
+            say(f"watching {', '.join(map(str, now)) or 'nothing'}; press Ctrl-C to stop")
         for path in [path for path in now if seen is not None and seen.get(path) != now[path]]:
             concerned = [entry for entry in running if path in _files(entry)]
             kept = _round(concerned, path, as_json)

@@ -92,7 +92,8 @@ def _claim_lines(decided: dict[str, Any]) -> list[str]:
         places = f"{claim['places']} place{'s' if claim['places'] != 1 else ''}"
         given = f"given {claim['given']}" if claim["given"] else "given nothing"
         lines.append(
-            f"             {claim['peer']} claims {places}, {claim['load_ms']} ms to do: {given}"
+            f"             {claim['peer']} claims {places}, {claim['load_ms']} ms of pending "
+            f"work: {given}"
         )
     return lines
 
@@ -384,12 +385,12 @@ def ballot_lines(story: dict[str, Any]) -> list[str]:
 def apart(pair: dict[str, Any]) -> str:
     """Why two answers that look alike are two."""
     one, other = pair["answers"]
-    return f"{one!r} and {other!r} are two answers: {pair['difference']}"
+    return f"{one!r} and {other!r} count as different answers: {pair['difference']}"
 
 
 def _said(voter: dict[str, Any]) -> str:
     if voter["contradicts"]:
-        return "two answers: it lies"
+        return "signed two conflicting answers"
     if voter["answer"] is None:
         if voter["story"] and voter["story"]["settled"] is None:
             return "has not answered yet"

@@ -61,7 +61,7 @@ def get(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> 
     elif value is not None:
         print_value(value)
     else:
-        say(f"mesh: nothing is at {key}")
+        say(f"mesh: there is no entry at {key}")
     if value is None:
         raise SystemExit(FAILED)
 

@@ -50,18 +50,22 @@ def create(
     ] = None,
     person: Annotated[
         str | None,
-        typer.Option("--person", help="Who the history says has acted. Defaults to NAME."),
+        typer.Option(
+            "--person", help="The name under which its actions are recorded. Defaults to NAME."
+        ),
     ] = None,
     budget: BudgetOption = None,
     rate: Annotated[
         str | None, typer.Option("--rate", help="Limit its requests, such as 60/min.")
     ] = None,
     expires: Annotated[
-        float | None, duration_option("--expires", "How long it works. Defaults to 30d.")
+        float | None, duration_option("--expires", "How long the token is valid. Defaults to 30d.")
     ] = None,
-    read_only: Annotated[bool, typer.Option("--read-only", help="It may only read.")] = False,
+    read_only: Annotated[
+        bool, typer.Option("--read-only", help="Allow only requests that read.")
+    ] = False,
     all_runs: Annotated[
-        bool, typer.Option("--all-runs", help="It sees and steers the runs of every principal.")
+        bool, typer.Option("--all-runs", help="Let it see and control the runs of every principal.")
     ] = False,
     folder: DirOption = None,
     as_json: JsonOption = False,

@@ -34,7 +34,7 @@ COLUMNS = (
 )  # fmt: skip
 PARTITION_COLUMNS = (("leads", "LEADS", 5), ("replicas", "REPLICAS", 8), ("lag", "LAG", 6))
 """They are shown where the terminal has room for them."""
-HELP = "q or Ctrl-C ends"
+HELP = "press q or Ctrl-C to quit"
 
 
 def top(

@@ -124,8 +124,8 @@ def _moved(
     addresses = [address for name, address in sockets(find_folder(folder)) if name in hosts]
     if not addresses:
         fail(
-            f"only the code that will run {skill} may check it, and no peer on this host has it: "
-            f"run this command on the host of {' or '.join(hosts)}"
+            f"the runs must be replayed against {skill} before they move, and no peer on this "
+            f"host has it: run this command on the host of {' or '.join(hosts)}"
         )
     with Client(address=addresses) as client:
         try:

@@ -562,4 +562,4 @@ def say_failure(line: dict[str, Any]) -> None:
     tries = counted(line["attempts"], "attempt")
     say(f"mesh: task {line['task']} {line['state']} after {tries}")
     say(f"{error['kind']}: {error['message']}".rstrip(": "))
-    say(f"`mesh why {line['task']}` tells the whole story")
+    say(f"`mesh why {line['task']}` shows its history")

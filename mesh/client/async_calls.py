@@ -213,7 +213,7 @@ class AsyncCalls(AsyncTopicCalls):
 
     @property
     def grant(self) -> Grant | None:
-        """What this client's token allows, as its peer has confirmed; None without a token.
+        """The permissions of this client's access token, or None if it has no token.
 
         Raises:
             Unauthorized: The peer has reported that the token has expired or was revoked.
@@ -1146,7 +1146,7 @@ class AsyncCalls(AsyncTopicCalls):
         repeat: bool = False,
         dry_run: bool = False,
     ) -> dict[str, Any]:
-        """Starts a new run that takes the steps before a place from the record of a workflow run.
+        """Reruns a workflow from a given step as a new run, reusing the earlier steps' results.
 
         The original is not changed. With ``options(key=…)``, each key forks a run only once,
         whatever the place. No other option applies: the new run has those of the original.
@@ -1211,7 +1211,7 @@ class AsyncCalls(AsyncTopicCalls):
     async def actors(
         self, type: str = "", *, limit: int = 100, after: str | None = None
     ) -> ActorPage:
-        """Lists one page of the actors that have memory or unfinished turns, by type and key.
+        """Lists one page of the actors with stored state or unfinished calls, by type and key.
 
         Args:
             type: Only actors of this type.
@@ -1507,7 +1507,7 @@ class AsyncCalls(AsyncTopicCalls):
                 yield part
 
     def attach(self, entry: ClientTask) -> None:
-        """Asks the peer to report a task's end, if it is detached. Used by `Handle`."""
+        """Asks the peer to report a task's outcome, unless already asked. Used by `Handle`."""
         if entry.neighbours is not None:
             with contextlib.suppress(ConnectionLost, NoPeer):  # The waiting calls raise it.
                 self._transport.do(partial(self._core.attach, entry))

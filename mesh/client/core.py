@@ -361,8 +361,8 @@ class ClientCore:
     def __getstate__(self) -> NoReturn:
         """Clients, and the handles that hold them, stay in their process."""
         raise TypeError(
-            "clients and their handles cannot be pickled: open a client in the process that is to "
-            "use it, and pass `handle.id`, for `client.handle(id)`"
+            "clients and their handles cannot be pickled: pass `handle.id` to the other process, "
+            "open a client there, and call `client.handle(id)`"
         )
 
     @property

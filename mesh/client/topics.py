@@ -137,7 +137,9 @@ class TopicCalls(ABC):
         age: float | str | timedelta | None = None,
         size: int | str | None = None,
     ) -> dict[str, Any]:
-        """Sets how long and how much a topic keeps, even if a subscription has not got it yet.
+        """Limits the age and the total size of the events that a topic keeps.
+
+        Events beyond a limit are deleted, even if a subscription has not received them yet.
 
         Args:
             topic: The topic's name.
@@ -158,7 +160,7 @@ class TopicCalls(ABC):
         return dict(self._request(ask, is_repeatable=False))
 
     def unsubscribe(self, topic: str, name: str) -> dict[str, Any]:
-        """Removes a subscription and its position. Deliveries that have started go on.
+        """Removes a topic's subscription and its read position. Running deliveries continue.
 
         Returns:
             The subscription as `topics` listed it.

@@ -156,7 +156,7 @@ class Admission:
         if not self._within_budget(ENVELOPE_PREFIX + link, ENVELOPES_PER_SECOND, now):
             return False
         if not is_authentic(self._keyring, envelope):
-            raise Malformed("a wrong signature on a relayed envelope")
+            raise Malformed("a relayed message has a wrong signature")
         try:
             self._check_credential(origin, now)
         except (_Untimely, Malformed):
@@ -180,10 +180,12 @@ class Admission:
     def _verify(self, envelope: Signed) -> Verified[Any]:
         keyring = self._keyring
         if not keyring.verify(envelope.domain, envelope.author, envelope.body, envelope.signature):
-            raise Malformed(f"a wrong signature on {envelope.domain}")
+            raise Malformed(f"received a wrong signature on {envelope.domain}")
         body = _signed_codec.decode(envelope.body)
         if body is None or tag_of(type(body)) != envelope.domain:
-            raise Malformed(f"a body that is not {envelope.domain}")
+            raise Malformed(
+                f"a message is signed as {envelope.domain}, but its body is not of that type"
+            )
         if len(self._opened) >= OPENED_REMEMBERED_LIMIT:
             del self._opened[next(iter(self._opened))]
         verified = self._opened[envelope.signature] = Verified(body, envelope)
@@ -200,13 +202,13 @@ class Admission:
             except CredentialRefused as error:
                 if error.kind in HONESTLY_SHOWN:
                     raise _Untimely from None
-                raise Malformed(f"a member record's credential: {error}") from None
+                raise Malformed(f"a member record's credential is not valid: {error}") from None
             if len(self._credentials) >= CREDENTIALS_REMEMBERED_LIMIT:
                 self._credentials.pop(next(iter(self._credentials)))
             known = (credential.subject, credential.not_after_s)
             self._credentials[record.credential] = known
         if known[0] != record.peer:
-            raise Malformed("a member record with another peer's credential")
+            raise Malformed("a member record contains another peer's credential")
 
     def _within_budget(self, link: bytes, per_second: int, now: Now) -> bool:
         second = now.monotonic_ns // SECOND_NS

@@ -136,7 +136,7 @@ def thaw(image: bytes, injected: Mapping[str, object]) -> PeerCore:
     try:
         core = _Thawing(io.BytesIO(image), injected).load()
     except Exception as error:  # a pickle fails with errors of any kind
-        raise NotAnImage(f"the core's image cannot be read: {error}") from error
+        raise NotAnImage(f"the recorded state of the peer cannot be read: {error}") from error
     finally:
         changed = [kind.__name__ for kind, contents in before.items() if _put_back(kind, contents)]
     if changed:
@@ -188,7 +188,7 @@ class _Thawing(pickle.Unpickler):
             found = getattr(sys.modules.get(module), name, None)
             if isinstance(found, type) and found.__module__ == module:
                 return found
-        raise pickle.UnpicklingError(f"it names {module}.{name}")
+        raise pickle.UnpicklingError(f"it names {module}.{name}, which a recording may not contain")
 
 
 def _method(owner: object, name: str) -> object:
@@ -196,7 +196,10 @@ def _method(owner: object, name: str) -> object:
     method = getattr(owner, name)
     is_ours = type(owner).__module__.startswith(PACKAGES) and not name.startswith("__")
     if not is_ours or not isinstance(method, types.MethodType):
-        raise pickle.UnpicklingError(f"it asks for {name} of {type(owner).__name__}")
+        raise pickle.UnpicklingError(
+            f"it asks for {name} of {type(owner).__name__}, which is not a method that a "
+            "recording may use"
+        )
     return method
 
 

@@ -63,7 +63,7 @@ def decode_entries(data: bytes) -> tuple[MachineRecord, ...]:
     try:
         return _decoder.decode(data)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
-        raise Unreadable(f"a record does not decode: {error}") from None
+        raise Unreadable(f"a journal record does not decode: {error}") from None
 
 
 @functools.cache
@@ -124,7 +124,7 @@ def _decoded(
     kinds: Mapping[str, tuple[type[msgspec.Struct], ...]],
 ) -> msgspec.Struct:
     if decoder is None:
-        raise StorageCorrupt(f"the journal names an unknown machine {entry.machine!r}{NEWER}")
+        raise StorageCorrupt(f"the journal names an unknown state machine {entry.machine!r}{NEWER}")
     try:
         record: msgspec.Struct = decoder.decode(entry.record)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:

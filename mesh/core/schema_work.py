@@ -129,7 +129,7 @@ class _References:
                 below += [(part, base) for part in parts if isinstance(part, dict | list)]
             level = below
         if level:
-            raise ValueError(f"a schema nested deeper than {SCHEMA_DEPTH_LIMIT}")
+            raise ValueError(f"the schema is nested deeper than {SCHEMA_DEPTH_LIMIT} levels")
 
     def _note(self, schema: dict[str, Any], base: str) -> str:
         if isinstance(schema.get("$id"), str):
@@ -199,7 +199,9 @@ def steps_of(schema: Any) -> list[int]:
             ).static_order()
         )
     except CycleError:
-        raise ValueError("a schema that refers to itself without going any deeper") from None
+        raise ValueError(
+            "the schema refers to itself in a loop, so checking a value would never end"
+        ) from None
     steps: dict[int, int] = {}
     for key in order:
         beside = sum(steps[id(each)] for each in parts[key].beside)

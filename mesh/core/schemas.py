@@ -53,13 +53,13 @@ def compile_schema(schema: bytes, formats: Formats | None = None) -> Check:
     try:
         parsed = json.loads(schema)
     except RecursionError:
-        raise ValueError("a schema that is nested too deep") from None
+        raise ValueError("the schema is nested too deeply") from None
     if parsed in (True, {}):
         return _anything
     steps = steps_of(parsed)
     if steps[0] > SCHEMA_STEPS_LIMIT:
         raise TooMuchWork(
-            "a schema whose references multiply, so that checking even the smallest value takes "
+            "the schema's references multiply, so that checking even the smallest value takes "
             f"more than {SCHEMA_STEPS_LIMIT:,} steps"
         )
     # What is wrong with a value that people shall not read is told without it.

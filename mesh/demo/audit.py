@@ -197,7 +197,7 @@ def _one(mesh: DemoMesh, kind: type[T], skill: str, **inputs: Any) -> T:
     try:
         return msgspec.convert(outcome.value, kind)
     except msgspec.ValidationError as error:
-        raise TaskWentWrong(f"{skill} answered something else: {error}") from error
+        raise TaskWentWrong(f"{skill} returned an unexpected result: {error}") from error
 
 
 def _plain(value: Any) -> Any:

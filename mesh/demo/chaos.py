@@ -74,7 +74,7 @@ class Chaos:
             who = f" by {outcome.producer}" if outcome.producer else ""
             self._narrator.say(f"re-run: {what}, attempt {outcome.attempts}{who}")
         elif len(self.rerun) == RETOLD + 1:
-            self._narrator.say("re-run: more, counted at the end")
+            self._narrator.say("re-run: further tasks are counted in the summary")
 
     def _kill(self, done: int) -> None:
         client = self._mesh.connect()
@@ -106,7 +106,9 @@ class Chaos:
                 rows = [row for row in client.peers() if row["name"] == kill.peer]
                 if not rows or rows[0]["state"] in GONE:
                     kill.known_after = time.monotonic() - since
-                    text = f"{kill.peer} is known to be dead, {kill.known_after:.2f} s after"
+                    text = (
+                        f"{kill.peer} is known to be dead, {kill.known_after:.2f} s after the kill"
+                    )
                     self._narrator.say(text)
                     return
                 self._stop.wait(POLL_S)

@@ -93,5 +93,5 @@ def gather_all(mesh: DemoMesh, streams: Sequence[Stream]) -> dict[str, list[Outc
     for stream in streams:
         missing = len(stream.inputs) - len(ended[stream.name])
         if missing:
-            raise TaskWentWrong(f"{stream.name}: {missing} tasks came to no end")
+            raise TaskWentWrong(f"{stream.name}: {missing} tasks did not finish")
     return {name: [by_index[i] for i in sorted(by_index)] for name, by_index in ended.items()}

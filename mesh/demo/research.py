@@ -73,9 +73,12 @@ def prepare(inquiry: Inquiry) -> None:
     if not 0 < len(inquiry.question) <= QUESTION_LIMIT:
         raise ValueError(f"--ask takes a question of 1 to {QUESTION_LIMIT} characters")
     if inquiry.folder and not inquiry.folder.is_dir():
-        raise ValueError(f"there is no folder {inquiry.folder}; a question goes into quotes")
+        raise ValueError(
+            f"there is no folder {inquiry.folder}; if that is part of the question, put the "
+            "question in quotes"
+        )
     if inquiry.url and not inquiry.model:
-        raise ValueError("--url needs --model: what the endpoint calls its model")
+        raise ValueError("--url needs --model: give the model's name at that endpoint")
     try:
         inquiry.out.mkdir(parents=True, exist_ok=True)
         tempfile.TemporaryFile(dir=inquiry.out).close()

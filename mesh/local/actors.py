@@ -18,7 +18,7 @@ class ActorPage(MeshList):
     """
 
     def __init__(self, answer: dict[str, Any]) -> None:
-        """Takes a peer's answer to ``actors.list``."""
+        """Builds the page from a peer's reply to the request ``actors.list``."""
         super().__init__(answer["actors"], unheard(answer))
         # The cursor names the missing partitions, so that only one page has to wait for them.
         cursor = msgspec.msgpack.encode((answer["next"], answer["unavailable"]))

@@ -203,7 +203,7 @@ class AsyncBoard:
             follow: Whether to keep waiting for new events indefinitely.
 
         Yields:
-            Events as docs/reference/events.md describes them. ``log.gap`` means that the events
+            Events as the manual's reference describes them. ``log.gap`` means that the events
             after the cursor are no longer retained.
         """
         while True:
@@ -321,7 +321,7 @@ class AsyncBoard:
         """
         entry = await self.entry(key)
         if entry is None:
-            raise Refused("Absent", f"nothing is at {full_prefix(key)}")
+            raise Refused("Absent", f"there is no entry at {full_prefix(key)}")
         return await self.write(Edits().restore(entry, to))
 
     def prefix(self, prefix: str, schema: type[T] | None = None) -> "AsyncBoardPrefix[T]":

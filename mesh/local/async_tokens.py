@@ -18,7 +18,7 @@ IDS_PER_REQUEST = 200
 
 
 class AsyncTokens:
-    """The access tokens of a mesh. A client that has a token itself may use none of this."""
+    """Creates, lists and revokes access tokens. A client that uses a token may not do this."""
 
     def __init__(self, ask: Callable[[BoardAsked], Awaitable[Any]]) -> None:
         """Takes the function that sends a request to the peer."""
@@ -50,12 +50,12 @@ class AsyncTokens:
                 whose key is the principal, or starts with ``PRINCIPAL/``.
             roles: The roles whose questions it may answer.
             principal: Who owns its runs and is charged for them. The default is `name`.
-            person: Who the history says has acted. The default is `name`.
+            person: The name under which its actions are recorded. The default is `name`.
             budget: The principal's spending limits, such as ``{"usd": 5}``.
             rate: The limit on its requests in the whole mesh, such as ``"60/min"``.
-            expires: How long it works: seconds, a `timedelta`, or a text such as ``"8h"``.
+            expires: How long it is valid: seconds, a `timedelta`, or a text such as ``"8h"``.
             read_only: Whether it may only read.
-            all_runs: Whether it sees and steers the runs of every principal.
+            all_runs: Whether it can see and control the runs of every principal.
 
         Returns:
             The secret text as `token`, which cannot be shown again, and its `grant`.
@@ -102,7 +102,9 @@ class AsyncTokens:
         return found
 
     async def revoke(self, which: str) -> MeshList:
-        """Revokes a token by its id or its text, or all tokens of a name. Their runs go on.
+        """Revokes a token by its id or its text, or all tokens with a given name.
+
+        Runs that were started with them continue.
 
         Repeating this is safe. If it raises, some of the tokens may have been revoked.
 
@@ -117,9 +119,9 @@ class AsyncTokens:
         return await self._change("token-revoke", await self._existing(which))
 
     async def resume(self, which: str | None = None) -> MeshList:
-        """Accepts the tokens again that a recovery has suspended: all, or by id or name.
+        """Reactivates tokens that a recovery or restore has suspended: all, or by id or name.
 
-        First revoke again whatever was revoked in the time that the recovery has lost.
+        The recovery may have lost recent revocations, so repeat those first.
 
         Returns:
             The tokens that were suspended, as `list` returns them.

@@ -200,7 +200,7 @@ class Board:
             follow: Whether to keep waiting for new events indefinitely.
 
         Yields:
-            Events as docs/reference/events.md describes them. ``log.gap`` means that the events
+            Events as the manual's reference describes them. ``log.gap`` means that the events
             after the cursor are no longer retained.
         """
         while True:
@@ -315,7 +315,7 @@ class Board:
         """
         entry = self.entry(key)
         if entry is None:
-            raise Refused("Absent", f"nothing is at {full_prefix(key)}")
+            raise Refused("Absent", f"there is no entry at {full_prefix(key)}")
         return self.write(Edits().restore(entry, to))
 
     def prefix(self, prefix: str, schema: type[T] | None = None) -> "BoardPrefix[T]":

@@ -134,7 +134,7 @@ class Forbidden(_AccessRefused):
 
 
 class RateLimited(_AccessRefused):
-    """The token's rate is used up. Try again after `retry_after` seconds."""
+    """The access token's rate limit was exceeded. Try again after `retry_after` seconds."""
 
 
 _ACCESS_ERRORS = {each.__name__: each for each in (Unauthorized, Forbidden, RateLimited)}

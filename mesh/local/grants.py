@@ -71,7 +71,7 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 msgspec.structs.force_setattr(self, field, self.name)
 
     def check(self) -> None:
-        """Raise `ValueError` unless a token can have this grant."""
+        """Validates the fields of this grant, and raises `ValueError` if one is invalid."""
         for field in ("name", "principal", "person"):
             _check_text(field, getattr(self, field), NAME_LIMIT)
         if "/" in self.principal or ANY in self.principal:
@@ -90,22 +90,22 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
             raise ValueError(f"a token's budget needs an amount for each of {', '.join(UNITS)}")
 
     def may_call(self, skill: str) -> bool:
-        """Return whether the skill is one of the token's. Check `read_only` separately."""
+        """Returns whether the token covers calls of this skill. This ignores `read_only`."""
         return any(_matches(pattern, skill) for pattern in self.skills)
 
     def may_publish(self, topic: str) -> bool:
-        """Return whether the topic is one of the token's. Check `read_only` separately."""
+        """Returns whether the token covers publishing to this topic. This ignores `read_only`."""
         return any(_matches(pattern, topic) for pattern in self.topics)
 
     def may_address(self, actor_type: str, key: str) -> bool:
-        """Return whether the actor is one of the token's. Check `read_only` separately."""
+        """Returns whether the token covers access to this actor. This ignores `read_only`."""
         if not self.actors:
             return key == self.principal or key.startswith(f"{self.principal}/")
         halves = (pattern.partition(":") for pattern in self.actors)
         return any(_matches(types, actor_type) and _matches(keys, key) for types, _, keys in halves)
 
     def described(self) -> dict[str, Any]:
-        """Return the grant as JSON values, with the budget in the units that people write."""
+        """Returns the grant as a JSON-compatible dict, with the budget in units such as dollars."""
         budget = None if self.budget is None else by_unit(self.budget)
         return {**msgspec.json.decode(msgspec.json.encode(self)), "budget": budget}
 

@@ -151,12 +151,12 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     def __post_init__(self) -> None:
         """Rejects a history that no peer could have recorded."""
         if len({step.place for step in self.steps}) != len(self.steps):
-            raise ValueError("two steps stand at the same place")
+            raise ValueError("two steps of the history have the same place")
         match self.go_on_state.plain:
             case None | [int(), _] | [int(), _, str()]:
                 pass
             case _:
-                raise ValueError("go_on_state is neither null nor a count and a state")
+                raise ValueError("go_on_state must be null, or a list of a count and a state")
 
     def __repr__(self) -> str:
         run = f"{self.skill}@{self.version} {self.task}"
@@ -244,7 +244,9 @@ def read_value(kind: type, given: Any) -> Value:
             case {"msgpack": str(text)}:
                 encoded = base64.b64decode(text, validate=True)
             case _:
-                raise ValueError('a value is {"json": …} or {"msgpack": …}')
+                raise ValueError(
+                    'a value in a history must be written as {"json": …} or {"msgpack": …}'
+                )
         if len(encoded) > VALUE_LIMIT:
             raise ValueError(f"a value is larger than {VALUE_LIMIT} bytes")
         check_value(encoded)

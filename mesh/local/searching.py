@@ -17,7 +17,7 @@ _CURSOR = re.compile(r"([0-9]{1,19}):(\S{0,128})")
 
 
 class MeshList(list[dict[str, Any]]):
-    """A list of what the whole mesh has, with a dict for each item.
+    """A list of items that were collected from the whole mesh, with a dict for each item.
 
     Attributes:
         unanswered: The peers and partitions that did not answer. Unless it is empty, their items

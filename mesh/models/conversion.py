@@ -59,7 +59,9 @@ def convert(folder: Path, target: Path) -> None:
     for name, weights in _tensors(folder):
         known = names.get_name(name, try_suffixes=(".weight", ".bias"))
         if known is None:
-            raise ValueError(f"Llama has no tensor {name}")
+            raise ValueError(
+                f"the model has a tensor {name}, which is not part of the Llama architecture"
+            )
         if ".q_proj." in name or ".k_proj." in name:
             weights = _paired(weights, heads if ".q_proj." in name else shared_heads)
         if weights.ndim == 2 and weights.shape[1] % gguf.GGML_QUANT_SIZES[_Q8][0] == 0:

@@ -46,7 +46,7 @@ _NO_SETTINGS = {
     "stream": "call model.stream(…)",
     "timeout": "write Model(…, timeout=SECONDS)",
     "tools": "give model.endpoint() to a framework that calls tools",
-    "type": "ask and reply take it",
+    "type": "pass it to model.ask or model.reply",
 }
 _NO_FIELDS = ("messages", "model", "n", "stream", "tools")
 """What ``extra_body`` cannot hold either."""

@@ -41,7 +41,7 @@ def gguf_of(source: str, kept: Path, tell: Tell) -> Path:
     from mesh.models.conversion import check, convert
 
     check(path, source)
-    tell(f"converting {source}, this once")
+    tell(f"converting {source}, which is only needed once")
     convert(path, kept.with_suffix(".part"))
     return kept.with_suffix(".part").replace(kept)
 

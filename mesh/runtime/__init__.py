@@ -1,1 +1,1 @@
-"""One peer for real: sockets, clock, workers."""
+"""Runs a peer's core with real sockets, disks, clocks and worker processes."""

@@ -28,7 +28,7 @@ def decode_row(number: int, row: object) -> list[bytes]:
         ValueError: the row is not what was written under this number; says why.
     """
     if not isinstance(row, bytes) or len(row) < CHECKSUM_BYTES:
-        raise ValueError("it holds no framed records")
+        raise ValueError("it is too short or of the wrong type to be a journal row")
     body = row[CHECKSUM_BYTES:]
     if zlib.crc32(body, number & 0xFFFFFFFF) != int.from_bytes(row[:CHECKSUM_BYTES], "big"):
         raise ValueError("its checksum is wrong")

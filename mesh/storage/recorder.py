@@ -68,8 +68,8 @@ def steps_bytes_for(image_bytes: int, limit: int) -> int:
     """
     if image_bytes > limit // IMAGE_SHARE:
         raise MeshError(
-            f"the peer's state takes {image_bytes} bytes, too many for a recording of {limit}, of "
-            "which it may take a quarter: give it more by `mesh up --recording MIB`"
+            f"the peer's state takes {image_bytes} bytes, which is over a quarter of the flight "
+            f"recording's limit of {limit} bytes: raise the limit with `mesh up --recording MIB`"
         )
     return min(limit // 2 - image_bytes, max(limit // SEGMENTS, STEPS_PER_IMAGE * image_bytes))
 
@@ -144,7 +144,9 @@ class Recorder:
     def _put(self, item: _Segment | bytes) -> None:
         size, waiting = _size(item), self._given - self._written
         if waiting and waiting + size > BACKLOG_LIMIT:
-            self.failure = self.failure or f"the disk is too slow: {waiting} bytes wait for it"
+            self.failure = (
+                self.failure or f"the disk is too slow: {waiting} bytes are waiting to be written"
+            )
         if not self.failure:
             self._given += size
             self._queue.put(item)

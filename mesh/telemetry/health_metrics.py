@@ -26,7 +26,7 @@ GAUGES = {
     "mesh_credential_renewal_timestamp_seconds": "When the peer's credential is due for renewal.",
     "mesh_worker_token_expiry_timestamp_seconds": "When the last worker token of a name expires.",
     "mesh_electors": "Number of electors.",
-    "mesh_electors_alive": "Number of electors that the peer takes to be alive.",
+    "mesh_electors_alive": "Number of electors that the peer considers alive.",
     "mesh_electors_quorum": "Number of electors that a decision needs.",
     "mesh_partition_quorum": "1 if the partition's leader answers and has a majority, else 0.",
     "mesh_partition_voters": "Number of the partition's voting replicas.",

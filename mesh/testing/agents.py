@@ -126,8 +126,8 @@ class HostedAgents:
                 raise ValueError(f"no agent of this mesh has a skill {name!r}")
             if self._recorded and name in workflows and name in self._recorded:
                 raise ValueError(
-                    f"{name} is a workflow: name the functions that are its steps, and the skills "
-                    "that it calls"
+                    f"{name} is a workflow, which cannot be recorded as a whole: in recorded=, "
+                    "name the functions that are its steps, and the skills that it calls"
                 )
         self.clock = clock
         self.loop = RefusingLoop(clock)

@@ -166,7 +166,7 @@ class SimulatedLocalServer:
             case Ask():
                 self._ask(link, message)
             case _:
-                text = f"a simulated peer does not take {type(message).__name__}"
+                text = f"a simulated peer does not support {type(message).__name__} messages"
                 self._refuse(link, message, "Unsupported", text)
 
     def forget(self, link: Link) -> None:
@@ -196,7 +196,7 @@ class SimulatedLocalServer:
         elif self.questions.knows(ask.verb):
             self.questions.answer(link, ask.request, ask.verb, arguments)
         else:
-            text = f"a simulated peer does not know the question {ask.verb!r}"
+            text = f"a simulated peer does not support the request {ask.verb!r}"
             self._refuse(link, ask, "UnknownVerb", text)
 
     def _refuse(self, link: Link, message: LocalMessage, kind: str, text: str) -> None:

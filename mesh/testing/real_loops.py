@@ -108,7 +108,6 @@ def _forward(coroutine: Coroutine[Any, Any, Any]) -> Generator[Any, Any, Stretch
 def mixed(skill: str) -> BadRecording:
     """Returns the error for a recorded handler that awaits both real I/O and its context."""
     return BadRecording(
-        f"skill {skill} waits for the outside and calls other skills as well: only a whole "
-        "handler's answer can be recorded. Put what talks to the outside into a skill of its "
-        "own, and call that"
+        f"skill {skill} does real I/O and calls other skills as well, so its result cannot be "
+        "recorded: move the I/O into a skill of its own, and call that"
     )

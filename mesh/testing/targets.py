@@ -40,7 +40,8 @@ class Targets:
         timed = [each for each in self._timed.values() if self._is_below(each.task, run)]
         if not timed:
             raise AssertionError(
-                "no task with a target has ended: say @agent.skill(target=SECONDS)"
+                "no task with a target has ended: set a latency target with "
+                "@agent.skill(target=SECONDS)"
             )
         late = [each for each in timed if each.took_us > each.target_ms * 1000]
         if not late:

@@ -172,7 +172,10 @@ class Viewer:
     def tell_silent(self, told: dict[str, Any]) -> None:
         """Says which peers and partitions are missing from a list."""
         names = unheard(told)
-        said = f"No answer from {', '.join(names)}: this list lacks what is stored there."
+        said = (
+            f"No answer from {', '.join(names)}: the data that is stored there is missing from "
+            "this list."
+        )
         self._silent.text = said if names else ""
 
     def count_questions(self, told: dict[str, Any]) -> None:

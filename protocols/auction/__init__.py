@@ -1,1 +1,1 @@
-"""See docs/protocols/auction.md."""
+"""Sealed-bid auctions that decide which peers run tasks. See docs/protocols/auction.md."""

@@ -175,7 +175,9 @@ def read_fork(one: SignedHeader, other: SignedHeader) -> tuple[Header, Header]:
     """
     first, second = decode_header(one.body), decode_header(other.body)
     if not is_fork(first, one, second, other):
-        raise Malformed("two headers that one honest writer may have signed")
+        raise Malformed(
+            "the two headers do not conflict, so they are no evidence against their writer"
+        )
     return first, second
 
 

@@ -80,12 +80,15 @@ def root_from(leaves: int, held: Mapping[int, bytes], hashes: list[bytes]) -> by
         Malformed: a leaf is out of range, or there are too few or too many hashes.
     """
     if not 0 < leaves <= LEAVES_LIMIT or any(not 0 <= at < leaves for at in held):
-        raise Malformed("a leaf that the tree has not")
+        raise Malformed("a Merkle tree's size or a leaf's index is out of range")
     if len(held) == leaves and not hashes:
         return root_of([held[at] for at in range(leaves)])
     places = pruned_places(leaves, held)
     if len(places) != len(hashes):
-        raise Malformed(f"{len(hashes)} hashes for {len(places)} pruned subtrees")
+        raise Malformed(
+            f"a Merkle proof has {len(hashes)} hashes for {len(places)} pruned subtrees, and "
+            "needs one for each"
+        )
     known: dict[Place, bytes] = dict(zip(places, hashes, strict=True))
     for at, leaf in held.items():
         known[0, at] = leaf

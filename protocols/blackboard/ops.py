@@ -115,14 +115,14 @@ def decode_op(encoded: bytes | msgspec.Raw) -> Op:
         Malformed: it is no op.
     """
     if len(encoded) > OP_BYTES_LIMIT:
-        raise Malformed("an op that is too long")
+        raise Malformed("a blackboard operation is too long")
     op = decode_as(_decoder, encoded, "an op")
     if not is_key(op.key):
-        raise Malformed("an op on a key that is none")
+        raise Malformed("a blackboard operation has an invalid key")
     if op.action == PUT and not (is_value(op.value) and (op.type != SET or is_value(op.field))):
-        raise Malformed("an op that puts no value")
+        raise Malformed("a blackboard write has an invalid value")
     if op.action == PUT and len(op.context) > NAMED_LIMIT:
-        raise Malformed("an op that puts a value and names too much")
+        raise Malformed("a blackboard write lists too many earlier writes that it replaces")
     if op.context:
         _check_context(op)
     return op
@@ -140,7 +140,7 @@ def decode_ops(segment: Segment, wanted: list[int]) -> list[EncodedOp]:
         encoded = segment.ops[number - header.first]
         op = decode_op(encoded)
         if op.dot != (*header.chain, number):
-            raise Malformed("an op with another number than its place")
+            raise Malformed("a blackboard operation's sequence number does not match its position")
         found.append((op, encoded))
     return found
 
@@ -150,10 +150,12 @@ def _check_context(op: Op) -> None:
     for writer, generation, sequence in op.context:
         chain = (writer, generation)
         if before is not None and chain <= before:
-            raise Malformed("an op whose context is out of order")
+            raise Malformed("a blackboard operation's causal context is out of order")
         before = chain
         if sequence >= op.sequence and chain == op.chain:
-            raise Malformed("an op that names itself, or what its writer wrote later")
+            raise Malformed(
+                "a blackboard operation claims to replace itself, or a later write of its writer"
+            )
 
 
 def is_value(encoded: bytes) -> bool:

@@ -102,4 +102,4 @@ def deposit_of(value: object) -> Deposit:
         and 0 < value[2] <= HALF_LIFE_LIMIT_MS
     ):
         return Deposit(*value)
-    raise Malformed("not a deposit: amount, time and half-life")
+    raise Malformed("a pheromone deposit must have a valid amount, time and half-life")

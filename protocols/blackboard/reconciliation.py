@@ -96,7 +96,7 @@ class Symbols:
             Malformed: these are not as many symbols.
         """
         if len(theirs) != self.count * SYMBOL.size:
-            raise Malformed("another number of symbols than were asked for")
+            raise Malformed("a reconciliation sketch does not have the requested number of symbols")
         sums, checks, counts = list(self._sums), list(self._checks), list(self._counts)
         for at, (total, check, number) in enumerate(SYMBOL.iter_unpack(theirs)):
             sums[at] ^= total

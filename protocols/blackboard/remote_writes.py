@@ -181,7 +181,9 @@ class RemoteWrites:
         """Keeps what is new of a verified segment; returns whether all its ops are here now."""
         header = segment.header
         if not is_linked(header):
-            self._outbox.blame(header.writer, "a chain that begins amid nothing")
+            self._outbox.blame(
+                header.writer, "signed a segment with an invalid link to the previous one"
+            )
             return False
         state = self._store.chains.get(header.chain)
         if state is None and not self._store.chains.has_room_for(header.writer):
@@ -220,7 +222,7 @@ class RemoteWrites:
         try:
             return decode_ops(segment, wanted)
         except Malformed as error:
-            self._outbox.blame(header.writer, f"signed what is no op: {error}")
+            self._outbox.blame(header.writer, f"signed an invalid blackboard operation: {error}")
             return None
 
     def _record_fork(self, header: Header, shown: ForkShown) -> None:

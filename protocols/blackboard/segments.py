@@ -121,16 +121,16 @@ def read_part(part: SegmentPart) -> "Segment":
     header = decode_header(part.header.body)
     places = part.at or range(header.count)
     if len(part.ops) != len(places):
-        raise Malformed("a segment whose ops are not where it says")
+        raise Malformed("a blackboard segment does not have as many operations as it declares")
     held = {at: bytes(op) for at, op in zip(places, part.ops, strict=True)}
     if len(held) != len(places) or any(not 0 <= at < header.count for at in held):
-        raise Malformed("a segment with an op twice, or out of its range")
+        raise Malformed("a blackboard segment has a duplicate or out-of-range operation")
     if len(part.hashes) % HASH_BYTES:
-        raise Malformed("a segment with half a hash")
+        raise Malformed("a blackboard segment has a truncated hash")
     hashes = [part.hashes[i : i + HASH_BYTES] for i in range(0, len(part.hashes), HASH_BYTES)]
     leaves = {at: op_hash(op) for at, op in held.items()}
     if root_from(header.count, leaves, hashes) != header.root:
-        raise Malformed("a segment whose ops are not those that were signed")
+        raise Malformed("a blackboard segment's operations are not those that were signed")
     return Segment(header, part.header, held, PrunedTree.of(header.count, held, hashes))
 
 

@@ -162,7 +162,7 @@ class Writers:
         except CredentialRefused as error:
             if error.kind in ("unknown-root", "root-retired", "not-yet-valid"):
                 return  # news and clocks differ
-            raise Malformed(f"a writer's credential: {error}") from None
+            raise Malformed(f"a blackboard writer's credential is not valid: {error}") from None
         self._add(encoded)
         self._learned(writer, encoded, roles)
 

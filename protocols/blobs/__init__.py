@@ -1,1 +1,1 @@
-"""Large values by their content: kept, fetched in verified chunks, collected when not needed."""
+"""Stores large values by content hash, fetches them in verified chunks, and evicts unused ones."""

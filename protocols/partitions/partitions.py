@@ -343,7 +343,10 @@ class Partitions:
             case commands.Recover():
                 self._recover(command.partition, command.is_empty, clock)
             case _:
-                raise Refused("UnknownCommand", f"partitions do not know {type(command).__name__}")
+                raise Refused(
+                    "UnknownCommand",
+                    f"the partitions protocol has no command {type(command).__name__}",
+                )
 
     def _retire_all(self, reason: str) -> None:
         if self._replicas is not None:

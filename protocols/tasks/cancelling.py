@@ -51,10 +51,10 @@ def judged(keyring: Keyring, link: bytes, message: CancelTask) -> Cancellation:
         Malformed: The peer did not sign the request, or signed it for another task.
     """
     if not keyring.verify(CANCELLED, link, message.said, message.signature):
-        raise Malformed("a cancellation that it did not sign")
+        raise Malformed("a cancellation is not signed by its sender")
     said = decode_as(_decoder, message.said, "who cancels a task")
     if said.task != message.task:
-        raise Malformed("a cancellation that it signed for another task")
+        raise Malformed("a cancellation was signed for another task")
     envelope = encode(Signed(CANCELLED, link, message.said, message.signature))
     return Cancellation(
         said.reason, f"{text_id(link)} {said.user}", envelope, message.force, message.gives_up

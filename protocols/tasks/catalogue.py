@@ -451,7 +451,7 @@ class Catalogue:
         try:
             self._compile(schema)
         except (ValueError, TypeError, RecursionError) as error:
-            return f"it is no schema: {error}"
+            return f"it is not a valid JSON Schema: {error}"
         return ""
 
     # Fetching specs.

@@ -213,7 +213,7 @@ class Following:
             elif end.state in (OPEN, LATER):
                 self._found(link, end.task, followed, end.state == LATER)
             else:
-                self._outbox.blame(link, "an end of a task that is none")
+                self._outbox.blame(link, "reported an invalid outcome for a task")
         for task, partition in message.moved:
             followed = self._tasks.get(task)
             if followed is None or not self._is_asked(link, task, followed, now):

@@ -165,7 +165,7 @@ def _kind_of(schema: bytes) -> tuple[bool, tuple[int, ...], SkillTerms]:
     if not isinstance(said, dict):
         return False, (), NO_SKILL_TERMS
     backoff = said.get("backoff", [])
-    fault = "is no list" if not isinstance(backoff, list) else fault_of_backoff(tuple(backoff))
+    fault = "is not a list" if not isinstance(backoff, list) else fault_of_backoff(tuple(backoff))
     if backoff and fault:
         raise ValueError(f"x-mesh: {fault}")
     try:
@@ -251,8 +251,12 @@ def fault_of_backoff(backoff: tuple[object, ...]) -> str:
     match backoff:
         case (int(first), int(growth), int(most)):
             is_good = 0 < first <= most <= DURATION_LIMIT_MS and 1000 <= growth <= GROWTH_LIMIT
-            return "" if is_good else f"a backoff of {first} ms, {growth} ‰, {most} ms"
-    return "a backoff is three whole numbers: ms, thousandths, ms"
+            fault = f"a backoff of {first} to {most} ms with growth {growth}/1000 is out of range"
+            return "" if is_good else fault
+    return (
+        "a backoff must be three whole numbers: the first wait in ms, the growth factor in "
+        "thousandths, and the longest wait in ms"
+    )
 
 
 def _compiled(schema: bytes, compile_schema: Compile) -> Check | None:
@@ -269,4 +273,4 @@ def fault_of(check: Check | None, value: msgspec.Raw) -> str | None:
     except TooMuchWork:
         return None  # The agent that receives or produced the value validates it itself.
     except (msgspec.MsgspecError, ValueError, TypeError, OverflowError, RecursionError) as error:
-        return f"not a value of JSON: {error}"
+        return f"not a JSON value: {error}"

@@ -151,7 +151,9 @@ class Tasks:
             return ()
         handler = self._COMMANDS.get(type(command))
         if handler is None:
-            raise Refused("UnknownCommand", f"tasks do not know {type(command).__name__}")
+            raise Refused(
+                "UnknownCommand", f"the tasks protocol has no command {type(command).__name__}"
+            )
         handler(self, command, now)
         if type(command) in FOR_THE_WORKER:
             return self._end_workers_step(now)

@@ -1,1 +1,1 @@
-"""Agreement that liars cannot bend: ballots, and a small ordered log."""
+"""Byzantine fault tolerant agreement: single decisions (ballots), and a small ordered log."""

@@ -143,7 +143,10 @@ def set_fault(
             return f"elector {answered.elector} has no vote in this ballot"
         for answer in answered.answers:
             if not is_choice(folding, answer):
-                return f"the answer of elector {answered.elector} is no choice as {folding}"
+                return (
+                    f"the answer of elector {answered.elector} is not valid under the comparison "
+                    f"rule {folding}"
+                )
             if not is_signed(keyring, electors[answered.elector], *ballot, answer):
                 return f"the signature of elector {answered.elector} is wrong"
     return None

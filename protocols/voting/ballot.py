@@ -379,7 +379,7 @@ class Ballot:
     def wake(self, now: Now) -> None:
         """Answers at the close if it has not, passes on what others may lack, says again."""
         if now.monotonic_ns >= self.closes and self.may_vote and not self.own:
-            self._answer(NO_CHOICE, b"", UNSTATED, "no answer before the close", now)
+            self._answer(NO_CHOICE, b"", UNSTATED, "no answer before voting closed", now)
         if self._passing_on is not None:
             for voter, answer, has_it in self._passing_on.take(now):
                 self._tell_answer(voter, answer, has_it)
@@ -724,7 +724,7 @@ def _choice_of_value(request: Request, asked: Question, value: bytes) -> tuple[b
     try:
         answer = msgspec.msgpack.decode(value)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
-        raise normalising.NoAnswer(f"an output that does not decode: {error}") from None
+        raise normalising.NoAnswer(f"the skill's result does not decode: {error}") from None
     if request.folding in normalising.NUMBERS:
         return normalising.number(answer, request.folding), b""
     text = normalising.option(answer, asked.options, request.folding)

@@ -25,7 +25,7 @@ SUSPECTS_LIMIT = 128
 """Pieces that are kept."""
 OFFENCES = {
     ANSWER_DOMAIN: "signed two answers to one ballot",
-    VOTE_DOMAIN: "signed two marks that contradict each other",
+    VOTE_DOMAIN: "signed two votes that contradict each other",
 }
 
 _Signed = tuple[bytes, SignatureField]

@@ -63,9 +63,9 @@ class BallotWire(msgspec.Struct, frozen=True):
             case None:
                 return "signed against itself in a ballot"
             case VoteShown():
-                return "a mark that its elector did not sign"
+                return "a vote that its elector did not sign"
             case Proposal():
-                return "proposes where another leads, or shows no proof"
+                return "made a proposal without being the leader, or without a proof"
         return "a proof that no quorum signed"
 
 
@@ -103,7 +103,9 @@ class HeightWire(msgspec.Struct, frozen=True):
     def offence(self, message: BallotMessage | HeightMessage | None) -> str:
         """What a peer is blamed for that sent a bad message; None: that voted against itself."""
         return (
-            "says in the log what nobody signed" if message else "signed against itself in the log"
+            "sent a log message without a valid signature"
+            if message
+            else "signed against itself in the log"
         )
 
 

@@ -49,12 +49,12 @@ BUSY, NO_QUORUM, NOT_ELECTOR, NOT_YOURS = "busy", "no-quorum", "not-elector", "n
 FINAL = (DONE, HELD, ENDED, FULL)
 """Verdicts of the log; all others are an elector's own."""
 TEXTS = {
-    HELD: "another attempt holds the lease {name!r}, or one whose end is not known held it last",
+    HELD: "another attempt holds the lease {name!r}, or its last holder is not known to have ended",
     ENDED: "the lease {name!r} has ended",
     FULL: "the ordered log has no room for the lease {name!r}",
-    BUSY: "the electors are busy; the lease {name!r} is asked for again",
+    BUSY: "the electors are busy; the lease {name!r} is requested again",
     NO_QUORUM: "too few electors are alive to grant the lease {name!r}: start the others again",
-    NOT_ELECTOR: "the electors changed; the lease {name!r} is asked of the new ones",
+    NOT_ELECTOR: "the electors changed; the lease {name!r} is requested from the new ones",
 }
 
 

@@ -188,7 +188,7 @@ def _is_blank(answer: object) -> bool:
 
 def _plain(value: object, folding: str, depth: int) -> object:
     if depth > DEPTH_LIMIT:
-        raise NoAnswer(f"an answer nested deeper than {DEPTH_LIMIT}")
+        raise NoAnswer(f"the answer is nested deeper than {DEPTH_LIMIT} levels")
     if isinstance(value, bool) or value is None or isinstance(value, bytes):
         return value
     if isinstance(value, str):

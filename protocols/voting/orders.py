@@ -396,7 +396,7 @@ class OrderPool:
         """
         order = open_order(signed, self._keyring)
         if order is None:
-            self._out.blame(link, "an order that nobody signed")
+            self._out.blame(link, "sent a request without a valid signature")
             return None
         who = order.submitter
         known = self._orders.get(who)

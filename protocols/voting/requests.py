@@ -109,9 +109,9 @@ def fault_of(request: Request) -> str | None:
     if len(request.options) not in (0, 32):
         return "the hash of the options has the wrong length"
     if request.deadline_ms < request.close_ms:
-        return "a ballot's deadline must not be earlier than its close"
+        return "a ballot's deadline must not be earlier than its close (the end of voting)"
     if not request.skill:
-        return "a ballot needs a skill that answers"
+        return "a ballot needs a skill for the voters to run"
     return None
 
 

@@ -102,7 +102,7 @@ def parse_rule(text: str) -> Rule:
         return Rule(name)
     if name != SUPERMAJORITY or len(rest) > 2:
         raise ValueError(
-            f"there is no rule {text!r}: majority, supermajority:2/3, unanimous or median"
+            f"there is no rule {text!r}: choose majority, supermajority:2/3, unanimous or median"
         )
     return _supermajority(rest[0] if rest else "2/3", rest[1] if len(rest) == 2 else FAKES)
 
@@ -217,7 +217,9 @@ def micro_choice(micro: int) -> bytes:
     try:
         return micro.to_bytes(MICRO_BYTES, "big", signed=True)
     except OverflowError:
-        raise ValueError("a number above 9 · 10¹² in size cannot be voted for") from None
+        raise ValueError(
+            "a number whose absolute value is above 9 · 10¹² cannot be voted for"
+        ) from None
 
 
 def is_lost(rule: Rule, voters: int, liars: int, answers: Sequence[bytes]) -> bool:

@@ -132,7 +132,7 @@ class Forger(Adversary):
             world.inject(peer, other.peer, (encode(Push((bent,))), encode(Push((unsigned,)))))
         self._shown += 1
         if self._shown >= self.surely_heard:
-            self.offences = ("whose ops are not those", "wrong signature")
+            self.offences = ("operations are not those", "wrong signature")
         world.coverage["a liar forges ops"] += 1
 
 

@@ -39,7 +39,7 @@ def test_each_voter_is_told_with_its_answer_and_its_story() -> None:
         "  task t1: nest@1, done",
     ]
     assert "peer-2: abstains: failed: no idea" in lines
-    assert "peer-3: two answers: it lies" in lines
+    assert "peer-3: signed two conflicting answers" in lines
     assert "peer-4: has not answered yet" in lines
 
 

@@ -96,7 +96,7 @@ def test_a_peer_that_keeps_failing_is_told_with_those_who_found_it(folder: MeshF
     told = peer_checks.look(MeshOfNobody(folder), peers)
     (found,) = [each for each in told if each.check == "breaker"]
     assert (found.subject, found.level) == ("three", "warning")
-    assert found.found == "work@1 fails there, as one, two found"
+    assert found.found == "work@1 keeps failing on this peer, according to one, two"
 
 
 def test_runs_with_warnings_are_counted_by_workflow_and_the_newest_is_named() -> None:

@@ -47,7 +47,9 @@ def test_call_returns_the_value(client: Client) -> None:
 
 def test_a_client_or_a_handle_that_is_pickled_says_what_to_pass_instead(client: Client) -> None:
     for live in (client, client.submit("echo", a=1)):
-        with pytest.raises(TypeError, match=r"open a client in the process .* pass `handle\.id`"):
+        with pytest.raises(
+            TypeError, match=r"pass `handle\.id` to the other process, open a client"
+        ):
             pickle.dumps(live)
 
 

@@ -79,7 +79,7 @@ def test_a_model_that_refuses_ends_the_demo_with_its_reason(tmp_path):
     [
         (["--ask", " "], "takes a question"),
         (["--ask", "?" * (QUESTION_LIMIT + 1)], "takes a question"),
-        (["--ask", "Why", "tides?"], "goes into quotes"),
+        (["--ask", "Why", "tides?"], "put the question in quotes"),
         (["--ask", "Why?", "--liar"], "apply only to the audit"),
         (["--ask", "Why?", "--url", "nowhere"], "needs --model"),
         (["--ask", "Why?", "--model", "gone.gguf"], "no file or folder gone.gguf"),

@@ -222,7 +222,7 @@ def test_a_stream_that_ends_early_is_not_taken_for_whole() -> None:
             return ForgetfulClient(self)
 
     stream = Stream("planner", "plan_audit", [{"root": ".", "limit": 1}])
-    with pytest.raises(TaskWentWrong, match="1 tasks came to no end"):
+    with pytest.raises(TaskWentWrong, match="1 tasks did not finish"):
         gather_all(Forgetful(), [stream])
 
 

@@ -39,7 +39,7 @@ def test_why_tells_waits_apart_and_who_was_late(mesh, run):
     (late,) = story["late"]
     told = shown(mesh, "why", run).out
     assert "target met: " in told
-    assert f"targets missed below it:\n    ponder {late['task']}" in told
+    assert f"child tasks that missed their targets:\n    ponder {late['task']}" in told
     assert "target missed: " in shown(mesh, "why", late["task"]).out
 
 

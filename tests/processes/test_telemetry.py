@@ -32,7 +32,7 @@ def test_spans_of_several_peers_reach_a_collector_in_one_trace(crew: LocalMesh) 
 
             until(is_there, "a span")
         assert sending.stderr is not None
-        assert "Ctrl-C ends it" in sending.stderr.readline()
+        assert "press Ctrl-C to stop" in sending.stderr.readline()
         sending.send_signal(signal.SIGTERM)
         sending.communicate(timeout=PATIENCE_S)
         assert sending.returncode == 0

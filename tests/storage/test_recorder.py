@@ -103,7 +103,7 @@ def test_a_limit_is_not_stretched_if_it_was_set_or_the_disk_is_crowded(
         recorder.begin("000001-000001", OPENING, lambda write: write(bytes(2_000_000)))
         until(lambda: recorder.is_idle, "the recorder to be through")
     recorder.close()
-    assert "too many for a recording" in recorder.failure
+    assert "a quarter of the flight recording's limit" in recorder.failure
     assert not (tmp_path / "recording").exists()
 
 

@@ -440,7 +440,7 @@ def test_misuse_of_the_key_says_what_to_do(agent, desk):
             ("misuse", "steering", 'declare the handler with busy="steer"'),
             ("misuse", "race", "put the whole race inside"),
             ("misuse", "memory", "InvalidMemory.*released"),
-            ("peek", "memory", "a query does not hold"),
+            ("peek", "memory", "a query does not lock"),
         ]:
             with pytest.raises(TaskFailed, match=advice):
                 mesh.client.call(skill, user="ann", how=how)

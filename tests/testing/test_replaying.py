@@ -343,7 +343,7 @@ DEEP = json.loads("[" * 200 + "]" * 200)
         (lambda file: file.update(format_version=2), "format version 2"),
         (lambda file: file.update(format="other"), "its format is not"),
         (lambda file: file["run"].pop("input"), "input"),
-        (lambda file: file["run"].update(input=7), "a value is"),
+        (lambda file: file["run"].update(input=7), "must be written as"),
         (lambda file: file["run"].update(input={"msgpack": "!"}), "not the history"),
         (lambda file: file["run"].update(input={"msgpack": "wQ=="}), "cannot be read"),
         (lambda file: file["run"].update(input={"json": DEEP}), "deep"),

@@ -1,1 +1,1 @@
-"""What `mesh doctor` looks at: this machine, the mesh folder, and its peers."""
+"""The checks of `mesh doctor`, which cover this machine, the mesh folder and its peers."""

@@ -187,7 +187,7 @@ def _left_over(folder: Any) -> Iterator[Finding]:
                 f"`mesh up` restarts it and replaces the socket; see {place.log}",
             )  # fmt: skip
     if not stale:
-        yield Finding("stale", str(folder.path), "ok", "nothing left over by peers that are gone")
+        yield Finding("stale", str(folder.path), "ok", "stopped peers have left no stale files")
 
 
 def door(name: str, address: str, runs: bool) -> Finding:

@@ -27,9 +27,10 @@ def look(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
         issuers.update(told["issuers"])
         for row in told["pending"]:
             yield Finding(
-                "appointment", row["name"], "warning", "is not yet what its invitation promised",
+                "appointment", row["name"], "warning",
+                "has not yet become the elector or issuer that its invitation named",
                 row["why"],
-                f"{peer.name} keeps trying for a week; `mesh revoke {row['id']}` gives the peer up",
+                f"{peer.name} keeps trying for a week; `mesh revoke {row['id']}` removes the peer",
             )  # fmt: skip
     if peers:
         yield from _clones(Path(folder.peer(peers[0].name).socket))
@@ -92,7 +93,7 @@ def findings(hosts: dict[str, str], electors: list[str], issuers: set[str]) -> I
         return
     yield Finding(
         CHECK, "issuers", "warning",
-        f"only {issuing[0]} is known to run one" if issuing else "no appointed issuer is running",
+        f"only {issuing[0]} is a known issuer" if issuing else "no appointed issuer is running",
         "without an issuer, nobody can join and credentials expire. The founder's issuer.key is "
         "only counted on its own host",
         "run issuers on two or more hosts: `mesh issuer add PEER` appoints a member, and `mesh "

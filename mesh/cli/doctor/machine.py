@@ -111,7 +111,7 @@ def _clock() -> Finding:
             "credentials, deadlines and logs depend on the wall clock",
             "see what sets this machine's clock",
         )  # fmt: skip
-    return Finding("clock", "here", "ok", "monotonic, and the wall clock keeps step")
+    return Finding("clock", "here", "ok", "the monotonic clock and the wall clock advance together")
 
 
 def _synchronised(is_alone: bool) -> Finding | None:

@@ -131,7 +131,9 @@ def look(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
 def _state(peer: Seen, others_run: bool) -> Finding:
     if peer.status:
         work = peer.status.get("work", {})
-        found = f"alive, answers in {peer.answered_s * 1000:.0f} ms, {work.get('open', '?')} open"
+        found = (
+            f"alive, answers in {peer.answered_s * 1000:.0f} ms, {work.get('open', '?')} open tasks"
+        )
         if peer.answered_s <= SLOW_S:
             return Finding("peer", peer.name, "ok", found)
         return Finding(
@@ -267,7 +269,8 @@ def _breakers(peers: list[Seen]) -> Iterator[Finding]:
                 found.setdefault((breaker["peer"], breaker["skill"]), []).append(peer.name)
     for (name, skill), by in sorted(found.items()):
         yield Finding(
-            "breaker", name, "warning", f"{skill} fails there, as {', '.join(by)} found",
+            "breaker", name, "warning",
+            f"{skill} keeps failing on this peer, according to {', '.join(by)}",
             "it is given one task at a time to show that it works again",
             f"`mesh logs --kind tasks.attempts-failed --peer {by[0]}`",
         )  # fmt: skip
@@ -431,7 +434,7 @@ def electorate(electors: int, alive: int, may_run: bool = False, others: int = 0
     from protocols.quorum import quorum, tolerated
 
     faulty, needed = tolerated(electors), quorum(electors)
-    found = f"n={electors}, f={faulty}, a quorum is {needed}, {alive} alive"
+    found = f"electors (voting peers): {alive} of {electors} alive, and a quorum is {needed}"
     if alive < needed:
         return Finding(
             "electorate", "mesh", "problem", found,
@@ -441,7 +444,7 @@ def electorate(electors: int, alive: int, may_run: bool = False, others: int = 0
             "many are lost for good, appoint new ones with `mesh electors recover`",
         )  # fmt: skip
     if not faulty and not tolerated(electors + others):
-        found += ": tolerating one that lies in a vote takes four electors"
+        found += "; four are needed to tolerate a dishonest vote"
         return Finding("electorate", "mesh", "ok", found)
     if not faulty:
         return Finding(

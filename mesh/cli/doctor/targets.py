@@ -31,6 +31,6 @@ def look(folder: Path) -> Iterator[Finding]:
             continue
         yield Finding(
             "target", skill, "warning", f"{found}; the slowest took {tally.worst_us / 1e6:.3f} s",
-            f"over {MISSED_PERCENT} % of its callers wait longer than the skill says",
+            f"over {MISSED_PERCENT} % of its callers wait longer than the skill's latency target",
             f"`mesh why {tally.worst}{dir_words(folder)}` shows where its time went",
         )  # fmt: skip

@@ -119,11 +119,11 @@ class GatewayHomes(Homes):
             OSError: The connection should be given up.
         """
         if welcome is None:
-            raise ConnectionError("it did not say which peer it leads to")
+            raise ConnectionError("the gateway did not identify its peer")
         is_unfit = welcome.left or welcome.peer in self._draining | self._full
         if is_unfit and self._redials < len(self._urls) + REDIALS_LIMIT:
             self._redials += 1
-            raise _Unfit("its peer takes no work")
+            raise _Unfit("the gateway's peer is not accepting work")
         self._peer, self._redials = welcome.peer, 0
 
     def lost(self, home: str) -> None:

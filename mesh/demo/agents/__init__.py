@@ -1,1 +1,1 @@
-"""The crew: a file per agent, as anyone's agents would be written."""
+"""The demo's agents, one in each file, written as a user would write them."""

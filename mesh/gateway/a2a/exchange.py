@@ -65,7 +65,11 @@ class Exchange:
             self.may_have_acted and refused.kind == UNREACHABLE
         )
         if self.delivered_to:
-            why = "the token has ended" if isinstance(error, Unauthorized) else "cannot be read now"
+            why = (
+                "the token is no longer valid"
+                if isinstance(error, Unauthorized)
+                else "cannot be read now"
+            )
             text = f"task {self.delivered_to} has received the message, but {why}"
         elif is_unknown:
             text = "the mesh has not confirmed the request, which may have taken effect"

@@ -72,7 +72,10 @@ async def _start(tasks: Tasks, skill: Skill, message: Message, content: Content)
     if skill.key_input:
         key = inputs[skill.key_input] = _actor_key(tasks.grant, skill, context)
         if given_key not in ("", context, str(key)):
-            raise InvalidParamsError(f"the contextId gives the input {skill.key_input}: omit one")
+            raise InvalidParamsError(
+                f"the input {skill.key_input} is taken from the contextId, and the message gives "
+                "a different value: omit one of them"
+            )
     for name, value in ((MESSAGE_ID, message.message_id), (CONTEXT_ID, context)):
         if name in skill.inputs:
             inputs.setdefault(name, value)

@@ -282,7 +282,9 @@ class Exchanges:
 async def _get(task: str, client: Client) -> Snapshot:
     seen = snapshot_of(await client.get_task(types.GetTaskRequest(id=task, history_length=0)))
     if seen.task != task:
-        raise RequestFailed("it answered with another task")
+        raise RequestFailed(
+            "the remote agent answered with another task than the one that was requested"
+        )
     return seen
 
 

@@ -81,7 +81,7 @@ def read_error(record: Any) -> Exception:
         Exception: the record is malformed, or the exception's class is not loaded.
     """
     if record[0] not in ("error", "invalid"):
-        raise ValueError("the record is not that of an exception")
+        raise ValueError("the recorded value does not describe an exception")
     error: Exception = _built(record)
     return error
 

@@ -40,7 +40,9 @@ def set_price(model: str, *, input: float, output: float) -> None:
         ValueError: A price is negative or not finite.
     """
     if not all(0 <= price < math.inf for price in (input, output)):
-        raise ValueError(f"prices are finite and not negative; those of {model}: {input}, {output}")
+        raise ValueError(
+            f"the prices of {model} must be finite and not negative, but are {input} and {output}"
+        )
     _prices[model] = (input, output)
 
 

@@ -68,7 +68,7 @@ class MeshSaver(BaseCheckpointSaver[str]):
         super().__init__(serde=self.serializer())
 
     def serializer(self, types: Types = ()) -> StrictSerializer:
-        """Returns a serialiser for this saver's classes and for `types`."""
+        """Returns a checkpoint serialiser that allows the saver's classes and `types`. Internal."""
         return StrictSerializer([*self._types, *types])
 
     def with_types(self, types: Types) -> Self:
@@ -79,9 +79,10 @@ class MeshSaver(BaseCheckpointSaver[str]):
 
     @contextmanager
     def opened(self, types: Types = ()) -> Iterator[Log]:
-        """Lets a saver without actors be used outside a graph's run, in a ``with`` block.
+        """Provides checkpoint storage for a ``with`` block, outside a graph's run. Internal.
 
-        `types` are further classes that checkpoints may contain.
+        It is for a saver that does not store its threads in actors. `types` are further classes
+        that checkpoints may contain.
         """
         with (log := Log(self.serializer(types))).current():
             yield log
@@ -115,7 +116,7 @@ class MeshSaver(BaseCheckpointSaver[str]):
     async def aget_delta_channel_history(
         self, *, config: RunnableConfig, channels: Sequence[str]
     ) -> Mapping[str, DeltaChannelHistory]:
-        """Returns what `DeltaChannel`s are rebuilt from."""
+        """Returns the stored history from which LangGraph rebuilds each given `DeltaChannel`."""
         if self.actors is None:
             return await super().aget_delta_channel_history(config=config, channels=channels)
         where = _where(config)

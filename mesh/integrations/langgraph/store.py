@@ -59,7 +59,7 @@ class MeshStore(BaseStore):
         actor.handler(name=f"{name}.write_items", retention=QUERY_RETENTION_S)(store_actor.write)
 
     async def abatch(self, ops: Iterable[Op]) -> list[Result]:
-        """Carries out the reads, and then the writes, as LangGraph's own stores do."""
+        """Runs a batch of store operations: first the reads, then the writes, as LangGraph does."""
         ctx, operations = _context(), list(ops)
         for each in operations:
             validate_op_namespace(each)
@@ -75,7 +75,7 @@ class MeshStore(BaseStore):
         return [None if isinstance(op, PutOp) else _result(op, next(found)) for op in operations]
 
     def batch(self, ops: Iterable[Op]) -> list[Result]:
-        """Works like `abatch`, for a node or a tool of a durable graph that is a plain function."""
+        """Runs a batch of store operations like `abatch`, for a synchronous node or tool."""
         if (log := LOG.get()) is None or is_on_loop():
             raise Refused(
                 "Blocking",

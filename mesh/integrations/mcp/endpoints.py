@@ -50,7 +50,7 @@ class Command:
     def hint(self) -> str:
         """Returns a troubleshooting hint for a server that does not answer, such as its stderr."""
         said = " | ".join(self._said.copy())
-        return f"it said last: {said}" if said else "try its command in a shell"
+        return f"its last output was: {said}" if said else "try its command in a shell"
 
     @asynccontextmanager
     async def opened(self) -> AsyncIterator[tuple[Any, Any]]:

@@ -156,7 +156,9 @@ def _at_most_once(call: Handler, tool: str) -> Handler:
             try:
                 return await ctx.options(repeatable=False).step(call_tool)
             except outcome.OutcomeUnknown:
-                raise OutcomeUnknown(tool, "an attempt timed out or was lost with it") from None
+                raise OutcomeUnknown(
+                    tool, "an attempt timed out or was lost during the call"
+                ) from None
             except outcome.StepFailed as failed:
                 text = without_traceback(failed.message)
                 if failed.kind == ServerLost.__name__:

@@ -102,7 +102,7 @@ def run_agent_streamed(
 
 
 class StreamedRun:
-    """A durable streamed run, whose events continue across approvals.
+    """The result of `run_agent_streamed`: one stream of events, even across tool approvals.
 
     Once all events are read, it has the attributes of the SDK's `RunResultStreaming`, such as
     ``final_output``. Before that they are refused, because a replay runs ahead of its reader.

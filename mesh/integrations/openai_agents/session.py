@@ -22,7 +22,7 @@ CALL, RESULT = "function_call", "function_call_output"
 class MeshSession:
     """An Agents SDK session whose items are a list in the running actor's memory.
 
-    Each method is a workflow step. One object serves all keys.
+    Each method is a workflow step. All actors can share one session object.
 
     Args:
         session_id: The name of the list. An actor can have several sessions.
@@ -42,14 +42,17 @@ class MeshSession:
         self._items = Transcript(session_id)
 
     async def get_items(self, limit: int | None = None) -> list[TResponseInputItem]:
-        """Returns the latest `limit` items, or all of them, oldest first. A query may call this."""
+        """Returns the conversation's latest `limit` items, or all of them, oldest first.
+
+        It only reads, so an actor's query may call it too.
+        """
         limit = resolve_session_limit(limit, self.session_settings)
         if limit is None or limit < 0:
             return await self._items.read()
         return await self._items.read(-limit, limit)
 
     async def add_items(self, items: list[TResponseInputItem]) -> None:
-        """Appends items, all or none."""
+        """Appends items to the conversation atomically."""
         plain = to_jsonable_python(items)
         # After a redrive, a run may store other items than those that it stored when it failed.
         identity = [[each.get(key) for key in ("type", "role", "call_id")] for each in plain]

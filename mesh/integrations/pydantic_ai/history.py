@@ -60,7 +60,7 @@ class MeshHistory(AbstractCapability[Any]):
     """A pydantic-ai capability that continues the conversation in the running actor's memory.
 
     Give it to an agent with `MeshDurability`, or to one of its runs, in place of
-    ``message_history=``. One object serves all keys.
+    ``message_history=``. All actors can share one such object.
 
     Args:
         name: The name of the list in the actor's memory.
@@ -86,7 +86,7 @@ class MeshHistory(AbstractCapability[Any]):
         return None
 
     async def messages(self) -> list[ModelMessage]:
-        """Returns all stored messages. A query may call this."""
+        """Returns all stored messages of the conversation. An actor's query may call this too."""
         return _loaded(await self._transcript.read())
 
     async def replace(self, messages: Sequence[ModelMessage]) -> None:

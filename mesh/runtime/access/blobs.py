@@ -145,7 +145,7 @@ async def _upload_of(request: Request) -> Upload:
     if len(own) >= UPLOADS_LIMIT or len(access.uploads) >= ALL_UPLOADS_LIMIT:
         raise busy("too many blobs are being uploaded at once")
     if request.argument("offset", int, 0):
-        raise Refused("WrongOffset", "a new upload starts at the offset 0")
+        raise Refused("WrongOffset", "a new upload must start at offset 0")
     request.caller.use.charge(1)
     access.uploads.append(Upload(principal, 0))
     return access.uploads[-1]

@@ -149,7 +149,9 @@ class Guard:
         """Count a message as pending, and return the size to release."""
         size, access = len(encode(message)) + REQUEST_BYTES, self._access
         if size > PENDING_BYTES:
-            raise Refused("TooLarge", f"a request with a token can have {PENDING_BYTES} bytes")
+            raise Refused(
+                "TooLarge", f"a request with a token can have at most {PENDING_BYTES} bytes"
+            )
         is_full = self._pending >= PENDING_LIMIT or self._bytes + size > PENDING_BYTES
         # Whatever others do, each connection can have one small request.
         is_minimal = not self._pending and size <= 2 * REQUEST_BYTES
@@ -238,7 +240,9 @@ class Guard:
         if not caller.grant.all_runs:
             raise forbidden("watch events, which name everybody's tasks", verbs.OPERATORS)
         if self._watches >= WATCHES_LIMIT:
-            raise Refused("TooLarge", f"a connection can watch events {WATCHES_LIMIT} times")
+            raise Refused(
+                "TooLarge", f"a connection can subscribe to events at most {WATCHES_LIMIT} times"
+            )
         self._watches += 1
         caller.forward(watch, partial(self._reply, watch.request))
 

@@ -19,7 +19,9 @@ def prefix_of(principal: str) -> str:
 def scoped(principal: str, key: str, limit: int) -> str:
     """Return the stored form of a key, in at most `limit` bytes. An empty key stays empty."""
     if len(key) > limit:
-        raise Refused("TooLarge", f"a key can have {limit} characters, and this has {len(key)}")
+        raise Refused(
+            "TooLarge", f"a key can have at most {limit} characters, and this has {len(key)}"
+        )
     whole = key and prefix_of(principal) + key
     fits = len(whole.encode()) <= limit
     return whole if fits else MARK + hashlib.sha256(whole.encode()).hexdigest()

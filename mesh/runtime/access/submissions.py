@@ -61,7 +61,7 @@ def restricted(grant: Grant, submit: Submit) -> Submit:
     if submit.principal not in ("", principal):
         raise forbidden(f"act for another principal than {principal!r}", "leave `principal` out")
     if (submit.to or submit.priority > 0) and not grant.all_runs:
-        raise forbidden("choose a peer or go ahead of others", "leave `to` and `priority` out")
+        raise forbidden("choose a peer or raise a task's priority", "leave `to` and `priority` out")
     if submit.retries > RETRIES_LIMIT:
         raise forbidden(f"ask for more than {RETRIES_LIMIT} retries", "ask for fewer")
     require_few(max(len(submit.inputs), len(submit.keys)))
@@ -89,7 +89,9 @@ def _require_small(submit: Submit) -> None:
         )
     for index, each in enumerate(submit.inputs):
         if len(each) > INPUT_LIMIT:
-            text = f"an input can have {INPUT_LIMIT} bytes: put a blob, and pass its reference"
+            text = (
+                f"an input can have at most {INPUT_LIMIT} bytes: put a blob, and pass its reference"
+            )
             raise InputRefused(index, "TooLarge", text)
 
 

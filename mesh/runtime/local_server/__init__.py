@@ -1,1 +1,1 @@
-"""The local socket: what clients and workers ask, a file for each group of verbs."""
+"""Serves clients and workers on the local socket, with a module for each group of requests."""

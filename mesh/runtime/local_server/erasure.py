@@ -87,7 +87,9 @@ class ErasureService:
     async def _plan(self, task: str) -> EraseTold:
         told = (await self._ask(EraseWanted(0, task, is_dry_run=True))).erased
         if told is None:
-            raise Refused("Malformed", "the leader of the run answered without a plan")
+            raise Refused(
+                "Malformed", "the reply from the run's leader does not say what would be erased"
+            )
         return told
 
     async def _add_parts_below(self, top: str, parts: dict[str, EraseTold]) -> None:
@@ -129,7 +131,9 @@ class ErasureService:
                     return count
                 raise
             if plan == erased:
-                raise Refused("OutcomeUnknown", f"task {task} is still there: erase it again")
+                raise Refused(
+                    "OutcomeUnknown", f"task {task} still exists after the erasure: erase it again"
+                )
 
     async def _erase_copy(self, task: str, plan: EraseTold) -> int:
         """Erases one copy, a portion at a time if it is large, and counts the tasks."""

@@ -36,8 +36,8 @@ def not_hosted(asked: ReplayAsked, peer: str) -> Refused:
     """The refusal of a peer that has no worker to replay a version with."""
     return Refused(
         "NotHosted",
-        f"{peer} has no worker that can replay {asked.skill}@{asked.version}, and only the code "
-        "that will run it may check it: deploy that version, and connect to a peer that hosts it "
+        f"{peer} has no worker that can replay {asked.skill}@{asked.version}, which is needed to "
+        "check a run before it moves: deploy that version, and connect to a peer that hosts it "
         "(`mesh peers` shows which do)",
     )
 

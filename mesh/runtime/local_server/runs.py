@@ -108,7 +108,7 @@ class RunService:
         asked = checked(arguments, _Steps)
         page = (await self._ask(DetailsWanted(0, asked.task, asked.place, asked.after))).details
         if page is None:
-            raise Refused("Malformed", "the leader of the run answered without its steps")
+            raise Refused("Malformed", "the reply from the run's leader lacks the requested steps")
         return step_rows(page, self._name_of)
 
     async def export(self, arguments: Any) -> dict[str, Any]:
@@ -119,7 +119,9 @@ class RunService:
         )
         page = (await self._ask(wanted)).page
         if page is None:
-            raise Refused("Malformed", "the leader of the run answered without a history")
+            raise Refused(
+                "Malformed", "the reply from the run's leader lacks the requested history"
+            )
         steps = [
             msgspec.structs.asdict(step)
             | {"value": bytes(step.value), "fingerprint": step.fingerprint.decode(errors="replace")}
@@ -137,7 +139,9 @@ class RunService:
         )  # fmt: skip
         told = (await self._ask(wanted)).fork
         if told is None:
-            raise Refused("Malformed", "the leader of the run answered without a fork")
+            raise Refused(
+                "Malformed", "the reply from the run's leader does not describe the requested fork"
+            )
         fields = msgspec.structs.asdict(told) | {"task": told.task or None}
         fields["original_open"] = fields.pop("is_original_open")
         fields["undo_steps"] = fields.pop("has_undo_steps")

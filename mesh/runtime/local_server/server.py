@@ -419,7 +419,9 @@ class LocalServer:
                     self._replays.able.add(connection)
                 self._workers.received(connection, message)
             case _:
-                self._expel(connection, "Malformed", "a client sent a worker's message")
+                self._expel(
+                    connection, "Malformed", "a client sent a message that only workers may send"
+                )
 
     def _hello(self, connection: LocalConnection, hello: Hello) -> None:
         if hello.protocol != PROTOCOL:

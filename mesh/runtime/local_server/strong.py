@@ -131,8 +131,8 @@ class StrongService:
         except Refused as known:
             if not all(map(_is_read, command.actions)):
                 text = (
-                    f"{why}: {known.message}. Read it back at this peer, which answers when that "
-                    "is certain; `mesh peers` shows who is alive"
+                    f"{why}: {known.message}. Read the value at this peer, which answers once the "
+                    "outcome is known; `mesh peers` shows who is alive"
                 )
                 raise Refused(known.kind, text) from None
         raise Refused(

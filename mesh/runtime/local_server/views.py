@@ -32,7 +32,7 @@ from protocols.tasks.messages import NOTE, SLEEP, StepTold
 from protocols.tasks.skills import version_order
 from protocols.tasks.state.steps import is_undo
 
-FORKED = "wrote two things to the blackboard under one number"
+FORKED = "signed two different blackboard writes with the same sequence number"
 CREDENTIALS_KEPT = 256
 NAMES_S = 0.1
 """How long members' names are taken as they were: a list of tasks asks for thousands."""

@@ -1,1 +1,1 @@
-"""Who may take part, and for how long: credentials, invitations, members that moved."""
+"""Manages membership: credentials, invitations, departures and changes of address."""

@@ -59,7 +59,7 @@ class RemoteConnection(LocalConnection):
             self._incoming += message.data
             self._has_news.set()
         else:
-            self._end(wire.Closed("the worker sent more than its window allows"))
+            self._end(wire.Closed("the worker sent more data than its flow-control window allows"))
 
     def screen(self, message: local.LocalMessage) -> local.LocalMessage | None:
         """Return what the guard lets through, and answer the rest."""

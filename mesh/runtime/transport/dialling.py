@@ -98,12 +98,12 @@ class Connection:
         try:
             self.socket: Socket = sockets.client(kind, server_key, message_limit, HIGH_WATER)
         except zmq.ZMQError as error:
-            raise DialFailed(Failure.UNREACHABLE, f"no socket: {error}") from None
+            raise DialFailed(Failure.UNREACHABLE, f"cannot open a socket: {error}") from None
         try:
             self.monitor = Monitor(sockets, self.socket)
         except zmq.ZMQError as error:
             sockets.close(self.socket)
-            raise DialFailed(Failure.UNREACHABLE, f"no monitor: {error}") from None
+            raise DialFailed(Failure.UNREACHABLE, f"cannot monitor the socket: {error}") from None
         self._watch = watch
         watch.connections[self] = None
 

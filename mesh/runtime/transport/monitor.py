@@ -37,7 +37,7 @@ class LinkEvent(enum.Enum):
 
     READY = "the handshake is complete"
     DENIED = "the other side does not admit this key"
-    UNCONNECTED = "no connection came about"
+    UNCONNECTED = "no connection could be established"
     LOST = "the connection broke"
 
 

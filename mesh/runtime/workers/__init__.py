@@ -1,1 +1,1 @@
-"""What runs agents: worker processes, and the peer itself for skills marked `inline`."""
+"""Runs agents in worker processes, or in the peer itself for skills marked `inline`."""

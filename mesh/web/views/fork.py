@@ -15,7 +15,10 @@ VERSION = {
     "properties": {"version": {"type": "string", "description": "A hosted version, or “latest”."}},
     "required": ["version"],
 }
-PURPOSE = "A new run takes the earlier steps from the record, and runs this one and all later ones."
+PURPOSE = (
+    "A new run reuses the recorded results of the earlier steps, and runs this one and all later "
+    "ones."
+)
 
 
 def ask_for_fork(viewer: Viewer, task: dict[str, Any], place: str) -> None:

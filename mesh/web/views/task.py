@@ -172,7 +172,7 @@ class TaskCard:
                 "Skill": {"text": task["skill"], "id": task["task"]},
                 "State": badge(task["state"], "from the cache" if task["cached"] else ""),
                 "Actor": actor and _link_to_actor(actor["type"], actor["key"]),
-                "Stands in for": real and {"text": real, "href": run_url(real)},
+                "Placeholder for": real and {"text": real, "href": run_url(real)},
                 "Progress": None if task["settled"] else task["progress"],
                 "Waits for": task["waits_for"],
                 "Ends as": task.get("ends_as") and f"{task['ends_as']}, after its undo steps",

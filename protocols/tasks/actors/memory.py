@@ -80,7 +80,10 @@ class Memory:
             )
         self._scans += verb in ("range", "names")
         if self._scans > SCANS_LIMIT:
-            text = f"one step can have {SCANS_LIMIT} range and names operations; use several steps"
+            text = (
+                f"one step can have at most {SCANS_LIMIT} range and names operations; use several "
+                "steps"
+            )
             raise Refused("TooLarge", text)
         match verb:
             case "get":
@@ -102,7 +105,9 @@ class Memory:
             case "clear":
                 self._actors.forget_memory(self._actor)
             case _:
-                raise Refused(INVALID, f"{verb!r} with {len(values)} values is no memory operation")
+                raise Refused(
+                    INVALID, f"{verb!r} with {len(values)} values is not a valid memory operation"
+                )
         return None
 
     # Reading.
@@ -181,8 +186,8 @@ class Memory:
         if self._items > ITEMS_LIMIT or self._bytes > READ_BYTES:
             raise Refused(
                 "TooLarge",
-                f"one step can read or append {ITEMS_LIMIT} items of an actor's memory, and read "
-                f"{READ_BYTES} bytes; use fewer at a time",
+                f"one step can read or append at most {ITEMS_LIMIT} items of an actor's memory, "
+                f"and read at most {READ_BYTES} bytes; use fewer at a time",
             )
 
     # Writing.

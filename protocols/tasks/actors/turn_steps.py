@@ -112,7 +112,10 @@ class TurnSteps:
                 INVALID,
                 "a query cannot change an actor's memory: use a handler"
                 if turn_in(task).is_query
-                else "this turn has released its actor's key: change the memory after it is back",
+                else (
+                    "this turn has released its actor's key: change the memory after the "
+                    "`ctx.actor.released()` block"
+                ),
             )
         actor = self._mailboxes.actor_of(task)
         # Only undo steps get here with `seen`, because the mailbox checks other redriven turns.

@@ -94,11 +94,17 @@ class Erasure:
     def _erase(self, wanted: EraseWanted, top: Task, now: Now) -> EraseTold | None:
         """Return what is erased, or None if the request has to be sent again shortly."""
         if not wanted.is_dry_run and wanted.accepted_wall_ns != top.accepted_wall:
-            raise Refused("UnknownTask", "it is gone, and its id belongs to a later task by now")
+            raise Refused(
+                "UnknownTask", "the task no longer exists, and its id now belongs to a later task"
+            )
         if top.state in UNDECIDED:
             raise _not_ended("it", top)
         if top.turn.has_arrived or top.turn.callers:
-            raise Refused("Busy", "its end is still being passed on: try again in a few seconds")
+            raise Refused(
+                "Busy",
+                "its outcome is still being delivered to its actor or its callers: try again in "
+                "a few seconds",
+            )
         run = _Run()
         is_whole = self._gather(top, run, now)
         if is_whole is None:

@@ -147,7 +147,8 @@ class Plan:
         """Plan the redrive of the last task in `path`, a chain of callers."""
         if task.turn.joined:
             raise Objection(
-                f"the turn {task.turn.joined} has read it by steering: redrive that one"
+                f"this call was merged into the actor's turn {task.turn.joined} by steering: "
+                "redrive that one"
             )
         _check_input(task)
         dropped: list[str] = []

@@ -196,7 +196,7 @@ def read_task(prefix: bytes, rows: Mapping[bytes, bytes]) -> StoredTask:
     head = head_decoder.decode(rows.get(HEAD, b""))
     whole = head.task
     if prefix_of(whole.accepted.task) != prefix:
-        raise msgspec.ValidationError("its head is that of another task")
+        raise msgspec.ValidationError("the stored row belongs to another task")
     if INPUT in rows:
         whole = replace(whole, accepted=replace(whole.accepted, input=msgspec.Raw(rows[INPUT])))
     if VALUES in rows:

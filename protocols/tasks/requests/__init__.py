@@ -1,1 +1,1 @@
-"""What clients at this peer want of tasks, wherever their leaders are."""
+"""Routes the requests of this peer's clients to the leaders of their tasks."""

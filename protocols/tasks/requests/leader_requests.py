@@ -71,7 +71,11 @@ class LeaderRequests:
             text = f"a request of {size} bytes is over the limit of {BODY_BYTES}; send less at once"
             raise Refused("TooLarge", text)
         if len(self._requests) >= REQUESTS_LIMIT or self._bytes + size > REQUESTS_BYTES:
-            raise Refused("Busy", "too many requests wait for their partitions", RETRY_NS)
+            raise Refused(
+                "Busy",
+                "too many requests are waiting for the leaders of their partitions",
+                RETRY_NS,
+            )
         wait_ns = command.wait_ms * MILLISECOND_NS or self._parameters.unavailable_ns
         request = _Request(command, now + wait_ns)
         self._requests[request] = None

@@ -1,1 +1,1 @@
-"""A custodian's state in memory: its tasks with their steps, questions and timers."""
+"""A leader's state in memory: its tasks with their steps, questions and timers."""

@@ -327,7 +327,7 @@ def body_of(step: Step) -> Body:
     try:
         body = _BODIES[step.kind].decode(step.body)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
-        raise ValueError(f"what a {step.kind} says does not decode: {error}") from None
+        raise ValueError(f"the data of a {step.kind} step does not decode: {error}") from None
     values: tuple[msgspec.Raw, ...] = ()
     duration_ms = 0
     match body:
@@ -367,9 +367,12 @@ def withdrawal_of(step: Step) -> Withdrawal:
     try:
         withdrawal = msgspec.msgpack.decode(step.body, type=Withdrawal)
     except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError) as error:
-        raise ValueError(f"what a {step.kind} says does not decode: {error}") from None
+        raise ValueError(f"the data of a {step.kind} step does not decode: {error}") from None
     if withdrawal.kind not in STEP_KINDS or not all((step.place, *withdrawal.others)):
-        raise ValueError(f"a withdrawal of {withdrawal.kind!r} at {step.place!r}")
+        raise ValueError(
+            f"the request to cancel the {withdrawal.kind!r} step at {step.place!r} has an unknown "
+            "kind or an empty place"
+        )
     return withdrawal
 
 
@@ -384,4 +387,4 @@ def request_of(step: Step) -> Report | TurnWanted:
             return msgspec.msgpack.decode(step.body, type=Report)
         return msgspec.msgpack.decode(step.body, type=TurnWanted)
     except (msgspec.MsgspecError, RecursionError) as error:
-        raise ValueError(f"what a {step.kind} says does not decode: {error}") from None
+        raise ValueError(f"the data of a {step.kind} step does not decode: {error}") from None

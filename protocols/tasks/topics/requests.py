@@ -116,7 +116,10 @@ def publish(custodian: "Custodian", partition: Partition, request: Publish, now:
     topic = _topic_of(custodian, partition, request.topic)
     _check(request.events)
     if len(encode(request.actors)) > TEXT_LIMIT:
-        raise Refused("TooLarge", f"the actors of a publisher can take {TEXT_LIMIT} bytes")
+        raise Refused(
+            "TooLarge",
+            f"the actor patterns in a publisher's token can have at most {TEXT_LIMIT} bytes",
+        )
     log, time_ms = topic.log, now.wall_ns // MILLISECOND_NS
     new: list[tuple[Event, bytes]] = []
     known: dict[str, tuple[int, bytes]] = {}
@@ -152,8 +155,8 @@ def _check(events: tuple[NewEvent, ...]) -> None:
     if sum(sizes) > BATCH_BYTES or max(sizes, default=0) > EVENT_BYTES:
         raise Refused(
             "TooLarge",
-            f"an event can have {EVENT_BYTES} bytes, and one request {BATCH_BYTES}; store large "
-            "values as blobs, and publish their references",
+            f"an event can have at most {EVENT_BYTES} bytes, and one request {BATCH_BYTES}; store "
+            "large values as blobs, and publish their references",
         )
     for event in events:
         fault = fault_of(None, event.data)

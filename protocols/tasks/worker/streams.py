@@ -190,7 +190,7 @@ class Streams:
         if not message.parts:
             return  # It repeats the redirect.
         if any(fault_of(None, part) for part in message.parts):
-            self._outbox.blame(link, "a part of a stream that is no value")
+            self._outbox.blame(link, "sent a stream part that is not a valid value")
             return
         del self._reading[message.request]
         self._outbox.emit(PartsRead(message.request, link, message))

@@ -109,11 +109,11 @@ class Answers:
         try:
             said = decode_as(_answered_decoder, message.said, "what was answered")
             if not self._keyring.verify(ANSWERED, link, message.said, message.signature):
-                raise Malformed("an answer that it did not sign")
+                raise Malformed("an answer is not signed by its sender")
             if said.task != message.task:
-                raise Malformed("an answer that it signed for another task")
+                raise Malformed("an answer was signed for another task")
             if hashlib.sha256(message.value).digest() != said.digest:
-                raise Malformed("another answer than it signed")
+                raise Malformed("an answer differs from the one that its sender signed")
         except Malformed as error:
             self._outbox.blame(link, str(error))
             return

@@ -217,7 +217,7 @@ class OpenSteps:
     def _undecided(self, task_id: str) -> Task:
         task = self._store.tasks.get(task_id)
         if task is None:
-            raise Refused("UnknownTask", f"no task {task_id[:64]} is kept here")
+            raise Refused("UnknownTask", f"no task {task_id[:64]} is stored at this peer")
         if task.state not in UNDECIDED:
             raise Refused("Ended", f"the task {task_id} has ended: {task.state}")
         return task

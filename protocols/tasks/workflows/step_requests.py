@@ -155,7 +155,7 @@ class StepRequests:
             index = refused.index if isinstance(refused, InputRefused) else -1
             self._refuse(task, link, message, refused, index)
         except ValueError as error:
-            self._outbox.blame(link, f"a step that nobody keeps: {error}")
+            self._outbox.blame(link, f"requested an invalid step: {error}")
             self._refuse(task, link, message, Refused("InvalidStep", str(error)), -1)
         else:
             self._replies.answer(task, link, message.number, places)
@@ -289,7 +289,10 @@ class StepRequests:
                 _check_same(index, step, there.kind, there.label)
                 if there.kind == CALL and not there.child:
                     raise InputRefused(
-                        index, "Withdrawn", f"the call at {step.place} was withdrawn"
+                        index,
+                        "Withdrawn",
+                        f"the call at {step.place} was withdrawn, because the workflow "
+                        "stopped waiting for it",
                     )
             elif task.ending is not None and step.kind != NOTE and not is_undo(step.place):
                 raise InputRefused(
@@ -332,7 +335,7 @@ class StepRequests:
         """
         withdrawal = withdrawal_of(step)
         if not task.envelope.is_workflow:
-            raise Refused("InvalidStep", "only a workflow withdraws steps")
+            raise Refused("InvalidStep", "only a workflow can cancel a step that it has started")
         steps = steps_of(task)
         places = dict.fromkeys((step.place, *withdrawal.others))
         unknown: dict[str, tuple[int, Step, Body]] = {

@@ -284,8 +284,8 @@ def test_a_liar_that_fills_what_is_held_back_leaves_room_for_others(
 @pytest.mark.parametrize(
     ("context", "says"),
     [
-        ([(b"w" * 32, 1, 5)], "names itself"),
-        ([(b"w" * 32, 1, 9)], "names itself"),
+        ([(b"w" * 32, 1, 5)], "replace itself"),
+        ([(b"w" * 32, 1, 9)], "replace itself"),
         ([(b"x" * 32, 1, 2), (b"a" * 32, 1, 2)], "out of order"),
         ([(b"a" * 32, 1, 2), (b"a" * 32, 1, 3)], "out of order"),
         ([(b"a" * 32, 1, 0)], "not an op"),

@@ -92,7 +92,7 @@ def test_a_delete_hides_nothing_but_what_it_names(named: int) -> None:
 def test_a_put_that_names_more_than_that_is_no_op() -> None:
     decode_op(encode(false_op(PUT, NAMED_LIMIT)))
     decode_op(encode(false_op(DELETE, CONTEXT_LIMIT)))
-    with pytest.raises(Malformed, match="names too much"):
+    with pytest.raises(Malformed, match="too many earlier writes"):
         decode_op(encode(false_op(PUT, NAMED_LIMIT + 1)))
 
 
@@ -102,7 +102,7 @@ def test_a_disk_that_holds_what_is_no_op_opens_without_it_and_says_why() -> None
     segment = write_segment(peer.keyring, op.generation, 1, NO_HEADER, [encode(op)])
     peer.board.restore([SegmentKept(segment.part())], Boards(1).now)
     ((_, why),) = peer.board.unread
-    assert "names too much" in why
+    assert "too many earlier writes" in why
     assert peer.live() == {}
 
 

@@ -100,7 +100,7 @@ def test_it_may_be_cancelled_and_has_deadlines_and_keys_as_any_task(made: Mesh) 
         ("So?", "Expected `object`, got `str`"),
         (
             {"text": "So?", "schema": "none"},
-            "the schema of the answer is not valid: it is no schema",
+            "the schema of the answer is not valid: it is not a valid JSON Schema",
         ),
     ],
 )

@@ -240,7 +240,7 @@ def test_a_question_that_nobody_could_answer_is_not_asked() -> None:
     made, handler = begin(workflow())
     refused = handler.keep(ask("1", schema=b"none"))
     assert refused.refusal == "InvalidInput"
-    assert "the schema of the answer is not valid: it is no schema" in refused.message
+    assert "the schema of the answer is not valid: it is not a valid JSON Schema" in refused.message
     assert listed(made).questions == ()
 
 
@@ -452,8 +452,8 @@ def given(
 @pytest.mark.parametrize(
     ("changes", "offence"),
     [
-        ({"signature": b"x" * 64}, "an answer that it did not sign"),
-        ({"value": raw("no")}, "another answer than it signed"),
+        ({"signature": b"x" * 64}, "an answer is not signed by its sender"),
+        ({"value": raw("no")}, "an answer differs from the one that its sender signed"),
         ({"said": b"\xc1"}, "not what was answered: "),
     ],
 )

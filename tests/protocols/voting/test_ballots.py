@@ -130,7 +130,7 @@ def test_a_voter_that_has_no_answer_at_its_close_abstains() -> None:
     mesh.run(9.9)
     assert not mesh.peers[1].of(AnswerCast)
     mesh.run(0.2)
-    assert mesh.peers[1].of(AnswerCast)[0].reason == "no answer before the close"
+    assert mesh.peers[1].of(AnswerCast)[0].reason == "no answer before voting closed"
     assert all(elector.ballots[ballot].is_ready(mesh.now) for elector in mesh.peers)
 
 

@@ -146,7 +146,7 @@ def test_an_elector_that_votes_twice_is_known_to_all() -> None:
     for _ in range(3):
         mesh.open()
         mesh.run(5.0)
-    assert offences(mesh)[:3] == [["signed two marks that contradict each other"]] * 3
+    assert offences(mesh)[:3] == [["signed two votes that contradict each other"]] * 3
 
 
 def test_who_comes_later_is_shown_what_is_kept() -> None:

@@ -174,7 +174,7 @@ def test_a_leader_cannot_make_up_or_change_an_order() -> None:
         if elector is not liar:
             peer = liar.keyring.peer
             elector.hear(peer, messages.OrderSent(forged))
-            assert elector.blamed == [(peer, "an order that nobody signed")]
+            assert elector.blamed == [(peer, "sent a request without a valid signature")]
             assert elector.machine.deadline() is None, "nothing to settle"
 
 
