@@ -201,15 +201,18 @@ def told_everywhere(folder: Path | None, verb: str, arguments: dict[str, Any]) -
         SystemExit: those that answer refuse.
     """
     from mesh.local.ask import NoAnswer, QuestionRefused, ask, greet
-    from mesh.local.discovery import find_folder, member_sockets
+    from mesh.local.discovery import find_folder, is_restarting, member_sockets
     from mesh.local.errors import NoPeer, nobody_answers
 
     if is_remote():
         with connect(folder) as client:
             return [client.ask(verb, {**arguments, "everywhere": True})]
+    folder = find_folder(folder)
+    if is_restarting(folder):
+        connect(folder).close()  # A client waits until a peer answers.
     found: dict[str, tuple[bool, Path]] = {}
     problems: list[tuple[str, str]] = []
-    for name, address in member_sockets(find_folder(folder)):
+    for name, address in member_sockets(folder):
         try:  # one that is paused takes no more time than this
             found[name] = (greet(address, SILENT_S).left, Path(address))
         except NoAnswer as error:

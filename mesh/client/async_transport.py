@@ -103,10 +103,14 @@ class AsyncTransport:
         self._loop = _running_loop()
         try:
             begun = time.monotonic()
-            until = begun + limits.FAIL_OVER_S * self._homes.slowness
             while (problems := await self._try_all()) is not None:
                 if refusal := self._homes.refusal(begun):
                     raise refusal
+                if self._homes.restarting_at >= begun:
+                    await anyio.sleep(limits.PAUSE_S)
+                    begun = time.monotonic()
+                    continue
+                until = begun + limits.FAIL_OVER_S * self._homes.slowness
                 if not self._full_s or time.monotonic() >= until:
                     raise NoPeer(problems)
                 await anyio.sleep(self._full_s)
@@ -190,8 +194,7 @@ class AsyncTransport:
             if latest is not None and now >= latest:
                 return False
             if self._sock is None:
-                silent_since = max(begun, self._lost_at, self._homes.answered_at)
-                hopeless = silent_since + limits.FAIL_OVER_S * self._homes.slowness
+                hopeless = self._homes.hopeless_at(max(begun, self._lost_at), limits.FAIL_OVER_S)
                 if now >= hopeless:
                     raise NoPeer(self._problems)
                 latest = hopeless if latest is None else min(latest, hopeless)

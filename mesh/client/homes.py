@@ -13,7 +13,7 @@ from pathlib import Path, PurePath
 
 from mesh.client.core import BUSY, DRAINING, UNAVAILABLE, ClientCore
 from mesh.local.codec import for_local, pack
-from mesh.local.discovery import find_folder, member_sockets
+from mesh.local.discovery import find_folder, is_restarting, member_sockets
 from mesh.local.errors import (
     PeerFull,
     PeerLeft,
@@ -62,17 +62,20 @@ class Homes:
         left: the one that broke or fell silent; it is tried last.
         kept: the one whose connection was given up for another reason; it is tried first.
         answered_at: when a peer last showed to be alive, although it could not confirm the token.
+        restarting_at: when a search last failed because a local peer was restarting.
     """
 
     is_remote = False
     slowness = 1
     """The factor by which pauses and timeouts are longer than on a local socket."""
 
-    def __init__(self, number: int = 1, full: str = "") -> None:
+    def __init__(self, number: int = 1, full: str = "", folder: Path | None = None) -> None:
         """Those of the so many-th connection of a client, for what a `full` peer did not take."""
         self.left = ""
         self.kept = ""
-        self.answered_at = 0.0
+        self.answered_at = self.restarting_at = 0.0
+        self._folder = folder
+        self._was_restarting = False
         self._unconfirmed: TokenUnconfirmed | None = None
         self._number = number
         self._draining: set[str] = set()
@@ -87,13 +90,13 @@ class Homes:
 
     def beside(self, home: str) -> "Homes":
         """Returns those of another connection to the same peer."""
-        other = Homes()
+        other = Homes(folder=self._folder)
         other.kept = home
         return other
 
     def beyond(self, full: str) -> "Homes":
         """Those of another connection, for what a full peer does not take."""
-        return Homes(self._number + 1, full)
+        return Homes(self._number + 1, full, self._folder)
 
     def in_order(self, addresses: Sequence[str]) -> list[str]:
         """The addresses to try: last those that drain, are full or gone, and one just left."""
@@ -108,7 +111,11 @@ class Homes:
         self, addresses: Sequence[str], problems: Mapping[str, Exception]
     ) -> Iterator[tuple[str, float]]:
         """Yields each address to try with its timeout, while the caller adds to `problems`."""
+        self._was_restarting = self._is_restarting()  # It may be back by the end of the search.
         return tries(self.in_order(addresses), problems)
+
+    def _is_restarting(self) -> bool:
+        return self._folder is not None and is_restarting(self._folder)
 
     def tunnel(self, address: str) -> socket.socket | None:
         """Starts to connect to a gateway. Returns None if the address is a local socket."""
@@ -123,9 +130,16 @@ class Homes:
         self._unconfirmed = unconfirmed_in(problems)
         if self._unconfirmed is not None:
             self.answered_at = time.monotonic()
+        elif self._was_restarting or self._is_restarting():
+            self.restarting_at = time.monotonic()
+
+    def hopeless_at(self, since: float, seconds: float) -> float:
+        """Return when to give up on peers that have been unreachable since that monotonic time."""
+        return max(since, self.answered_at, self.restarting_at) + seconds * self.slowness
 
     def refusal(self, since: float) -> Refused | None:
         """Returns the error for requests, if the token has been unconfirmed for too long."""
+        since = max(since, self.restarting_at)
         if self._unconfirmed is None or self.answered_at - since < UNCONFIRMED_S:
             return None
         return self._unconfirmed.refusal()

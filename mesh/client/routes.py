@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from mesh.client.homes import Addresses, Homes, PathLike, addresses_of
+from mesh.local.discovery import find_folder
 from mesh.local.options import Options
 
 if TYPE_CHECKING:
@@ -29,7 +30,8 @@ def route_of(
     if url is None:
         if tls is not None:
             raise ValueError("`tls` can only be used with `url`")
-        return Route(addresses_of(dir, address), Homes(), Options())
+        folder = find_folder(dir) if address is None else None
+        return Route(addresses_of(folder, address), Homes(folder=folder), Options())
     if dir is not None or address is not None:
         raise ValueError("`url` cannot be combined with `dir` or `address`")
     from mesh.client.remote.gateways import GatewayHomes, Gateways

@@ -129,7 +129,7 @@ class Transport:
             return self._elsewhere
 
     def connect(self) -> None:
-        """Connects to the first live peer; waits a while where peers are full.
+        """Connects to the first live peer; waits a while where peers are full or restart.
 
         Raises:
             NoPeer: none answers.
@@ -141,6 +141,11 @@ class Transport:
             self._abandon_attempt()
             if refusal := self._homes.refusal(begun):
                 raise refusal
+            if self._homes.restarting_at >= begun:
+                time.sleep(PAUSE_S)
+                begun = time.monotonic()
+                until = begun + FAIL_OVER_S
+                continue
             full = problems if self._full_s else full
             if time.monotonic() >= until:  # The last try may have had no time for an answer.
                 raise NoPeer(full or problems)
@@ -379,8 +384,7 @@ class Transport:
         if refusal := self._homes.refusal(self._lost_at or begun):
             with self._lock:
                 self._core.refuse_requests(refusal)
-        silent_since = max(begun, self._lost_at, self._homes.answered_at)
-        if now - silent_since >= FAIL_OVER_S * self._homes.slowness:
+        if now >= self._homes.hopeless_at(max(begun, self._lost_at), FAIL_OVER_S):
             raise NoPeer(problems)
         self._homes.left = ""
         pause = max(PAUSE_S * self._homes.slowness, self._full_s)

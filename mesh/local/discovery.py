@@ -5,11 +5,13 @@ folder says of itself to them is `mesh.json`; the sockets live in a short
 folder of the user's own, because a Unix socket's path has little room.
 """
 
+import contextlib
 import fcntl
 import os
 import re
 import shlex
-from collections.abc import Mapping
+import time
+from collections.abc import Callable, Mapping
 from pathlib import Path
 
 import msgspec
@@ -21,7 +23,12 @@ MESH_FILE = "mesh.json"
 LOCK_FILE = "lock"
 REVOKED_FILE = "revoked"
 DAMAGED_FILE = "damaged"
+RESTARTING_FILE = "restarting"
 """In a peer's folder: notes that say why it has stopped."""
+RESTART_S = 30.0
+"""How long clients wait for a supervisor to start a peer again that it has stopped."""
+STARTING_S = 300.0
+"""How long after that stop they wait if the new process runs, but is still reading its data."""
 FOLDER_LINK = "folder"
 """In a mesh's runtime folder: a symbolic link to its mesh folder."""
 FORMAT = 1
@@ -205,6 +212,32 @@ def is_running(folder: Path) -> bool:
     return any(running_pid((folder / peer.pid_file).parent) is not None for peer in peers)
 
 
+def is_restarting(folder: Path) -> bool:
+    """Return whether a supervisor has just stopped a local peer, which is not back yet."""
+    try:
+        peers = read_mesh(folder).peers
+    except NoMesh:
+        return False
+    for peer in peers:
+        place = (folder / peer.pid_file).parent
+        try:
+            age_s = abs(time.time() - (place / RESTARTING_FILE).stat().st_mtime)
+        except OSError:
+            continue
+        if age_s < RESTART_S or (age_s < STARTING_S and running_pid(place) is not None):
+            return True
+    return False
+
+
+def note_restart(peer_folder: Path, is_expected: bool) -> None:
+    """Tell clients whether to wait for this peer. A disk that refuses the note stops nothing."""
+    with contextlib.suppress(OSError):
+        if is_expected:
+            (peer_folder / RESTARTING_FILE).touch(0o600)
+        else:
+            (peer_folder / RESTARTING_FILE).unlink()
+
+
 def runtime_roots(environ: Mapping[str, str] = os.environ) -> list[Path]:
     """Where runtime folders may be, best first; the folders need not exist."""
     user = os.geteuid()
@@ -229,6 +262,10 @@ def runtime_place(folder: Path, root: Path) -> Path:
 
 def running_meshes(environ: Mapping[str, str] = os.environ) -> list[Path]:
     """The folders of this user's running meshes, in order of their paths."""
+    return _meshes(environ, is_running)
+
+
+def _meshes(environ: Mapping[str, str], is_wanted: Callable[[Path], bool]) -> list[Path]:
     found: dict[Path, None] = {}
     for root in runtime_roots(environ):
         try:
@@ -242,7 +279,7 @@ def running_meshes(environ: Mapping[str, str] = os.environ) -> list[Path]:
                 folder = Path(os.readlink(place / FOLDER_LINK))
             except OSError:
                 continue
-            if is_running(folder):
+            if is_wanted(folder):
                 found[folder] = None
     return sorted(found)
 
@@ -273,8 +310,8 @@ def find_folder(
         if _is_mine(candidate / MESH_FILE):
             return candidate
     running = running_meshes(environ)
-    if len(running) == 1 and guess:
-        return running[0]
+    if guess and len(likely := running or _meshes(environ, is_restarting)) == 1:
+        return likely[0]
     if running:
         listed = "".join(f"\n  --dir {shlex.quote(str(folder))}" for folder in running)
         raise NoMesh(f"choose a mesh with --dir or $MESH_DIR; these meshes are running:{listed}")

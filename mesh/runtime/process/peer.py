@@ -45,7 +45,7 @@ from mesh.core.records import SetAside
 from mesh.core.restoring import restored_core
 from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
-from mesh.local.discovery import DAMAGED_FILE, RECORDING_MB, PeerEntry, SeedEntry
+from mesh.local.discovery import DAMAGED_FILE, RECORDING_MB, PeerEntry, SeedEntry, note_restart
 from mesh.local.exit_statuses import NEEDS_REPAIR, RESTART
 from mesh.local.messages import Welcome
 from mesh.migration.automatic import migrate_if_needed
@@ -267,6 +267,7 @@ class PeerProcess:
         )
         self._is_to_stop = trio.Event()
         self._waits_for_others = False
+        self._is_stopped_by_supervisor = False
         self._accusations = Accusations(lambda: self._clock.now().monotonic_ns)
 
     async def serve(self) -> None:
@@ -486,6 +487,7 @@ class PeerProcess:
                 nursery.start_soon(self._blobs.run)
                 nursery.start_soon(self._store.run, self._driver)
                 await nursery.start(self._server.serve, socket)
+                note_restart(self._place.path, is_expected=False)
                 await nursery.start(self._workers.run)
                 monitoring = self._start_monitoring(nursery)
                 self._driver.submit(Announce(self._name, door, self._transport.data_port))
@@ -545,6 +547,8 @@ class PeerProcess:
             name = signal.Signals(number).name
             if not self._is_to_stop.is_set():
                 self._log.info("stops", signal=name)
+                is_supervised = self._serving.in_foreground
+                self._is_stopped_by_supervisor = is_supervised and number == signal.SIGTERM
                 self._is_to_stop.set()
                 continue
             if not self._draining.drained.is_set():
@@ -570,7 +574,9 @@ class PeerProcess:
         self._server.leave()
 
     async def _stop(self, patience: trio.CancelScope) -> None:
-        if not self._draining.has_begun and not self._membership.ended:
+        is_final = self._draining.has_begun or self._membership.ended
+        may_restart = self._is_stopped_by_supervisor and not is_final
+        if may_restart:
             self._server.expect_restart()
         self._draining.begin()
         self._queries.end()
@@ -581,6 +587,7 @@ class PeerProcess:
                 await trio.sleep_forever()
         await self._leaderships.hand_over()
         self._draining.leave()
+        note_restart(self._place.path, may_restart)
         await trio.sleep(GOODBYE_S)
         await self._transport.stop()
 
