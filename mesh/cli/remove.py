@@ -11,7 +11,7 @@ from mesh.cli.electors import SETTLE_S, take_off
 from mesh.cli.interrupts import on_interrupt
 from mesh.cli.local_peers import ASK_S, ask_peer, eligible_first, open_folder, running_peers
 from mesh.cli.options import DirOption, JsonOption, duration_option
-from mesh.cli.output import FAILED, TIMED_OUT, fail, print_json, say
+from mesh.cli.output import FAILED, TIMED_OUT, fail, line_of, print_json, say
 
 DRAIN_S = 600.0
 DONE = "nothing is left to do"
@@ -41,7 +41,7 @@ def remove(
         typer.Option(
             "--force",
             help="Remove a peer even if it is not running, has the only copy of dead letters, "
-            "or cannot hand over its replicas. That data stays in the peer's "
+            "or cannot hand over its replicas or blobs. That data stays in the peer's "
             "folder.",
         ),
     ] = False,
@@ -81,7 +81,7 @@ def remove(
         if why:
             say(f"the replicas of {entry.name} stay in its folder: {why}")
         elif entry.name in runs:
-            told = drained(entry, timeout, as_json)
+            told = _drained_for_removal(entry, timeout, as_json, force)
             refuse_undrained(entry.name, told, timeout)
             if told.get("only_copy") and not force:
                 # A peer that is the last one from the start is blocked above, before any change.
@@ -107,6 +107,22 @@ def remove(
             print(
                 f"{entry.name} was removed; its keys, and any data that only it had, are in {place}"
             )
+
+
+def _drained_for_removal(entry: Any, timeout_s: float, quiet: bool, force: bool) -> dict[str, Any]:
+    """Drain a peer. With `force`, it keeps the blobs that are refused or do not move in time."""
+    told = drained(entry, timeout_s, quiet, waits_for_room=False)
+    if force and "blobs" in told:
+        say(f"the blobs of {entry.name} that no other peer has taken stay in its folder")
+        ask_peer(entry, "drain", {"leave_blobs": True}, may_leave=True)
+        return drained(entry, ASK_S, quiet=True)
+    if told.get("blobs") == "refused":
+        fail(
+            f"{entry.name} is not removed, and keeps draining: {_left_to_do(told)}; --force "
+            "leaves such blobs in its folder",
+            FAILED,
+        )
+    return told
 
 
 def _note_revocations(folder: Any, stopped: list[Any], leaving: list[str]) -> None:
@@ -230,12 +246,16 @@ def drain(
         refuse_undrained(peer, told, timeout)
 
 
-def drained(entry: Any, timeout_s: float, quiet: bool) -> dict[str, Any]:
+def drained(
+    entry: Any, timeout_s: float, quiet: bool, waits_for_room: bool = True
+) -> dict[str, Any]:
     """Has a local peer drain, and waits for so long until it has left; how far it is then."""
     ends = time.monotonic() + timeout_s
     told: dict[str, Any] = ask_peer(entry, "drain", None, may_leave=True)
     said = None
     while told["state"] != "left" and time.monotonic() < ends:
+        if told.get("blobs") == "refused" and not waits_for_room:
+            break
         waits_for = _left_to_do(told)
         if not quiet and waits_for not in (said, DONE):
             say(f"{entry.name} drains: {waits_for}")
@@ -263,5 +283,5 @@ def _left_to_do(told: dict[str, Any]) -> str:
     elif told.get("keeps") and not told.get("blocked"):
         parts.append("its replicas, tasks or blobs have not all moved to other peers yet")
     if told.get("blocked"):
-        parts.append(f"it cannot leave now, because {told['blocked']}")
+        parts.append(f"it cannot leave now, because {line_of(told['blocked'])}")
     return ", ".join(parts) or DONE

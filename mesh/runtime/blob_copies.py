@@ -13,6 +13,7 @@ import hashlib
 import secrets
 from collections import deque
 from collections.abc import Awaitable, Callable
+from typing import Literal
 
 import msgspec
 import trio
@@ -24,7 +25,7 @@ from protocols.blobs.messages import CopyMessageReceived, CopyReply, TakeCopy
 from protocols.errors import Refused
 from protocols.wire import TEXT_LIMIT
 
-Fetcher = Callable[[bytes, tuple[bytes, ...]], Awaitable[Refused | None]]
+Fetcher = Callable[[bytes, bytes], Awaitable[Refused | None]]
 REPEAT_S = 1.0
 SILENCE_S = 4.0
 """The next peer is asked if one has not replied for this long."""
@@ -34,8 +35,20 @@ UPLOAD_S = 20.0
 """How long an upload waits for its copy."""
 COPIES_LIMIT = 8
 """The copies that a peer fetches for others at once, and that it hands over at once."""
+MEMBER_COPIES_LIMIT = 2
+"""How many of those fetches may be for one member. Two use all the reads that it serves a peer."""
+MEMBER_REQUESTS_LIMIT = 32
+"""The unfinished requests of one member, including those that wait for their turn."""
 UNTRUSTED_SHARE = 1 / 2
 """How far members that may not hold replicas, such as a gateway's peer, can fill a peer's quota."""
+
+
+class _Sender:
+    """A member's unfinished requests, with the time at which each was last repeated."""
+
+    def __init__(self) -> None:
+        self.heard_at: dict[int, float] = {}
+        self.transfers = trio.CapacityLimiter(MEMBER_COPIES_LIMIT)
 
 
 class BlobCopies:
@@ -43,6 +56,8 @@ class BlobCopies:
 
     Attributes:
         obstacle: Why the hand-over cannot go on at the moment, or "".
+        stage: "moving" during a hand-over, "refused" once all blobs that remain have been offered
+            in vain, and "" if no hand-over is running.
     """
 
     hears = (CopyMessageReceived,)
@@ -62,7 +77,9 @@ class BlobCopies:
         self._spawn = spawn
         self._lasts = not is_temporary
         self._asked: dict[tuple[bytes, int], tuple[trio.CancelScope, list[CopyReply]]] = {}
-        self._fetching: set[tuple[bytes, int]] = set()
+        self._senders: dict[bytes, _Sender] = {}
+        self._transfers = trio.CapacityLimiter(COPIES_LIMIT)
+        self.stage: Literal["", "moving", "refused"] = ""
         self.obstacle = ""
 
     async def secure_upload(self, blob: bytes, holder: str) -> None:
@@ -89,6 +106,7 @@ class BlobCopies:
         self._lasts = False
         blobs = self._core.blobs
         waiting = deque((blob, each) for blob, *_ in blobs.listed() for each in blobs.holders(blob))
+        refused: deque[tuple[bytes, str]] = deque()
 
         async def work() -> None:
             while waiting and not is_last():
@@ -98,13 +116,21 @@ class BlobCopies:
                         f"no peer takes the blob {blob.hex()} ({why}): start or add a peer with "
                         "room for it, or remove it with `mesh blob rm`"
                     )
-                    waiting.append((blob, holder))
-                    await trio.sleep(REPEAT_S)
+                    refused.append((blob, holder))
+                    if self.stage == "refused":
+                        await trio.sleep(REPEAT_S)
 
-        async with trio.open_nursery() as nursery:
-            for _ in range(COPIES_LIMIT):
-                nursery.start_soon(work)
-        self.obstacle = ""
+        self.stage = "moving"
+        try:
+            while waiting and not is_last():
+                async with trio.open_nursery() as nursery:
+                    for _ in range(COPIES_LIMIT):
+                        nursery.start_soon(work)
+                waiting.extend(refused)
+                refused.clear()
+                self.stage = "refused"
+        finally:
+            self.stage, self.obstacle = "", ""
         return not waiting
 
     async def _copy(self, blob: bytes, holder: str) -> str:
@@ -149,30 +175,50 @@ class BlobCopies:
                 silence.cancel()
 
     def _answer(self, peer: bytes, request: TakeCopy) -> None:
-        if (peer, request.id) in self._fetching:
+        sender = self._senders.setdefault(peer, _Sender())
+        if request.id in sender.heard_at:
+            sender.heard_at[request.id] = trio.current_time()
             self._driver.submit(SendCopyMessage(peer, CopyReply(request.id, False)))
-        elif len(self._fetching) >= COPIES_LIMIT:
-            self._refuse(peer, request, "it is busy with other copies")
+        elif len(sender.heard_at) >= MEMBER_REQUESTS_LIMIT:
+            self._refuse(peer, request, "it is busy with other copies for the same peer")
         else:
-            self._fetching.add((peer, request.id))
+            sender.heard_at[request.id] = trio.current_time()
             self._spawn(self._take, peer, request)
 
     async def _take(self, peer: bytes, request: TakeCopy) -> None:
+        sender = self._senders[peer]
         try:
-            self._require_lasting()
-            if (fault := await self._fetch(request.blob, (peer,))) is not None:
-                raise fault
-            self._require_lasting()  # The hand-over may have begun during the fetch.
+            async with sender.transfers:
+                self._require_wanted(sender, request)
+                await self._transfer(request.blob, peer)
+            self._require_wanted(sender, request)  # That may have changed during the fetch.
             share = 1.0 if self._core.gossip.may_hold_replicas(peer) else UNTRUSTED_SHARE
             self._driver.submit(ConfirmCopy(peer, request, share))
         except Refused as refused:
             self._refuse(peer, request, refused.message or refused.kind)
         finally:
-            self._fetching.remove((peer, request.id))
+            del sender.heard_at[request.id]
+            if not sender.heard_at:
+                del self._senders[peer]
 
-    def _require_lasting(self) -> None:
+    async def _transfer(self, blob: bytes, peer: bytes) -> None:
+        """Fetch a blob. Refuse if no transfer is free soon, so that another peer is asked."""
+        with trio.move_on_after(SILENCE_S) as waiting:
+            await self._transfers.acquire()
+        if waiting.cancelled_caught:
+            raise Refused("Busy", "it is busy with other copies")
+        try:
+            if (fault := await self._fetch(blob, peer)) is not None:
+                raise fault
+        finally:
+            self._transfers.release()
+
+    def _require_wanted(self, sender: _Sender, request: TakeCopy) -> None:
         if not (self._lasts and self._core.gossip.may_hold_replicas(self._core.peer)):
             raise Refused("Unavailable", "its disk does not last either")
+        if trio.current_time() - sender.heard_at[request.id] > SILENCE_S:
+            # The sender has given up, so nobody would know of this copy, or ever remove it.
+            raise Refused("Unavailable", "the request was not repeated in time")
 
     def _refuse(self, peer: bytes, request: TakeCopy, why: str) -> None:
         self._driver.submit(SendCopyMessage(peer, CopyReply(request.id, True, why[:TEXT_LIMIT])))

@@ -35,10 +35,23 @@ def measure(
     """Return the use and the limit of a store. A quota of 0 means that none is set."""
     if not disk.f_blocks:  # Some file systems do not report their size.
         return SpaceMeasured(used_bytes, quota_bytes or 2**62, bool(quota_bytes))
-    reserve = min(RESERVE_BYTES, disk.f_blocks * disk.f_frsize // RESERVE_SHARE)
-    room = max(0, file_bytes + disk.f_bavail * disk.f_frsize - reserve)
+    room = max(0, file_bytes + disk.f_bavail * disk.f_frsize - _reserve(disk))
     is_quota = 0 < quota_bytes <= room
     return SpaceMeasured(used_bytes, quota_bytes if is_quota else room, is_quota)
+
+
+def spare_bytes(used_bytes: int, disk: os.statvfs_result) -> int:
+    """Return how much other files may take without making a store of this use short of space.
+
+    The store keeps room to grow by a third, and by as much again as the reserve.
+    """
+    if not disk.f_blocks:
+        return 2**62
+    return disk.f_bavail * disk.f_frsize - 2 * _reserve(disk) - used_bytes // 3
+
+
+def _reserve(disk: os.statvfs_result) -> int:
+    return min(RESERVE_BYTES, disk.f_blocks * disk.f_frsize // RESERVE_SHARE)
 
 
 class DiskSpace:

@@ -98,6 +98,11 @@ class BlobStore:
         self._open: dict[bytes, tuple[int, Index]] = {}
         self._puts = 0
 
+    @property
+    def arriving_bytes(self) -> int:
+        """The full size of the blobs that are open."""
+        return sum(index.size for _, index in self._open.values())
+
     def close(self) -> None:
         """Closes what is unfinished; it stays on disk."""
         for descriptor, _ in self._open.values():
@@ -160,7 +165,7 @@ class BlobStore:
         Raises:
             OSError: the disk has no place for it.
         """
-        self._let_go(blob)
+        self.let_go(blob)
         path = self._part(blob)
         if not path.exists():
             self._make_room()
@@ -191,7 +196,7 @@ class BlobStore:
         if blob not in self._open:
             raise OSError("the blob is not open")
         self._name(self._open[blob][0], self._part(blob), blob)
-        self._let_go(blob)
+        self.let_go(blob)
 
     def read(self, blob: bytes, chunk: int) -> bytes:
         """One chunk of a blob; empty where it cannot be read. Nothing is checked here."""
@@ -217,7 +222,7 @@ class BlobStore:
 
     def drop(self, blob: bytes) -> None:
         """Removes a blob, whole or not."""
-        self._let_go(blob)
+        self.let_go(blob)
         self.path(blob).unlink(missing_ok=True)
         self._part(blob).unlink(missing_ok=True)
 
@@ -238,7 +243,8 @@ class BlobStore:
     def _make_room(self) -> None:
         """Removes the oldest unfinished blobs that nobody waits for, down to the limit."""
         busy = {self._part(blob) for blob in self._open}
-        idle = [path for path in self._folder.glob("*.part") if path not in busy]
+        fetched = self._folder.glob("[0-9a-f]*.part")  # Uploads are named put-N.part.
+        idle = [path for path in fetched if path not in busy]
         idle.sort(key=lambda path: (path.stat().st_mtime_ns, path.name))
         for path in idle[: max(0, len(idle) + len(busy) + 1 - PARTS_LIMIT)]:
             path.unlink()
@@ -252,7 +258,8 @@ class BlobStore:
         finally:
             os.close(folder)
 
-    def _let_go(self, blob: bytes) -> None:
+    def let_go(self, blob: bytes) -> None:
+        """Close an unfinished blob. Its chunks stay until newer unfinished blobs displace them."""
         known = self._open.pop(blob, None)
         if known is not None:
             with contextlib.suppress(OSError):

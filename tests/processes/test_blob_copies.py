@@ -1,6 +1,7 @@
 """Blobs outlive a peer that is drained, or whose disk is temporary."""
 
 import os
+from pathlib import Path
 
 import pytest
 
@@ -52,3 +53,20 @@ def test_blobs_move_on_with_each_drain_and_stay_at_the_last_peer(tmp_path):
         assert [last.blobs.get(ref) for ref in refs.values()] == list(refs)
         until(lambda: mesh.state_of("peer-2", "peer-1") in ("left", "dead"), "the departure")
         assert mesh.cli("drain", "peer-1", "--wait").row["only_copy"]
+
+
+def test_only_a_forced_removal_leaves_a_blob_that_no_peer_has_room_for(tmp_path):
+    with local_mesh(tmp_path, 2) as mesh:
+        mesh.down()
+        mesh.folder.update_peer("peer-1", blob_quota=1024)
+        mesh.up()
+        with mesh.client("peer-2") as client:
+            large, small = client.blobs.put(CONTENT), client.blobs.put(b"a")
+        mesh.cli("electors", "remove", "peer-2")
+        remove = "remove", "peer-2", "--timeout", "30"
+        assert "--force" in mesh.cli(*remove, expect=1, timeout_s=90).err
+        forced = mesh.cli(*remove, "--force", timeout_s=90)
+        assert "stay in its folder" in forced.err
+        assert Path(forced.row["folder"], "blobs", large.blob).read_bytes() == CONTENT
+        with mesh.client() as client:
+            assert kept(client) == [small.blob]

@@ -88,6 +88,28 @@ def test_a_peer_without_a_quota_refuses_new_tasks_before_its_disk_is_full(mesh: 
         process.communicate(timeout=PATIENCE_S)
 
 
+def test_a_drain_does_not_fill_the_disk_of_the_peer_that_stays(mesh: LocalMesh) -> None:
+    place = mesh.folder.peer_folder("peer-1").path
+    process = start_on_small_disk(place, "60m", python("-c", RUN_PEER, str(mesh.path), "peer-1"))
+    try:
+        until(lambda: mesh.status("peer-1"), "the peer on the small disk to start")
+        launcher.start(mesh.folder, ["peer-2"])
+        mesh.converge()
+        with mesh.client("peer-2") as client:
+            for _ in range(64):
+                client.blobs.put(os.urandom(1024 * 1024))
+            until(lambda: client.ask("drain").get("blobs") == "refused", "the disk to fill")
+        with mesh.client("peer-1") as client:
+            assert 0 < len(client.blobs.ls().blobs) < 64
+            assert client.options(key="k", patience=5).call("echo", n=1) == {"n": 1}
+        assert mesh.status("peer-1")["space"]["level"] == "ok"
+        assert mesh.status("peer-2")["state"] == "draining"
+    finally:
+        for peer in psutil.Process(process.pid).children():
+            peer.terminate()
+        process.communicate(timeout=PATIENCE_S)
+
+
 def test_a_folder_that_may_only_be_read_is_told_at_the_start(mesh: LocalMesh) -> None:
     words = ("-m", "mesh.cli", "up", "--detach", "--dir", str(mesh.path))
     ran = run_read_only(mesh.path, python(*words))

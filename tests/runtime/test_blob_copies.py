@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from mesh.runtime.blob_copies import COPIES_LIMIT, BlobCopies
+from mesh.runtime.blob_copies import COPIES_LIMIT, MEMBER_REQUESTS_LIMIT, BlobCopies
 from protocols.blobs.blobs import Blobs
 from protocols.blobs.commands import KeepBlob, RemoveBlob
 from protocols.blobs.messages import CopyMessageReceived, TakeCopy
@@ -81,11 +81,26 @@ async def test_a_peer_that_is_drained_during_its_fetch_confirms_nothing(
     assert "not last" in other.effects[-1].message.error
 
 
+async def test_one_member_cannot_take_all_transfers(autojump_clock, gateway, nursery):
+    other = Peer(gateway.peers, nursery, b"a")
+    greedy = Peer(gateway.peers, nursery, b"b", is_temporary=True)
+    for number in range(MEMBER_REQUESTS_LIMIT + 1):
+        other.copies.notify(CopyMessageReceived(greedy.name, TakeCopy(number, BLOB, "put")))
+    assert [each.message.id for each in other.effects] == [MEMBER_REQUESTS_LIMIT]
+    await trio.sleep(1)
+    await gateway.copies.secure_upload(BLOB, HOLDER)
+    sent = [each for each in other.effects if isinstance(each, Send) and each.to == gateway.name]
+    assert not any(each.message.error for each in sent)
+    assert list(other.blobs.holders(BLOB)) == [HOLDER], "abandoned requests keep nothing"
+
+
 async def test_copies_over_the_limit_are_refused(autojump_clock, gateway, nursery):
     other = Peer(gateway.peers, nursery, b"a")
     for number in range(COPIES_LIMIT + 1):
-        other.copies.notify(CopyMessageReceived(gateway.name, TakeCopy(number, BLOB, HOLDER)))
-    assert [each.message.id for each in other.effects if each.message.error] == [COPIES_LIMIT]
+        sender = Peer(gateway.peers, nursery, bytes([number]))
+        other.copies.notify(CopyMessageReceived(sender.name, TakeCopy(1, BLOB, HOLDER)))
+    await trio.sleep(9)
+    assert [each.message.error for each in other.effects] == ["it is busy with other copies"]
 
 
 @pytest.mark.parametrize("end", ["a peer joins", "the blob is removed", "it is the last peer"])

@@ -18,7 +18,9 @@ from mesh.local.errors import Refused as LocalRefused
 from mesh.runtime.event_log import public
 from mesh.runtime.local_server import blobs
 from mesh.runtime.local_server.blobs import PIECE_LIMIT, UPLOADS_LIMIT, BlobService, DiskQueue, Work
+from mesh.storage.blobs import PARTS_LIMIT
 from protocols.blobs.events import BlobKept
+from protocols.blobs.jobs import OpenBlob
 from protocols.blobs.naming import SIZE_LIMIT
 from protocols.errors import Refused
 from tests.core.lone_core import LoneCore
@@ -201,3 +203,23 @@ async def test_work_for_the_disk_is_done_in_order_and_may_be_taken_back_until_it
             await queue.do(fail)
         nursery.cancel_scope.cancel()
     assert done == [0, 2, 4]
+
+
+async def test_a_damaged_file_does_not_count_as_a_copy(tmp_path: Path) -> None:
+    async with running(tmp_path) as rig:
+        ref = await rig.blobs.put(b"abcd")
+        fetch = partial(rig.service.fetch_copy, bytes.fromhex(ref.blob), rig.lone.core.peer)
+        assert await fetch() is None
+        (tmp_path / ref.blob).write_bytes(b"abce")
+        assert (await fetch()).kind == "NoHolder"
+
+
+async def test_failed_fetches_neither_pile_up_nor_displace_an_upload(tmp_path: Path) -> None:
+    async with running(tmp_path) as rig:
+        upload = await rig.service.put({"data": b"ab"})
+        for number in range(PARTS_LIMIT + 4):
+            blob, index = named(bytes([number]))
+            rig.service.execute(OpenBlob(blob, index.size, index.hashes))
+            assert await rig.service.fetch_copy(blob, rig.lone.core.peer) is not None
+        assert (await rig.service.put({**upload, "last": True}))["size"] == 2
+        assert sum(name.endswith(".part") for name in rig.files()) == PARTS_LIMIT

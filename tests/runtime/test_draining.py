@@ -44,7 +44,7 @@ class Steps:
         )
         core: Any = SimpleNamespace(peer=ME, tasks=self.tasks, partitions=partitions)
         self.departures = Departures(self, core, NAMES.__getitem__)
-        blobs: Any = SimpleNamespace(obstacle="", hand_over=AsyncMock(return_value=True))
+        blobs: Any = SimpleNamespace(obstacle="", stage="", hand_over=AsyncMock(return_value=True))
         self.draining = Draining(self, core, self.departures, blobs)
 
     def submit(self, command: msgspec.Struct) -> None:

@@ -9,8 +9,10 @@ Files are read and written in one thread, in the order in which it was asked for
 (`DiskQueue`), and the loop never waits for it.
 """
 
+import os
 from collections import deque
 from collections.abc import Callable, Collection, Iterable
+from functools import partial
 from pathlib import Path
 from typing import Annotated, Any, NamedTuple, TypeVar
 
@@ -19,6 +21,7 @@ import trio
 
 from mesh.core.peer import PeerCore
 from mesh.runtime.blob_copies import BlobCopies
+from mesh.runtime.disk_space import spare_bytes
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.storage.blobs import BlobStore, Upload
@@ -181,6 +184,7 @@ class BlobService:
         self._core = core
         self._driver = driver
         self._find_peer = find_peer
+        self._folder = folder
         self._store = BlobStore(folder)
         self._disk_queue = DiskQueue(driver.flush)
         self._number = 0
@@ -189,7 +193,7 @@ class BlobService:
         self._fetches: dict[bytes, _Fetching] = {}
         self._ends: dict[int, Callable[[msgspec.Struct], None]] = {}
         self._nursery: trio.Nursery | None = None
-        self.copies = BlobCopies(core, driver, self._fetched, self._spawn, is_temporary)
+        self.copies = BlobCopies(core, driver, self.fetch_copy, self._spawn, is_temporary)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """The verbs of ``ask``, and what answers them."""
@@ -221,8 +225,21 @@ class BlobService:
         if not isinstance(job, JOBS):
             return False
         label = job.blob if isinstance(job, jobs.DropBlob) else None
-        self._disk_queue.add(Work(lambda: self._store.perform(job), self._performed, label))
+        act = partial(self._store.perform, job)
+        if isinstance(job, jobs.OpenBlob) and job.blob not in self._fetches:
+            act = partial(self._open_copy, job, self._core.partitions.space.own.used_bytes)
+        self._disk_queue.add(Work(act, self._performed, label))
         return True
+
+    def _open_copy(self, job: jobs.OpenBlob, store_bytes: int) -> msgspec.Struct | None:
+        """Open a blob that only another peer wants here, unless the partitions need the space."""
+        try:
+            spare = spare_bytes(store_bytes, os.statvfs(self._folder))
+        except OSError as error:
+            return commands.BlobOpened(job.blob, b"", str(error))
+        if self._store.arriving_bytes + job.size > spare:
+            return commands.BlobOpened(job.blob, b"", "its disk is nearly full")
+        return self._store.perform(job)
 
     def _performed(self, end: msgspec.Struct | None, error: BaseException | None) -> None:
         if error is not None:
@@ -376,6 +393,25 @@ class BlobService:
             del self._fetches[blob]
             fetching.over.set()
 
+    async def fetch_copy(self, blob: bytes, source: bytes) -> Refused | None:
+        """Fetch a blob unless an intact copy is here, because the source's disk will go away."""
+        index = self._core.blobs.index(blob)
+        if index is not None:
+            for offset in range(0, index.size, PIECE_LIMIT):
+                read = partial(self._store.piece, blob, index, offset, PIECE_LIMIT)
+                if await self._disk(read) is None:
+                    return await self._fetch_again(blob, source)
+        return await self._fetched(blob, (source,))
+
+    async def _fetch_again(self, blob: bytes, source: bytes) -> Refused | None:
+        """Replace a damaged copy, and keep the new one for the same holders."""
+        holders = list(self._core.blobs.holders(blob))
+        self._driver.submit(commands.BlobRotten(blob))
+        if (fault := await self._fetched(blob, (source,))) is None:
+            for holder in holders:
+                self._driver.submit(commands.HoldBlob(blob, holder))
+        return fault
+
     async def _fetched(self, blob: bytes, holders: tuple[bytes, ...]) -> Refused | None:
         ended = trio.Event()
         end: list[msgspec.Struct] = []
@@ -393,6 +429,8 @@ class BlobService:
             return refused
         self._driver.flush()
         await ended.wait()
+        if self._core.blobs.arrived(blob) == (0, 0):  # No later fetch is using the file.
+            self._disk_queue.add(Work(partial(self._store.let_go, blob), self._performed))
         event = end[0]
         if isinstance(event, events.BlobNotFetched):
             return Refused(event.kind, event.reason)

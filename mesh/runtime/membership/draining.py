@@ -23,6 +23,7 @@ import trio
 from mesh.core.peer import PeerCore
 from mesh.runtime.blob_copies import BlobCopies
 from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.membership.departures import Departures
 from protocols.errors import Refused
 from protocols.gossip.commands import Leave
@@ -30,6 +31,11 @@ from protocols.tasks.commands import Drain, EmptyLocalStore
 from protocols.tasks.events import Drained
 
 CHECK_EVERY_S = 0.05
+
+
+class _Order(msgspec.Struct):
+    leave_blobs: bool = False
+    """The blobs that no peer has taken yet stay on this disk."""
 
 
 class Draining:
@@ -50,7 +56,7 @@ class Draining:
         self._core = core
         self._departures = departures
         self._blobs = blobs
-        self._moves_blobs = False
+        self._moving_blobs = trio.CancelScope()
         self._ordered = trio.Event()
         self._evacuated: trio.Event | None = None
         self._has_left = False
@@ -73,12 +79,13 @@ class Draining:
         """Take note that nothing runs here any more."""
         self.drained.set()
 
-    def order(self) -> dict[str, Any]:
+    def order(self, arguments: Any = None) -> dict[str, Any]:
         """Answer the verb ``drain``: begin, and say how far it is. It may be asked again.
 
         Raises:
             Refused: Leaving would cost a partition its majority. The peer goes on serving.
         """
+        wanted = checked(arguments, _Order)
         if not self._ordered.is_set():
             if not self._is_last and (why := self._departures.why_blocked(self._core.peer)):
                 raise Refused("NoMajority", f"cannot drain this peer: {why}")
@@ -86,7 +93,11 @@ class Draining:
             self.begin()
             self._evacuate()
             self._steps.flush()  # where nothing runs, that is told at once
+        if wanted.leave_blobs:
+            self._moving_blobs.cancel()
         told = self.told()
+        if self._blobs.stage:
+            told["blobs"] = self._blobs.stage
         why = self._departures.why_waiting(self._core.peer) if told["keeps"] else ""
         return told | {
             "only_copy": self._left_as_last if self._has_left else self._is_last,
@@ -101,7 +112,7 @@ class Draining:
             "state": state,
             "idle": self.drained.is_set(),
             "undecided": tasks.kept_undecided if self._is_last else tasks.undecided,
-            "keeps": not self._has_left and (self._keeps or self._moves_blobs),
+            "keeps": not self._has_left and (self._keeps or bool(self._blobs.stage)),
         }
 
     def shown(self, status: dict[str, Any]) -> dict[str, Any]:
@@ -118,11 +129,11 @@ class Draining:
             self._steps.flush()
             await self._until_nothing_is_left()
         has_moved_blobs = False
-        while not (has_moved_blobs or self._is_last):
-            self._moves_blobs = True
-            has_moved_blobs = await self._blobs.hand_over(lambda: self._is_last)
-            self._moves_blobs = False
-            await self._until_nothing_is_left()
+        with self._moving_blobs:
+            while not (has_moved_blobs or self._is_last):
+                has_moved_blobs = await self._blobs.hand_over(lambda: self._is_last)
+                await self._until_nothing_is_left()
+        await self._until_nothing_is_left()
         self._left_as_last = self._is_last
         self.leave(for_good=not self._left_as_last)
 

@@ -710,7 +710,7 @@ class PeerProcess:
                 replication.VERB: lambda _: replication.describe_replication(
                     self._core.peer, self._core.partitions
                 ),
-                "drain": lambda _: self._draining.order(),
+                "drain": self._draining.order,
                 **self._departures.verbs(),
                 "recover": self._recovering.recover,
                 "stop": lambda _: self._stop_with_others(),
