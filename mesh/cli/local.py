@@ -302,12 +302,15 @@ def down(
     as_json: JsonOption = False,
 ) -> None:
     """Drain and stop the peers of the mesh folder, including paused ones."""
+    from mesh.local.discovery import note_restart
     from mesh.runtime.process import launcher
 
     folder = open_folder(at)
     wanted = {folder.peer(name).name for name in peers or ()}
     names = [name for name in launcher.running(folder) if not wanted or name in wanted]
     killed = launcher.stop(folder, names)
+    for name in wanted or [entry.name for entry in folder.peers()]:
+        note_restart(folder.peer_folder(name).path, is_expected=False)
     if as_json:
         print_json({"stopped": names, "killed": killed})
     elif not names:

@@ -763,6 +763,15 @@ class ClientCore:
         for group in waiting.values():
             self._delay(group, error, error.retry_after or DRAINING_RETRY_S)
 
+    def give_up_on_restart(self, order: Submission) -> None:
+        """Refuse the tasks that were kept for a stopping peer, which has not come back."""
+        if order.busy is None or order.busy.kind != DRAINING:
+            return
+        error, order.busy = order.busy, None
+        for entry in list(self._live.values()):
+            if entry.order is order and not (entry.id or entry.is_sent or entry.is_elsewhere):
+                self._end(entry, error)
+
     def _settle(self, tasks: list[SettledTask]) -> None:
         for task in tasks:
             for entry in self._by_id.pop(task.task, ()):

@@ -127,6 +127,9 @@ def _wait_for_end(
         try:
             _wait_patiently(carrier, entry, Awaited(changing, is_over), left)
         except NoPeer as error:
+            carrier.note(partial(core.give_up_on_restart, entry.order))
+            if entry.outcome is not None:
+                return True
             if entry.id or not (entry.is_sent or entry.is_elsewhere):
                 raise
             raise NoPeer(f"{error}\n{advice_for(entry)}") from None
