@@ -4,6 +4,7 @@ import contextlib
 import json
 import shutil
 import subprocess
+import sys
 
 import msgspec
 import pytest
@@ -25,7 +26,7 @@ from tests.released.flows import (
     open_question,
     result_of,
 )
-from tests.released.release import LAST_WITH_SHARDS, SECOND, at_hand, mesh_folder, socket_of
+from tests.released.release import LAST_WITH_SHARDS, ROOT, SECOND, at_hand, mesh_folder, socket_of
 
 pytestmark = pytest.mark.processes
 HOSTS = ("anna", "bert", "carl")
@@ -49,9 +50,41 @@ def answer(client, task, text):
     assert result_of(client, task) == "yes"
 
 
+def go_back(folder):
+    """Run the manual's commands for going back, and return their exit status."""
+    section = (ROOT / "docs/how-to/migrate.md").read_text().partition("## Going back")[2]
+    commands = section.split("```")[1].removeprefix("sh").replace(".mesh", "mesh")
+    script = f'mesh() {{ "{sys.executable}" -P -m mesh.cli "$@"; }}{commands}'
+    return subprocess.run(["sh", "-c", script], cwd=folder, check=False).returncode
+
+
+@pytest.mark.slow
+def test_a_mesh_that_has_grown_goes_back_as_the_manual_says_and_migrates_again():
+    with mesh_folder() as folder:
+        older, newer, path = SECOND.at(folder), at_hand(folder), folder / "mesh"
+        older.mesh("up", "--peers", "1", "--detach")
+        first = ask(folder, "peer-1", "Before?")
+        older.stop("down")
+        newer.mesh("up", "--peers", "2", "--detach")
+        newer.mesh("electors", "add", "peer-2")
+        assert go_back(folder) == 0
+        older.mesh("up", "--detach")
+        assert older.mesh("board", "strong", "lease", "printer").rows[0]["token"]
+        with client_at(folder) as client:
+            answer(client, first, "Before?")
+        second = ask(folder, "peer-2", "Again?")
+        older.stop("down")
+        newer.mesh("up", "--detach")
+        with client_at(folder) as client:
+            answer(client, second, "Again?")
+        shutil.rmtree(path / "before-partitions")
+        assert go_back(folder) != 0
+        assert len(list(path.glob("peers/*/partitions.db"))) == 2
+
+
 def test_a_killed_migration_is_finished_and_its_backup_takes_the_release_back():
     with mesh_folder() as folder:
-        older, newer, path = LAST_WITH_SHARDS.at(folder), at_hand(folder), folder / "mesh"
+        older, newer = LAST_WITH_SHARDS.at(folder), at_hand(folder)
         older.mesh("up", "--peers", "3", "--detach")
         await_replicas(older, 3)
         task = ask(folder, "peer-2", "Upgrade?")
@@ -64,10 +97,7 @@ def test_a_killed_migration_is_finished_and_its_backup_takes_the_release_back():
         assert newer.mesh("migrate").rows[0]["migrated"] is False
         newer.mesh("down")
 
-        # As docs/how-to/migrate.md says.
-        for file in (*path.glob("peers/*/partitions.db*"), *path.glob("peers/*/journal.db-wal")):
-            file.unlink()
-        shutil.copytree(path / "before-partitions" / "peers", path / "peers", dirs_exist_ok=True)
+        assert go_back(folder) == 0
         older.mesh("up", "--detach")
         with client_at(folder) as client:
             assert open_question(client, "Upgrade?")["task"] == task
