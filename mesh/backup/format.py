@@ -30,6 +30,10 @@ class BackupError(MeshError):
     """A backup is missing or damaged, or could not be taken."""
 
 
+class BackupDamaged(BackupError):
+    """A backup's files could be read, and are not what was written."""
+
+
 class Part(msgspec.Struct, frozen=True):
     """One file of a section."""
 
@@ -49,6 +53,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
         absent: The members that did not. What only they had is not in the backup.
         missing_blobs: The blobs in use of which no peer had an intact copy.
         expected: The ids of the peers without which the next backup is not whole.
+        untrusted: The ids of those `peers` that had no right to hold replicas.
     """
 
     backup: str
@@ -64,6 +69,12 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
     sections: dict[str, list[Part]]
     missing_blobs: list[str] = []
     expected: list[str] = []
+    untrusted: list[str] = []
+
+    @property
+    def is_whole(self) -> bool:
+        """Whether it lacks no peer and no blob."""
+        return not (self.absent or self.missing_blobs)
 
     @property
     def partitions(self) -> int:

@@ -1,14 +1,13 @@
 """Deletes a mesh's old backups, and the files of those that were interrupted."""
 
-import contextlib
 import re
+from collections.abc import Iterator
 
 from mesh.archive.stores import Store
 from mesh.backup import format as layout
-from mesh.backup.format import BackupError, Manifest
+from mesh.backup.format import BackupDamaged, BackupError, Manifest
 from mesh.backup.reader import Backup, backup_ids
 from mesh.backup.writer import backup_id
-from protocols.identity import peer_of_text
 from protocols.machine import SECOND_NS
 
 ABANDONED_NS = 24 * 3600 * SECOND_NS
@@ -19,26 +18,49 @@ def prune(store: Store, taken: Manifest, keep: int) -> list[str]:
     """Keep `taken` and the backups before it, `keep` in all. Return the ids of the deleted ones.
 
     The newest backup that lacks nothing always stays. So do those of other meshes, such as the one
-    from which this mesh was restored, and those whose manifest this release cannot read.
+    from which this mesh was restored, and those that a newer release wrote or this user may not
+    read. One whose manifest is damaged does not count, and goes once `keep` newer ones exist.
     """
     own: list[Manifest] = []
-    names = store.names(layout.DATA)
-    complete = backup_ids(store)
-    for backup in complete:
-        with contextlib.suppress(BackupError):
-            manifest = Backup(store, backup).manifest
-            if manifest.mesh == taken.mesh and backup <= taken.backup:
-                own.append(manifest)
-    whole = [each.backup for each in own if not (each.absent or each.missing_blobs)]
+    damaged: list[str] = []
+    for backup in backup_ids(store):
+        if _is_no_later(backup, taken.backup):
+            try:
+                manifest = Backup(store, backup).manifest
+            except BackupDamaged:
+                damaged.append(backup)
+            except BackupError:
+                continue
+            else:
+                if manifest.mesh == taken.mesh:
+                    own.append(manifest)
+    whole = [each.backup for each in own if each.is_whole]
     deleted = [each.backup for each in own[:-keep] if each.backup not in whole[-1:]]
+    deleted += [each for each in damaged if len(own) >= keep and each < own[-keep].backup]
     for backup in deleted:
         store.delete(layout.manifest_name(backup))
-    oldest_running = backup_id(peer_of_text(taken.mesh), taken.started_wall_ns - ABANDONED_NS)
-    mesh = taken.backup.partition("-")[2]
-    for name in names:
+    for backup, name in _parts(store):
+        if backup in deleted:
+            store.delete(name)
+    return sorted(deleted)
+
+
+def delete_abandoned(store: Store, mesh: bytes, now_wall_ns: int) -> None:
+    """Delete the parts of a mesh's backups that have had no manifest for too long."""
+    parts, complete = list(_parts(store)), backup_ids(store)
+    newest_abandoned = backup_id(mesh, now_wall_ns - ABANDONED_NS)
+    for backup, name in parts:
+        if backup not in complete and _is_no_later(backup, newest_abandoned):
+            store.delete(name)
+
+
+def _is_no_later(backup: str, other: str) -> bool:
+    """Return whether two ids name the same mesh, and the first is not the later one."""
+    return backup <= other and backup.partition("-")[2] == other.partition("-")[2]
+
+
+def _parts(store: Store) -> Iterator[tuple[str, str]]:
+    """Yield the id of each part's backup, and the part's name."""
+    for name in store.names(layout.DATA):
         if match := re.fullmatch(rf"({layout.ID_PATTERN})\.\d+", name):
-            backup = match[1]
-            is_abandoned = backup not in complete and backup < oldest_running
-            if backup in deleted or (is_abandoned and backup.endswith(mesh)):
-                store.delete(f"{layout.DATA}/{name}")
-    return deleted
+            yield match[1], f"{layout.DATA}/{name}"

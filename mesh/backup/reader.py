@@ -2,17 +2,20 @@
 
 import re
 import tempfile
+import time
 import zlib
 from collections.abc import Iterator
+from datetime import timedelta
 from pathlib import Path
 
 import msgspec
 
 from mesh.archive.stores import Store, store_at
 from mesh.backup import format as layout
-from mesh.backup.format import BackupError, Manifest, ManifestFile, Part
-from mesh.core.records import decode_records
+from mesh.backup.format import BackupDamaged, BackupError, Manifest, ManifestFile, Part
+from mesh.core.records import sort_records
 from mesh.core.routing import RECORD_KINDS
+from protocols.machine import SECOND_NS
 from protocols.partitions.store import Row
 
 _UNREADABLE = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, zlib.error)
@@ -46,6 +49,29 @@ def open_backup(source: str, backup: str | None = None) -> "Backup":
     return Backup(store, backup or ids[-1])
 
 
+def open_recent(source: str, max_age_s: float) -> "Backup":
+    """Open the newest backup that lacks nothing, or raise `BackupError` if that is too old."""
+    store = backup_store(source)
+    advice = "Check that `mesh backup` still runs, and what it warns of"
+    for each in reversed(backup_ids(store)):
+        try:
+            backup = Backup(store, each)
+        except BackupDamaged:
+            continue
+        age_s = time.time() - backup.manifest.started_wall_ns / SECOND_NS
+        if not backup.manifest.is_whole:
+            continue
+        if age_s < -max_age_s:
+            raise BackupError(f"the backup {each} is from the future. Check the hosts' clocks")
+        if age_s > max_age_s:
+            age = timedelta(seconds=round(age_s))
+            raise BackupError(
+                f"the newest backup that lacks nothing, {each}, is too old ({age}). {advice}"
+            )
+        return backup
+    raise BackupError(f"{source} has no backup that lacks nothing. {advice}")
+
+
 class Backup:
     """One backup. Every read raises `BackupError` if it finds damage."""
 
@@ -62,11 +88,15 @@ class Backup:
         """Yield the records of a state machine's snapshot.
 
         Each of the manifest's peers has one of its tasks (the local store), its blobs and its
-        blackboard. That of a blackboard is empty if another peer's has the same content.
+        blackboard. That of a blackboard is empty if another peer's has the same content. What an
+        untrusted peer sent and does not decode is skipped, so that it cannot spoil the backup.
         """
         kinds = {machine: RECORD_KINDS[machine]}
         for row in self.section(layout.machine_section(machine, peer)):
-            yield from decode_records([row.value], kinds)[machine]
+            records, unreadable = sort_records([row.value], kinds)
+            if unreadable and peer not in self.manifest.untrusted:
+                raise self.damaged(unreadable[0].why)
+            yield from records[machine]
 
     def ledger(self) -> bytes:
         """Return the state of the electors' log, as `Log.state` gave it."""
@@ -83,9 +113,9 @@ class Backup:
         for part in self.manifest.sections[name]:
             yield from self._read_part(part)
 
-    def damaged(self, finding: str) -> BackupError:
+    def damaged(self, finding: str) -> BackupDamaged:
         """Return the error for something that is wrong with this backup."""
-        return BackupError(
+        return BackupDamaged(
             f"the backup {self._id} is damaged: {finding}. Use another copy of it, or another "
             f"backup. To discard it, delete {layout.manifest_name(self._id)}; "
             "`mesh backup --keep` later deletes its other files"

@@ -39,7 +39,6 @@ from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
 from mesh.storage.version_file import require_supported, write_version
 from protocols.errors import ConfigurationError
-from protocols.identity import peer_of_text
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.founding import check_numbers, found
 from protocols.partitions.layout import read_replicas
@@ -52,7 +51,6 @@ from protocols.tasks.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
 from protocols.voting.blocks import TOKENS_PER_MS
 from protocols.wire import encode
 
-STAGING = "restoring"
 WRITE_BYTES = 4 * 1024 * 1024
 """About how much goes into the store in one transaction."""
 _PAUSE_ROW = register_row(PAUSED, encode(True))
@@ -73,8 +71,7 @@ class Restore:
         self._ledger = restore_journal.read_ledger(backup)
         self._now_ms = self._checked_time_ms()
         self._local = restore_journal.LocalStores(backup)
-        old_mesh = peer_of_text(self._manifest.mesh)
-        self._board = OldBoard(old_mesh, list(restore_journal.records_of(backup, BOARD)))
+        self._board = OldBoard(backup)
         self._survey = Survey(self._local.tasks.values())
 
     def _checked_time_ms(self) -> int:
@@ -103,7 +100,7 @@ class Restore:
         folder = MeshFolder(path)
         folder.peer_folder(peer)  # This checks the name.
         make_private_folder(folder.path)
-        staging = folder.path / STAGING
+        staging = folder.restoring
         with folder.locked(), refusing_unwritable(folder.path):
             if folder.is_half_restored():
                 _undo_move(folder)

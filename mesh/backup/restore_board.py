@@ -13,11 +13,14 @@ from operator import attrgetter
 import msgspec
 from msgspec.structs import replace
 
+from mesh.backup.reader import Backup
+from mesh.backup.restore_journal import records_of
+from mesh.core.routing import BOARD
 from mesh.storage.authority import sign_peer
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import SEED_BYTES
 from protocols.blackboard.ops import OP_BYTES_LIMIT, Op, decode_ops
-from protocols.blackboard.records import SegmentKept, WriterKnown
+from protocols.blackboard.records import FloorKept, SegmentKept, WriterKnown
 from protocols.blackboard.replica import Replica, Rights
 from protocols.blackboard.segments import (
     NO_HEADER,
@@ -28,42 +31,78 @@ from protocols.blackboard.segments import (
     read_part,
     write_segment,
 )
+from protocols.blackboard.version_vectors import Chain, prefixes_of
 from protocols.credentials import ROLE_PEER, CredentialRefused, decode_chain
 from protocols.errors import Malformed
-from protocols.identity import Ed25519Keyring, Keyring
+from protocols.identity import Ed25519Keyring, Keyring, peer_of_text
 from protocols.machine import SECOND_NS
+from protocols.quorum import tolerated
 from protocols.succession import verify_founded
 from protocols.wire import encode
 
 SEGMENT_OPS = SEGMENT_BYTES_LIMIT // OP_BYTES_LIMIT
 
 
+class _PeerBoard(msgspec.Struct):
+    """Up to where one peer has collected garbage, and the ops that it still holds."""
+
+    floor: dict[Chain, int] = {}
+    held: set[tuple[bytes, int, int]] = set()
+
+    def has_collected(self, op: Op) -> bool:
+        """Return whether the peer has seen an op, and has dropped it since."""
+        return op.sequence <= self.floor.get(op.chain, 0) and op.dot not in self.held
+
+
 class OldBoard:
     """The live values in the snapshots of one or several peers' blackboards.
+
+    A peer that was away for long may hold values whose tombstones the others have discarded. Those
+    stay deleted on the word of a trusted peer, or of as many members as would reset that peer.
 
     Attributes:
         rejected: How many records were left out, because a peer would have refused them too.
     """
 
-    def __init__(self, mesh: bytes, records: list[msgspec.Struct]) -> None:
-        """Take the old mesh's id. Any member may have supplied records, so they are verified."""
-        self._mesh = mesh
+    def __init__(self, backup: Backup) -> None:
+        """Merge the snapshots. Any member may have supplied records, so they are verified."""
+        manifest = backup.manifest
+        self._mesh = mesh = peer_of_text(manifest.mesh)
         self._verifier = Ed25519Keyring(os.urandom(SEED_BYTES), mesh)
         self._credentials: dict[bytes, dict[tuple[str, ...], None]] = {}
         """The roles in each credential of each writer."""
         self.rejected = 0
-        replica = Replica(Rights(self._roles_of))
         # Credentials come first, because roles decide which ops supersede others.
-        for record in sorted(records, key=lambda each: not isinstance(each, WriterKnown)):
-            try:
-                if isinstance(record, WriterKnown):
+        for record in records_of(backup, BOARD):
+            if isinstance(record, WriterKnown):
+                try:
                     self._learn(record.credential)
-                elif isinstance(record, SegmentKept):
-                    self._apply(read_part(record.part), replica)
-            except (Malformed, CredentialRefused):
-                self.rejected += 1
-        puts = [op for op, _ in replica.live() if not op.is_tombstone]
+                except (Malformed, CredentialRefused):
+                    self.rejected += 1
+        replica = Replica(Rights(self._roles_of))
+        boards = {
+            peer: self._merge(backup.records(BOARD, peer), replica) for peer in manifest.peers
+        }
+
+        def is_deleted(op: Op) -> bool:
+            witnesses = {peer for peer, board in boards.items() if board.has_collected(op)}
+            is_quorum = len(witnesses) > tolerated(len(boards) + len(manifest.absent))
+            return is_quorum or not witnesses.issubset(manifest.untrusted)
+
+        puts = [op for op, _ in replica.live() if not (op.is_tombstone or is_deleted(op))]
         self._ops = sorted(puts, key=attrgetter("dot"))
+
+    def _merge(self, records: Iterable[msgspec.Struct], replica: Replica) -> _PeerBoard:
+        board = _PeerBoard()
+        for record in records:
+            if isinstance(record, FloorKept):
+                board.floor = prefixes_of(record.floor)
+            elif isinstance(record, SegmentKept):
+                try:
+                    board.held.update(self._apply(read_part(record.part), replica))
+                except Malformed:
+                    self.rejected += 1
+        return board
 
     def _learn(self, encoded: bytes) -> None:
         _, issuer, writer = decode_chain(encoded)
@@ -71,11 +110,13 @@ class OldBoard:
         verify_founded(encoded, self._mesh, issued_ns, self._verifier)
         self._credentials.setdefault(writer.subject, {})[writer.roles] = None
 
-    def _apply(self, segment: Segment, replica: Replica) -> None:
+    def _apply(self, segment: Segment, replica: Replica) -> list[tuple[bytes, int, int]]:
         if not is_signed(self._verifier, segment.header, segment.signed):
             raise Malformed("a segment with a wrong signature")
-        for op, encoded in decode_ops(segment, [segment.header.first + at for at in segment.ops]):
+        ops = decode_ops(segment, [segment.header.first + at for at in segment.ops])
+        for op, encoded in ops:
             replica.apply(op, encoded)
+        return [op.dot for op, _ in ops]
 
     def _roles_of(self, writer: bytes) -> tuple[str, ...]:
         return tuple(role for roles in self._credentials.get(writer, ()) for role in roles)

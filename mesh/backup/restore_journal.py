@@ -34,27 +34,33 @@ def records_of(backup: Backup, machine: str) -> Iterator[msgspec.Struct]:
 
 
 class LocalStores:
-    """The unreplicated tasks of all old peers, and what those knew about skills."""
+    """The unreplicated tasks of all old peers, and what those knew about skills.
+
+    As in a running mesh, any member may bring tasks of its own, but cannot change those of others.
+    Specs say what is masked and who subscribes to a topic, so they come only from trusted peers,
+    which have checked them against their hosts' credentials.
+    """
 
     def __init__(self, backup: Backup) -> None:
         self.tasks: dict[str, KeptTask] = {}
         self._others: dict[bytes, msgspec.Struct] = {}
-        for peer in backup.manifest.peers:
+        untrusted = backup.manifest.untrusted
+        for peer in sorted(backup.manifest.peers, key=untrusted.__contains__):
             own: dict[str, KeptTask] = {}
             for record in backup.records(TASKS, peer):
                 if isinstance(record, TasksKept):
                     own |= {task.accepted.task: task for task in record.tasks}
-                elif not isinstance(record, TasksCopiedRecorded):
+                elif peer not in untrusted and not isinstance(record, TasksCopiedRecorded):
                     self._others[encode(record)] = record
             self.tasks |= {
                 name: replace(task, accepted_by=task.accepted_by or peer_of_text(peer))
                 for name, task in own.items()
-                if not self._has_run_of(task, own)
+                if name not in self.tasks and not self._has_run_of(task, own)
             }
 
     def _has_run_of(self, task: KeptTask, store: dict[str, KeptTask]) -> bool:
         """Return whether another peer had this run too, because its client had failed over."""
-        for _ in range(task.envelope.depth):
+        for _ in range(min(task.envelope.depth, len(store))):
             task = store.get(task.envelope.parent, task)
         return task.accepted.task in self.tasks
 

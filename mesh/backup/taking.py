@@ -10,6 +10,7 @@ from mesh.archive.stores import Store
 from mesh.backup import format as layout
 from mesh.backup.format import BackupError, Manifest
 from mesh.backup.live import Ask, LiveCut
+from mesh.backup.pruning import delete_abandoned
 from mesh.backup.reader import Backup, backup_ids
 from mesh.backup.writer import BackupWriter, backup_id
 from mesh.core.records import decode_records, encode_entries
@@ -28,8 +29,12 @@ AGAIN_S, AGAIN_LIMIT_S = 2.0, 32.0
 peers' messages. It is partly random, so that two backups do not keep colliding."""
 
 
-def take_backup(ask: Ask, store: Store, wait_s: float, say: Callable[[str], None]) -> Manifest:
+def take_backup(
+    ask: Ask, store: Store, wait_s: float, say: Callable[[str], None], may_delete: bool = False
+) -> Manifest:
     """Take a backup, and start again for `wait_s` after an election or a lost peer spoils it.
+
+    With `may_delete`, the files of abandoned backups go first, because they may fill the target.
 
     Raises:
         Refused: The mesh cannot be backed up now, or not through this peer.
@@ -40,7 +45,7 @@ def take_backup(ask: Ask, store: Store, wait_s: float, say: Callable[[str], None
     ends, said, pause_s = None, "", AGAIN_S
     while True:
         try:
-            return _take_once(ask, store, earlier)
+            return _take_once(ask, store, earlier, may_delete)
         except Refused as error:
             if error.kind not in PASSING:
                 raise
@@ -53,7 +58,7 @@ def take_backup(ask: Ask, store: Store, wait_s: float, say: Callable[[str], None
         pause_s = min(2 * pause_s, AGAIN_LIMIT_S)
 
 
-def _take_once(ask: Ask, store: Store, earlier: list[str]) -> Manifest:
+def _take_once(ask: Ask, store: Store, earlier: list[str], may_delete: bool) -> Manifest:
     started = time.time_ns()
     with contextlib.closing(LiveCut(ask)) as live:
         cut = live.cut
@@ -65,6 +70,8 @@ def _take_once(ask: Ask, store: Store, earlier: list[str]) -> Manifest:
             )
         missed = _missed_peers(store, earlier, cut)
         live.wait_until_spooled()
+        if may_delete:
+            delete_abandoned(store, cut.mesh, started)
         writer = BackupWriter(store, backup)
         try:
             generations = _add_partitions(live, writer)
@@ -89,6 +96,9 @@ def _take_once(ask: Ask, store: Store, earlier: list[str]) -> Manifest:
                 sections=writer.sections,
                 missing_blobs=missing_blobs,
                 expected=sorted(missed.union(with_data)),
+                untrusted=[
+                    text_id(each.peer) for each in cut.sources if not each.may_hold_replicas
+                ],
             )
             writer.finish(manifest)
         finally:
@@ -126,7 +136,7 @@ def _add_machines(live: LiveCut, writer: BackupWriter) -> None:
         writer.add(_section(TASKS, source), live.rows(source, TASKS))
         is_known = source.captured.board in boards
         writer.add(_section(BOARD, source), () if is_known else live.rows(source, BOARD))
-        if source.is_trusted:
+        if source.may_hold_replicas:
             boards.add(source.captured.board)
 
 

@@ -7,7 +7,6 @@ from mesh.backup.restore_journal import read_ledger
 from mesh.core.routing import BLOBS, BOARD, TASKS
 from protocols.blobs.naming import hashes_of, name_of
 from protocols.blobs.records import ShelvedBlob
-from protocols.errors import StorageCorrupt
 
 
 def verify(backup: Backup) -> None:
@@ -21,13 +20,10 @@ def verify(backup: Backup) -> None:
             raise backup.damaged(f"the rows of partition {partition} are out of order")
     read_ledger(backup)
     listed: set[bytes] = set()
-    try:
-        for peer in backup.manifest.peers:
-            for machine in (TASKS, BOARD, BLOBS):
-                records = backup.records(machine, peer)
-                listed.update(each.blob for each in records if isinstance(each, ShelvedBlob))
-    except StorageCorrupt as error:
-        raise backup.damaged(str(error)) from None
+    for peer in backup.manifest.peers:
+        for machine in (TASKS, BOARD, BLOBS):
+            records = backup.records(machine, peer)
+            listed.update(each.blob for each in records if isinstance(each, ShelvedBlob))
     for row in backup.blobs():
         if name_of(len(row.value), hashes_of(row.value)) == row.key:
             listed.discard(row.key)

@@ -45,6 +45,14 @@ def backup(
     chosen: Annotated[
         str | None, typer.Option("--backup", metavar="ID", help="With --verify: check this one.")
     ] = None,
+    max_age: Annotated[
+        float | None,
+        duration_option(
+            "--max-age",
+            "With --list or --verify: fail unless a backup that lacks nothing is this recent.",
+            least=1,
+        ),
+    ] = None,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -61,14 +69,16 @@ def backup(
         fail("--list and --verify take no backup: use one, without --every and --keep", USAGE)
     if chosen is not None and not should_verify:
         fail("--backup chooses the backup to check: add --verify", USAGE)
+    if max_age and (chosen or not (should_list or should_verify)):
+        fail("--max-age checks the newest backups: use --list or --verify, without --backup", USAGE)
     take = partial(_take, target, keep, timeout, folder, as_json)
     umask = os.umask(0o077)
     try:
         with on_interrupt(lambda: "stopped; an unfinished backup is never listed or restored"):
             if should_list:
-                _list(target, as_json)
+                _list(target, max_age, as_json)
             elif should_verify:
-                _verify(target, chosen, as_json)
+                _verify(target, chosen, max_age, as_json)
             elif every:
                 _repeat(take, every)
             else:
@@ -110,7 +120,7 @@ def _take(target: str, keep: int | None, wait_s: float, folder: Path | None, as_
 
     store, deleted = backup_store(target), []
     with Client(dir=folder) as client, say_if_slow(f"backing up to {target}"):
-        manifest = take_backup(client.ask, store, wait_s, say)
+        manifest = take_backup(client.ask, store, wait_s, say, may_delete=bool(keep))
     if keep:
         verify(Backup(store, manifest.backup))
         deleted = prune(store, manifest, keep)
@@ -124,11 +134,11 @@ def _take(target: str, keep: int | None, wait_s: float, folder: Path | None, as_
     _warn_of_gaps(manifest)
 
 
-def _verify(target: str, chosen: str | None, as_json: bool) -> None:
-    from mesh.backup.reader import open_backup
+def _verify(target: str, chosen: str | None, max_age: float | None, as_json: bool) -> None:
+    from mesh.backup.reader import open_backup, open_recent
     from mesh.backup.verifying import verify
 
-    found = open_backup(target, chosen)
+    found = open_recent(target, max_age) if max_age else open_backup(target, chosen)
     with say_if_slow(f"reading {found.manifest.backup}"):
         verify(found)
     if as_json:
@@ -138,9 +148,9 @@ def _verify(target: str, chosen: str | None, as_json: bool) -> None:
     _warn_of_gaps(found.manifest)
 
 
-def _list(target: str, as_json: bool) -> None:
+def _list(target: str, max_age: float | None, as_json: bool) -> None:
     from mesh.backup.format import BackupError
-    from mesh.backup.reader import Backup, backup_ids, backup_store
+    from mesh.backup.reader import Backup, backup_ids, backup_store, open_recent
 
     store, rows, errors = backup_store(target), [], []
     for each in backup_ids(store):
@@ -158,6 +168,8 @@ def _list(target: str, as_json: bool) -> None:
         say(f"{target} has no backups")
     if errors:
         fail("\n".join(errors))
+    if max_age:
+        open_recent(target, max_age)
 
 
 def _row_of(manifest: "Manifest") -> dict[str, Any]:

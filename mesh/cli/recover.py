@@ -46,6 +46,7 @@ def recover(
             "a recovery suspends the access tokens of its partitions; if you use any, repeat "
             "recent revocations, and then run `mesh token resume --all`"
         )
+        print("if the folders are older copies, repeat any `mesh revoke` that is newer than them")
     if separate := _separate(rows):
         say(
             f"the mesh is split: the partitions at {separate} were founded separately, so their "

@@ -80,10 +80,10 @@ def create_mesh(path: Path, name: str, founding: FoundingSettings = DEFAULT_FOUN
     """
     folder = MeshFolder(path)
     make_private_folder(folder.path)
-    make_private_folder(folder.path / PEERS)
     now_s = int(time.time())
     with folder.locked():
         folder.refuse_existing()  # Otherwise a root key that is kept elsewhere would be made anew.
+        make_private_folder(folder.path / PEERS)
         root_seed = load_or_create(folder.root_key, "root-key", lambda: os.urandom(32))
         root = public_of(root_seed)
         if not folder.root_public.exists():

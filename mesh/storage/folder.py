@@ -10,12 +10,13 @@
     issuer.key           signs the peers' credentials, with issuer.credential by the root
     founding             until the partitions are founded: their number, and that of replicas
     recovering           while the partitions of a copied folder are being recovered
+    restoring/           the files of a restore, while they are written
     restoring.moving/    the files of a restore, while they are moved into this folder
     migrating            while a folder of an earlier release is migrated
     before-partitions/   the journals as that release left them
     lock                 held while mesh.json changes
     peers/<name>/        peer.key credential journal.db lock pid peer.log events.jsonl recording/
-                         blobs/ revoked partitions.db
+                         blobs/ revoked partitions.db known-peers
 
 Sockets live in a short folder per user and mesh, outside: their paths are limited. Where
 nothing else can be written they are in ``run/``.
@@ -128,6 +129,7 @@ class MeshFolder:
         self.founding = self.path / "founding"
         self.recovering = self.path / "recovering"
         self.migrating = self.path / "migrating"
+        self.restoring = self.path / "restoring"
         self.restored = self.path / "restoring.moving"
         self.backup = self.path / "before-partitions"
         self.roots = self.path / "roots"
@@ -177,7 +179,7 @@ class MeshFolder:
 
     def refuse_existing(self) -> None:
         """Raise `ConfigurationError` if a mesh, or part of a restored one, is in this folder."""
-        if self.is_half_restored():
+        if self.is_half_restored() or (self.restoring.exists() and not self.exists()):
             raise ConfigurationError(
                 f"{self.path} holds an unfinished restore: run `mesh restore` again, or choose "
                 "another folder by --dir"

@@ -194,9 +194,9 @@ class Gossip:
         """The names of the members in the journal, including those that stopped in good order."""
         return self._contacts.names()
 
-    def drained(self) -> list[bytes]:
-        """The latest peers that were drained. Some may have come back since."""
-        return [each.peer for each in self._drains.entries]
+    def drained(self) -> dict[bytes, int]:
+        """The latest peers that were drained, and in which boot. Some may have come back since."""
+        return {each.peer: each.boot for each in self._drains.entries}
 
     def unmet(self) -> tuple[KnownDoor, ...]:
         """Whom this peer knew before its start, or was told of, and has not met since."""

@@ -7,8 +7,8 @@ import pytest
 from mesh.archive.stores import Folder
 from mesh.backup import format as layout
 from mesh.backup.format import BackupError, Manifest
-from mesh.backup.pruning import prune
-from mesh.backup.reader import backup_ids, open_backup
+from mesh.backup.pruning import delete_abandoned, prune
+from mesh.backup.reader import backup_ids, open_backup, open_recent
 from mesh.backup.verifying import verify
 from mesh.backup.writer import BackupWriter, backup_id
 from mesh.core.records import encode_entries
@@ -107,6 +107,7 @@ def test_pruning_spares_other_meshes_running_backups_and_the_last_whole_one(tmp_
     old, whole = written(tmp_path, 2), written(tmp_path, 3)
     _, running = begun(tmp_path, 29)
     partial, *newest = [written(tmp_path, hour, absent=["bert"]) for hour in (30, 31, 32)]
+    delete_abandoned(store, MESH, newest[-1].started_wall_ns)
     assert prune(store, newest[-1], 2) == [old.backup, partial.backup]
     with pytest.raises(BackupError, match="were deleted"):
         too_slow.finish(its_manifest)
@@ -121,5 +122,30 @@ def test_a_damaged_backup_goes_away_as_its_error_says(tmp_path) -> None:
     with pytest.raises(BackupError, match=f"To discard it, delete {name}"):
         open_backup(str(tmp_path))
     store.delete(name)
-    prune(store, newest := written(tmp_path, 25), 1)
+    delete_abandoned(store, MESH, (newest := written(tmp_path, 25)).started_wall_ns)
     assert all(part.startswith(newest.backup) for part in store.names("data"))
+
+
+def test_a_damaged_manifest_is_pruned_in_its_turn_and_a_newer_format_never(tmp_path) -> None:
+    store, foreign = Folder(tmp_path), written(tmp_path, mesh=b"x" * 32)
+    newer, damaged = written(tmp_path, 1), written(tmp_path, 2)
+    for each, text in ((foreign, "{"), (damaged, "{"), (newer, '{"format": 2}')):
+        (tmp_path / layout.manifest_name(each.backup)).write_text(text)
+    assert prune(store, written(tmp_path, 3), 2) == []
+    assert prune(store, written(tmp_path, 4), 2) == [damaged.backup]
+    assert not list(tmp_path.glob(f"*/{damaged.backup}*"))
+
+
+def test_only_a_recent_backup_that_lacks_nothing_is_good_enough(tmp_path, monkeypatch) -> None:
+    target, partial = str(tmp_path), written(tmp_path, 2, absent=["bert"])
+    monkeypatch.setattr("time.time", lambda: partial.started_wall_ns / 1e9)
+    with pytest.raises(BackupError, match="has no backup that lacks nothing"):
+        open_recent(target, 3600)
+    whole = written(tmp_path)
+    (tmp_path / layout.manifest_name(written(tmp_path, 1).backup)).write_text("{")
+    assert open_recent(target, 7201).manifest == whole
+    with pytest.raises(BackupError, match="too old"):
+        open_recent(target, 7199)
+    written(tmp_path, 100)
+    with pytest.raises(BackupError, match="from the future"):
+        open_recent(target, 7201)

@@ -12,22 +12,25 @@ from mesh.backup import format as layout
 from mesh.backup import restore_journal
 from mesh.backup.format import BackupError, Manifest
 from mesh.backup.reader import backup_store, open_backup
-from mesh.backup.restore import STAGING, Restore
+from mesh.backup.restore import Restore
 from mesh.backup.restore_board import OldBoard
+from mesh.backup.verifying import verify
 from mesh.backup.writer import BackupWriter, backup_id
 from mesh.core.records import encode_entries
 from mesh.core.routing import BLOBS, BOARD, TASKS
 from mesh.storage import authorities
 from mesh.storage.authority import create_mesh
 from mesh.testing import local_mesh
-from protocols.blackboard.records import SegmentKept, WriterKnown
+from protocols.blackboard.records import FloorKept, SegmentKept, WriterKnown
 from protocols.errors import ConfigurationError
-from protocols.identity import peer_of_text, text_id
+from protocols.identity import text_id
 from protocols.partitions.store import Row
+from protocols.tasks.records import SpecRecorded, TasksErasedRecorded, TasksKept
 from protocols.versions import NEWEST_VERSION
 from simulations.keyrings import real_keyrings
 from simulations.replica_disks import image_of, replicas_in
 from simulations.world import World
+from tests.backup.test_backup_files import SECTIONS, begun
 from tests.processes.agents import bank
 from tests.processes.rig import LocalMesh, finish, start_cli
 from tests.tokens.rig import TokenMesh
@@ -130,8 +133,9 @@ def test_a_peer_goes_on_with_what_both_sides_of_a_split_had(saved, tmp_path):
 def test_only_what_the_old_mesh_signed_is_signed_again(saved):
     backup = open_backup(str(saved.source))
     records = list(restore_journal.records_of(backup, BOARD))
-    assert OldBoard(peer_of_text(backup.manifest.mesh), records).rejected == 0
-    foreign = OldBoard(bytes(32), records)
+    assert OldBoard(backup).rejected == 0
+    backup.manifest = replace(backup.manifest, mesh=text_id(bytes(32)))
+    foreign = OldBoard(backup)
     assert foreign.count_keys() == 0
     assert foreign.rejected == sum(isinstance(r, WriterKnown | SegmentKept) for r in records)
 
@@ -152,7 +156,9 @@ def test_a_damaged_backup_leaves_no_mesh_and_the_folder_can_be_used_again(saved,
     with pytest.raises(BackupError, match="wrong hash"):
         Restore(open_backup(str(copy)), False).into(new, "new", "anna", [])
     assert [each.name for each in new.iterdir()] == ["lock"]
-    create_mesh(new / STAGING, "left by a restore that was killed")
+    create_mesh(new / "restoring", "left by a restore that was killed")
+    with pytest.raises(ConfigurationError, match="unfinished restore"):
+        create_mesh(new, "an empty mesh that would be taken for the restored one")
     saved.restore().into(new, "new", "anna", [])
     assert LocalMesh(new).folder.read().name == "new"
 
@@ -206,3 +212,51 @@ def test_a_restore_that_stops_while_it_moves_its_files_can_be_repeated(
 
 def test_the_report_names_the_blobs_that_the_backup_lacks(saved):
     assert saved.restore(missing_blobs=["ab"]).rehearse()["missing_blobs"] == ["ab"]
+
+
+@pytest.mark.slow
+def test_a_stale_peer_brings_back_no_key_whose_tombstone_is_gone(tmp_path, monkeypatch):
+    monkeypatch.setattr(local_mesh, "World", partial(World, keyrings=real_keyrings))
+    with TokenMesh(agents=bank.agent, seed=1) as mesh:
+        board, stale = mesh.connect("peer-1").board, mesh.world.peers[2].core.board
+        board.put_many({"kept": 1, "deleted": 2})
+        mesh.run(2)
+        before = list(stale.export())
+        board.delete("deleted")
+        mesh.run(40)
+        assert any(isinstance(each, FloorKept) for each in stale.export())
+        monkeypatch.setattr(stale, "export", lambda: before)
+        back_up(mesh, tmp_path)
+    backup = open_backup(str(tmp_path))
+
+    def keys(**changes):
+        backup.manifest = replace(backup.manifest, **changes)
+        return Restore(backup, False).rehearse()["board_keys"]
+
+    assert keys() == 1
+    assert keys(absent=list("abcd")) == 1
+    assert keys(untrusted=list(backup.manifest.peers)[:2]) == 2, "two of seven may be lying"
+    assert keys(absent=[]) == 1
+
+
+def test_an_untrusted_peer_brings_only_tasks_of_its_own(saved, tmp_path):
+    honest = restore_journal.LocalStores(open_backup(str(saved.source)))
+    spec = next(each.spec for each in honest.records() if isinstance(each, SpecRecorded))
+    task = honest.tasks[saved.alone.id]
+    own = replace(task, accepted=replace(task.accepted, task="own"))
+    forged = replace(task, envelope=replace(task.envelope, parent="own", depth=2**50))
+    lies = [
+        SpecRecorded(replace(spec, input_schema=b"{}")),
+        TasksErasedRecorded((saved.alone.id,)),
+        TasksKept((own, forged)),
+    ]
+    liar, anna, sections = text_id(b"l" * 32), text_id(b"a" * 32), dict(SECTIONS)
+    for peer, records in ((liar, lies), (anna, honest.records())):
+        rows = [Row(b"", encode_entries([(TASKS, each)])) for each in records]
+        sections |= {f"tasks/{peer}": rows, f"board/{peer}": [], f"blobs/{peer}": []}
+    sections[f"tasks/{liar}"].append(Row(b"", b"not a record"))
+    writer, manifest = begun(tmp_path, sections=sections)
+    writer.finish(replace(manifest, peers={liar: "liar", anna: "anna"}, untrusted=[liar]))
+    verify(backup := open_backup(str(tmp_path)))
+    honest.tasks["own"] = own
+    assert list(restore_journal.LocalStores(backup).records()) == list(honest.records())

@@ -2,6 +2,7 @@
 
 import contextlib
 import itertools
+import random
 import shutil
 import threading
 from concurrent.futures import ThreadPoolExecutor
@@ -9,7 +10,13 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from mesh.client import Client, Refused
+from mesh.core.records import encode_entries
+from mesh.core.routing import GOSSIP
+from mesh.storage.journal import Journal
+from protocols.gossip.records import AcquaintanceLost
+from protocols.identity import peer_of_text
 from tests.processes import fleet
+from tests.processes.mounts import python, require_mounts, start_on_small_disk
 from tests.processes.rig import AGENTS, RUNNING, LocalMesh, local_mesh, until
 
 BANK = str(AGENTS / "bank.py")
@@ -166,3 +173,83 @@ def test_fencing_tokens_also_grow_when_a_copy_of_the_folder_is_put_back(tmp_path
         copy.rename(mesh.path)
         assert "mesh revoke" in mesh.cli("up", "--detach").err
         assert fencing_token(mesh) > last
+
+
+def joined(new, inviter, *options):
+    new.cli("join", inviter.cli("invite", *options).row["token"], "--name", new.path.name)
+    new.up()
+    until(lambda: new.state_of("peer-1", new.path.name) == "alive", "the newcomer to be a member")
+    return new.folder.peer(new.path.name).id
+
+
+def test_the_manual_shuts_out_a_peer_whose_revocation_a_copied_folder_lacks(tmp_path, host):
+    bert, new, source = host("bert"), host("new"), str(tmp_path / "backups")
+    with local_mesh(tmp_path, 1) as mesh:
+        stolen = joined(bert, mesh, "--no-replicas")
+        mesh.cli("board", "put", "greeting", "hello")
+        bert.down()
+        mesh.down()
+        copy = shutil.copytree(mesh.path, tmp_path / "copy", symlinks=True)
+        mesh.up()
+        mesh.cli("revoke", stolen)
+        mesh.down()
+        shutil.rmtree(mesh.path)
+        copy.rename(mesh.path)
+        mesh.up()
+        bert.up()
+        until(lambda: mesh.state_of("bert", "peer-1") == "alive", "the revoked peer to be back")
+
+        mesh.cli("backup", source)
+        new.cli("restore", source, "--name", "peer-1")
+        new.up()
+        assert new.cli("board", "get", "greeting").row["value"] == "hello"
+        door = new.door("peer-1").removeprefix("tcp://")
+        assert bert.cli("connect", door, expect=None, timeout_s=60).status
+        assert new.status("peer-1")["members"] == []
+
+        mesh.cli("revoke", stolen)
+        until(lambda: mesh.status("peer-1")["members"] == [], "the repeated revocation")
+
+
+def test_a_first_backup_at_a_new_host_misses_a_host_that_gossip_has_forgotten(tmp_path, host):
+    bert, carl = host("bert"), host("carl")
+    with local_mesh(tmp_path, 1) as mesh:
+        lost = joined(bert, mesh, "--no-replicas")
+        bert.down()
+        mesh.down()
+        ids = map(peer_of_text, (mesh.folder.read().mesh, mesh.folder.peer("peer-1").id))
+        after_half_an_hour = encode_entries([(GOSSIP, AcquaintanceLost(peer_of_text(lost)))])
+        with contextlib.closing(
+            Journal(mesh.folder.peer_folder("peer-1").journal, *ids)
+        ) as journal:
+            journal.checkpoint([*journal.read(), after_half_an_hour])
+        mesh.up()
+        joined(carl, mesh)
+        target = str(tmp_path / "backups")
+        assert carl.cli("backup", target).row["absent"] == [lost]
+        carl.cli("backup", target, "--list", "--max-age", "1h", expect=1)
+        mesh.cli("revoke", lost)
+        whole = mesh.cli("backup", target).row["backup"]
+        assert carl.cli("backup", target, "--verify", "--max-age", "1h").row["backup"] == whole
+
+
+@pytest.mark.mounts
+def test_a_full_disk_fails_a_backup_or_a_restore_and_leaves_no_files(tmp_path):
+    require_mounts(tmp_path)
+
+    def fails_on(disk, size, *words):
+        disk.mkdir()
+        process = start_on_small_disk(disk, size, python("-m", "mesh.cli", *map(str, words)))
+        _, said = process.communicate(timeout=120)
+        assert process.returncode in (1, 2), said
+        assert "space" in said
+        assert "Traceback" not in said
+        assert {each.name for each in disk.rglob("*") if each.is_file()} <= {"lock"}
+
+    source, small = tmp_path / "backups", tmp_path / "small"
+    with local_mesh(tmp_path, 1) as mesh, mesh.client() as client:
+        client.blobs.put(random.Random(0).randbytes(3 << 20))
+        fails_on(small, "2m", "backup", small, "--dir", mesh.path)
+        mesh.cli("backup", str(source))
+    for size in ("64k", "2m"):
+        fails_on(tmp_path / size, size, "restore", source, "--dir", tmp_path / size)

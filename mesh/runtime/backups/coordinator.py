@@ -14,6 +14,7 @@ import trio
 from mesh.core.peer import PeerCore
 from mesh.local.replication import named
 from mesh.runtime.backups.descriptions import NO_ANSWER, Captured, Cut, Source
+from mesh.runtime.backups.known_peers import not_departed
 from mesh.runtime.backups.source import require_right
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
@@ -96,7 +97,8 @@ class BackupCoordinator:
         except BaseException:
             self._tell_all(cut, "end")
             raise
-        away = absentees(core).union(core.gossip.alive()).difference(peers)
+        known = [not_departed(core, each.captured.known) for each in sources]
+        away = absentees(core).union(core.gossip.alive(), *known).difference(peers)
         absent = {text_id(peer): self._name_of(peer) for peer in away}
         gone = sorted(map(text_id, departed(core)))
         return Cut(cut, self._mesh, core.partitions.replication, sources, absent, gone)
@@ -105,8 +107,8 @@ class BackupCoordinator:
         captured = self._decoded(peer, body, Captured)
         has_right = bool(self._core.gossip.may_hold_replicas(peer))
         if not has_right:
-            captured = msgspec.structs.replace(captured, generations=[], mesh_version=0)
-        return Source(peer, self._name_of(peer), has_right or is_elector, captured)
+            captured = msgspec.structs.replace(captured, generations=[], mesh_version=0, known={})
+        return Source(peer, self._name_of(peer), has_right or is_elector, captured, has_right)
 
     def _require_one_leader_each(self, sources: list[Source]) -> None:
         count = self._core.partitions.count

@@ -2,6 +2,10 @@
 
 import msgspec
 
+from protocols.wire import PeerIdField
+
+Boots = dict[PeerIdField, int]
+"""Peers, each with the number of the boot in which it was last seen."""
 LEDGER = "ledger"
 NO_ANSWER = "NoAnswer"
 """The refusal for a request or a reply that was lost."""
@@ -15,13 +19,15 @@ class Captured(msgspec.Struct, frozen=True):
     Attributes:
         generations: The partitions that it leads, each with its generation.
         ledger: The epoch and the height of its copy of the electors' log.
-        board: A hash that is equal for peers that have seen the same writes to the blackboard.
+        board: A hash that is equal for peers that have the same blackboard.
+        known: The peers that it has met and that may have data, however long ago that was.
     """
 
     generations: list[tuple[int, int]]
     ledger: tuple[int, int]
     board: bytes
     mesh_version: int
+    known: Boots = {}
 
 
 class Source(msgspec.Struct, frozen=True):
@@ -31,6 +37,7 @@ class Source(msgspec.Struct, frozen=True):
     name: str
     is_trusted: bool
     captured: Captured
+    may_hold_replicas: bool = True
 
 
 class Cut(msgspec.Struct, frozen=True):

@@ -7,6 +7,7 @@ import msgspec
 import trio
 
 from mesh.core.peer import PeerCore
+from mesh.runtime.backups.known_peers import KnownPeers
 from mesh.runtime.backups.spool import FAILED, FOLDER, Spool, refusal_of
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.leaders import LeaderClient
@@ -22,6 +23,7 @@ from protocols.backups import (
     SendBackup,
 )
 from protocols.errors import MeshError, Refused
+from protocols.signals import MemberUp
 from protocols.wire import TEXT_LIMIT, encode
 
 SPOOLS_LIMIT = 2
@@ -45,7 +47,7 @@ def require_right(core: PeerCore, peer: bytes) -> None:
 class BackupSource:
     """This peer's side of the backups that any peer coordinates."""
 
-    hears = (BackupReceived,)
+    hears = (BackupReceived, MemberUp)
 
     def __init__(
         self,
@@ -60,6 +62,7 @@ class BackupSource:
         self._place = place
         self._store = store
         self._leaders = leaders
+        self._known = KnownPeers(core, place.path)
         self._spools: dict[int, tuple[Spool, trio.CancelScope]] = {}
         self._arrive, self._waiting = trio.open_memory_channel[tuple[bytes, BackupRequest]](
             WAITING_LIMIT
@@ -67,7 +70,9 @@ class BackupSource:
 
     def notify(self, event: msgspec.Struct) -> None:
         """Take an event of the core."""
-        if isinstance(event, BackupReceived) and isinstance(event.message, BackupRequest):
+        if isinstance(event, MemberUp):
+            self._known.member_up()
+        elif isinstance(event, BackupReceived) and isinstance(event.message, BackupRequest):
             with contextlib.suppress(trio.WouldBlock):
                 self._arrive.send_nowait((event.peer, event.message))
 
@@ -75,6 +80,7 @@ class BackupSource:
         """Delete what a killed process has left, and answer requests until cancelled."""
         shutil.rmtree(self._place.path / FOLDER, ignore_errors=True)
         async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._known.run)
             async for peer, request in self._waiting:
                 try:
                     require_right(self._core, peer)
@@ -90,7 +96,8 @@ class BackupSource:
             case "members":
                 return encode(self._core.gossip.alive())
             case "capture":
-                return encode(self._capture(request.cut, nursery).captured)
+                captured = self._capture(request.cut, nursery).captured
+                return encode(msgspec.structs.replace(captured, known=self._known.refresh()))
             case "release":
                 self._driver.submit(ReleaseMessages(request.cut))
             case "status":

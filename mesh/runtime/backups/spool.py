@@ -52,11 +52,11 @@ class Spool:
         self._failure: Refused | None = None
         self._led = _led_rows(core)
         routes = [route for each in self._led if (route := core.partitions.route(each))]
-        roll = core.log.electorate
+        roll, board = core.log.electorate, core.board.digest()
         self.captured = Captured(
             [(route.partition, route.generation.number) for route in routes],
             (roll.epoch if roll else 0, core.log.height),
-            hashlib.sha256(encode(sorted(core.board.prefixes().items()))).digest(),
+            hashlib.sha256(encode((board.vector, board.floor, board.live, board.ending))).digest(),
             core.version.number,
         )
         with contextlib.ExitStack() as opened:

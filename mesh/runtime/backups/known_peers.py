@@ -1,0 +1,70 @@
+"""Remembers on disk every peer that may have data, so that a backup can name those that it lacks.
+
+Gossip forgets a peer after half an hour. Here it stays until it is revoked, or is drained in the
+last boot in which it was seen or in a later one.
+"""
+
+import contextlib
+from pathlib import Path
+
+import msgspec
+import trio
+
+from mesh.core.peer import PeerCore
+from mesh.runtime.backups.descriptions import Boots
+from mesh.storage.files import write_atomically
+from protocols.errors import ConfigurationError
+from protocols.tasks.replication.tables import UNREADABLE
+from protocols.wire import encode
+
+FILE = "known-peers"
+KNOWN_LIMIT = 4096
+"""The most peers that are remembered. Those that were met first make room."""
+
+
+class KnownPeers:
+    """The peers that this one has met. A bad file stops nothing, because each peer has its own."""
+
+    def __init__(self, core: PeerCore, place: Path) -> None:
+        self._core = core
+        self._path = place / FILE
+        self._stored: Boots = {}
+        with contextlib.suppress(OSError, *UNREADABLE):
+            self._stored = msgspec.msgpack.decode(self._path.read_bytes(), type=Boots)
+        self._boots = self._stored
+        self._has_changed = trio.Event()
+
+    def refresh(self) -> Boots:
+        """Add the peers that gossip knows now, and return all that have not departed."""
+        gossip = self._core.gossip
+        boots = {
+            peer: self._boots.get(peer, 0) for peer in (*self._boots, *gossip.remembered_names())
+        }
+        records = filter(None, (gossip.record_of(each.peer) for each in gossip.members()))
+        boots |= {record.peer: record.boot for record in records}
+        self._boots = dict(list(not_departed(self._core, boots).items())[-KNOWN_LIMIT:])
+        return self._boots
+
+    def member_up(self) -> None:
+        """Have the file brought up to date."""
+        self._has_changed.set()
+
+    async def run(self) -> None:
+        """Store each change, until cancelled."""
+        while True:
+            self._has_changed = trio.Event()
+            if (boots := self.refresh()) != self._stored:
+                with contextlib.suppress(ConfigurationError, OSError):
+                    await trio.to_thread.run_sync(write_atomically, self._path, encode(boots))
+                    self._stored = boots
+            await self._has_changed.wait()
+
+
+def not_departed(core: PeerCore, boots: Boots) -> Boots:
+    """Leave out the peers that were revoked, or were drained and have not been seen since."""
+    drained = core.gossip.drained()
+    return {
+        peer: boot
+        for peer, boot in boots.items()
+        if peer not in core.trust.outcasts and boot > drained.get(peer, -1)
+    }
