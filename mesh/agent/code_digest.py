@@ -5,7 +5,7 @@ import hashlib
 import sys
 from pathlib import Path
 
-from mesh.agent.loading import import_folder, split_target
+from mesh.local.agent_files import import_folder, split_target
 
 DIGEST_BYTES = 6
 INSTALLED = ("site-packages", "dist-packages")

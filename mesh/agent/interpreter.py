@@ -11,7 +11,7 @@ import sys
 from pathlib import Path
 from typing import NoReturn
 
-from mesh.agent.loading import BadAgentFile, split_target
+from mesh.local.agent_files import BadAgentFile, split_target
 from mesh.local.messages import PROTOCOL
 
 BOOT = Path(__file__).with_name("boot.py")

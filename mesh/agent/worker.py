@@ -20,7 +20,7 @@ import time
 import traceback
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
@@ -28,18 +28,17 @@ from mesh.agent import interpreter, process
 from mesh.agent.agent import Agent, Loop, Skill
 from mesh.agent.asking import Asking
 from mesh.agent.blocked_replays import BlockedReplays
-from mesh.agent.children import Children
 from mesh.agent.code_digest import code_digest
 from mesh.agent.context import Context
 from mesh.agent.coroutines import CoroutineRunner
 from mesh.agent.inbox import Inbox
-from mesh.agent.loading import BadAgentFile, load_agents, split_target
+from mesh.agent.loading import load_agents
 from mesh.agent.loop import LoopHost
 from mesh.agent.outbox import Sender
 from mesh.agent.outcome import Cancelled
-from mesh.agent.parking import Parking
 from mesh.agent.threads import ThreadRunner
 from mesh.agent.vault import vault
+from mesh.local.agent_files import BadAgentFile, split_target
 from mesh.local.messages import (
     Accepted,
     Answer,
@@ -63,16 +62,16 @@ from mesh.local.messages import (
     Welcome,
 )
 from mesh.local.slots import Refuse, host_here
+from mesh.local.worker_command import EXIT_BAD_AGENT, EXIT_REFUSED, INHERITED
+
+if TYPE_CHECKING:
+    # These import anyio, which a process whose handlers never wait for the mesh does without.
+    from mesh.agent.children import Children
+    from mesh.agent.parking import Parking
 
 T = TypeVar("T")
 Runner = ThreadRunner | CoroutineRunner
 
-EXIT_BAD_AGENT = 3
-"""An agent file cannot be used; starting the worker again cannot help."""
-EXIT_REFUSED = 4
-"""The peer would not have this worker."""
-INHERITED = "fd:"
-"""Starts a socket's address if it is the number of a descriptor that is connected already."""
 WAITING_S = 1.0
 """A coroutine job is reported to the peer, this often, once it has waited at least this long."""
 
@@ -193,9 +192,11 @@ class Worker:
         self._outbox.send(message)
 
     @property
-    def children(self) -> Children:
+    def children(self) -> "Children":
         """The children of this process; on the loop only."""
         if self._children is None:
+            from mesh.agent.children import Children
+
             self._children = Children(self._send_request, self._loop.make_event)
         return self._children
 
@@ -204,9 +205,11 @@ class Worker:
         """Whether this is the loop's thread."""
         return self._loop.runs_here
 
-    def parking(self, job: int) -> Parking:
+    def parking(self, job: int) -> "Parking":
         """Where a job stands with its slot; on the loop only."""
         if job not in self._parkings:
+            from mesh.agent.parking import Parking
+
             runner = self._runner_of[job]
             self._parkings[job] = Parking(
                 job, self._outbox.send, runner.slot_changed, self._loop.make_event

@@ -141,14 +141,14 @@ def _watch(folder: Any, names: list[str], file: Path | None, as_json: bool) -> N
 
 
 def _files(entry: "PeerEntry") -> list[Path]:
-    from mesh.agent.loading import split_target
+    from mesh.local.agent_files import split_target
 
     return [split_target(target)[0] for target in entry.agents]
 
 
 def _meant(said: Path) -> Path:
     """The one file that a file or a module is."""
-    from mesh.agent.loading import BadAgentFile, split_target, targets_of
+    from mesh.local.agent_files import BadAgentFile, split_target, targets_of
 
     try:
         found = targets_of(str(said))

@@ -83,9 +83,8 @@ def worker(
     """Run agents for a mesh without becoming a peer. It opens no port, and stores nothing."""
     import gc
 
-    from mesh.agent.loading import BadAgentFile, resolved_target, targets_of
-    from mesh.agent.vault import name_sources
     from mesh.cli.settings import checked_secrets
+    from mesh.local.agent_files import BadAgentFile, resolved_target, targets_of
     from mesh.local.exit_statuses import NEEDS_REPAIR
     from mesh.runtime.access.worker_token import read_token
     from mesh.runtime.remote.handlers import HandlerProcess
@@ -93,7 +92,10 @@ def worker(
 
     name = _checked_name(name)
     doors, options = addresses_of(connect or [], "--connect"), _handlers_options(slots, labels)
-    name_sources(checked_secrets(secrets) if secrets else "")
+    if secrets:
+        from mesh.agent.vault import name_sources
+
+        name_sources(checked_secrets(secrets))
     reporter = _Reporter(name, ready_file, as_json)
     try:
         read = read_token(_token_text(token))
@@ -112,7 +114,7 @@ def worker(
 
 
 def _checked_name(name: str | None) -> str:
-    from mesh.runtime.remote.wire import NAME_PATTERN
+    from mesh.runtime.transport.worker_frames import NAME_PATTERN
 
     if name is None:
         host = re.sub(r"[^A-Za-z0-9-]", "", os.uname().nodename.partition(".")[0]).strip("-")

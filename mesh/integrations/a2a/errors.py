@@ -1,7 +1,7 @@
 """The errors of calls to A2A agents. A failed task has the class's name as its error kind."""
 
-from mesh.agent.loading import BadAgentFile
 from mesh.agent.outcome import NoRetry
+from mesh.local.agent_files import BadAgentFile
 from mesh.local.errors import MeshError
 
 

@@ -22,6 +22,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from mesh.local.agent_files import BadAgentFile, targets_of
 from mesh.local.ask import NoAnswer, QuestionRefused, ask
 from mesh.local.discovery import PeerEntry
 from mesh.storage.files import make_private_folder, refusing_unwritable
@@ -161,13 +162,11 @@ def _shared(peers: Sequence[PeerEntry]) -> dict[str, Any]:
 def place_agents(agents: Sequence[str], names: Sequence[str]) -> dict[str, list[str]]:
     """Which peer runs which agent files: ``FILE`` everywhere, ``FILE@NAME,NAME`` there.
 
-    A folder or a module stands for its files; see `mesh.agent.loading.targets_of`.
+    A folder or a module stands for its files; see `mesh.local.agent_files.targets_of`.
 
     Raises:
         ConfigurationError: no such file, or no such peer.
     """
-    from mesh.agent.loading import BadAgentFile, targets_of  # who names none need not wait for it
-
     placed: dict[str, list[str]] = {name: [] for name in names}
     for text in agents:
         file, at, where = text.rpartition("@")

@@ -37,7 +37,10 @@ from mesh.core.settings import CoreSettings
 from mesh.local.discovery import running_pid
 from mesh.runtime import probe
 from mesh.runtime.installed import installed_version
+from mesh.runtime.process.launcher import PROBE
 from mesh.runtime.process.peer import run_peer
+from mesh.runtime.workers.forked_worker import preload_workers
+from mesh.storage.folder import MeshFolder
 from protocols.credentials import NO_CURVE, Credential, encode_chain, issue
 from protocols.identity import SIGNATURE_BYTES, Ed25519Keyring
 from protocols.machine import Now
@@ -130,6 +133,8 @@ def _detach(log: Path) -> None:
 def start(folder: Path, names: list[str]) -> dict[str, int]:
     """Forks one peer per name; each child never returns. Gives the pids."""
     pids: dict[str, int] = {}
+    if any(set(entry.agents) - {PROBE} for entry in MeshFolder(folder).peers()):
+        preload_workers()
     calm_collector()
     sys.stdout.flush()
     for name in names:

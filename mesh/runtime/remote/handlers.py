@@ -15,9 +15,9 @@ from pathlib import Path
 
 import msgspec
 
-from mesh.agent.worker import INHERITED
 from mesh.local.codec import LENGTH_BYTES, RECEIVE_BYTES, ProtocolError
 from mesh.local.messages import MESSAGE_LIMIT, Ended, JobEnd
+from mesh.local.worker_command import INHERITED
 from mesh.runtime.workers.forked_worker import command, fork_connected
 from mesh.runtime.workers.lifeline import lifeline
 

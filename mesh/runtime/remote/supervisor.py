@@ -16,9 +16,9 @@ from typing import Any, Protocol
 
 import zmq
 
-from mesh.agent.worker import EXIT_BAD_AGENT
 from mesh.local.codec import ProtocolError, pack
 from mesh.local.messages import Goodbye, Ping
+from mesh.local.worker_command import EXIT_BAD_AGENT
 from mesh.runtime.remote.dialling import Dialler
 from mesh.runtime.remote.handlers import HandlerProcess
 from mesh.runtime.remote.link import Link, LinkLost, now

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.runtime.transport.worker_frames import WORKER_MARK
+from mesh.runtime.transport.worker_frames import NAME_PATTERN, WORKER_MARK
 from protocols.wire import Signed
 
 VERSION = 1
@@ -21,7 +21,6 @@ SILENT_BEATS = 15
 """A peer gives a worker up after this many periods without a message, so after `LEASE_S`."""
 PEERS_LIMIT = 64
 STATEMENTS_PER_FRAME = 128
-NAME_PATTERN = r"\A[A-Za-z0-9][A-Za-z0-9._-]{0,127}\Z"
 
 Key = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
 Door = tuple[Annotated[str, msgspec.Meta(max_length=256)], Key]

@@ -5,6 +5,8 @@ from typing import Protocol
 
 WORKER_MARK = b"W"
 """The first byte of a worker's frame. A peer's frame starts with a MessagePack array."""
+NAME_PATTERN = r"\A[A-Za-z0-9][A-Za-z0-9._-]{0,127}\Z"
+"""The names that workers may give themselves."""
 KEY_QUESTION = b"\xffkey?"
 """Asks for the port's CURVE key. ZeroMQ takes it for half a greeting, and waits for the rest."""
 SIGNATURE_BYTES = 10

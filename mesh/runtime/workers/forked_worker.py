@@ -10,8 +10,8 @@ and where a module of the agent's has the name of one that is imported here, it 
 interpreter after all.
 """
 
-import ctypes
 import gc
+import importlib
 import os
 import sys
 import threading
@@ -22,9 +22,8 @@ from typing import NoReturn
 
 import msgspec
 
-from mesh.agent import worker
-from mesh.agent.loading import names_beside
-from mesh.agent.process import leave
+from mesh.local.agent_files import names_beside
+from mesh.local.worker_command import MODULE
 
 PEERS_OWN = ("protocols", "structlog", "mesh.core", "mesh.runtime", "mesh.storage")
 """Imported anew by whoever wants them."""
@@ -52,7 +51,7 @@ def arguments_of(socket: Path, parent: int, target: str) -> list[str]:
 
 def command(arguments: list[str]) -> list[str]:
     """How a worker is started as a new process of this interpreter."""
-    return [sys.executable, "-P", "-m", worker.__name__, *arguments]
+    return [sys.executable, "-P", "-m", MODULE, *arguments]
 
 
 class ForkedWorker:
@@ -95,8 +94,16 @@ class ForkedWorker:
         return os.waitstatus_to_exitcode(os.waitpid(self.pid, 0)[1])
 
 
+def preload_workers() -> None:
+    """Import what workers need, so that all those forked afterwards share it."""
+    for module in (MODULE, "mesh.agent.parking"):
+        importlib.import_module(module)
+
+
 def fork_workers(count: int) -> list[ForkedWorker]:
     """So many workers, or fewer where they cannot be forked."""
+    if count:
+        preload_workers()
     forked: list[ForkedWorker] = []
     if _may_fork():
         try:
@@ -108,9 +115,15 @@ def fork_workers(count: int) -> list[ForkedWorker]:
 
 
 def fork_connected(descriptor: int, arguments: list[str], targets: Sequence[str]) -> int:
-    """Fork a worker that has a connected socket. Return its pid, or 0 where forks are not safe."""
+    """Fork a worker that has a connected socket. Return its pid, or 0 where forks are not safe.
+
+    It imports the API for agents itself, because the supervisor that forks it has no use for that.
+    """
 
     def work() -> None:
+        from mesh.agent import worker
+
+        gc.freeze()
         with open(os.devnull, "rb") as null:
             os.dup2(null.fileno(), 0)
         os.dup2(2, 1)
@@ -154,10 +167,17 @@ def _live(kept: int, work: Callable[[], None]) -> NoReturn:
     except BaseException:  # noqa: BLE001  # nothing may return into the peer's code
         traceback.print_exc()
     finally:
-        leave(status)
+        try:
+            from mesh.agent.process import leave
+
+            leave(status)
+        finally:
+            os._exit(status)  # The import itself may be what has failed.
 
 
 def _work(order: _Order, parent: int) -> None:
+    from mesh.agent import worker
+
     null = os.open(os.devnull, os.O_RDONLY)
     log = os.open(order.log, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o600)
     for number, file in enumerate((null, log, log)):
@@ -178,6 +198,7 @@ def _become_worker(arguments: list[str], targets: Sequence[str], serve: Callable
     forgotten = [sys.modules.pop(name) for name in tuple(sys.modules) if _is_peers_own(name)]
     gc.set_threshold(COLLECT_AFTER)
     forgotten.append(sys.modules["__main__"])
+    worker = sys.modules[MODULE]
     sys.modules["__main__"] = worker  # what `multiprocessing` imports in its children
     sys.argv = [str(worker.__file__), *arguments]
     serve()
@@ -190,6 +211,8 @@ def _is_peers_own(module: str) -> bool:
 
 def _show_as(words: list[str]) -> None:
     """Has ``ps`` show this command line, as far as it fits into the peer's, which is longer."""
+    import ctypes
+
     try:
         fields = Path("/proc/self/stat").read_bytes().rpartition(b")")[2].split()
     except OSError:

@@ -1,0 +1,9 @@
+"""What a worker process and the process that starts it agree on."""
+
+MODULE = "mesh.agent.worker"
+EXIT_BAD_AGENT = 3
+"""An agent file cannot be used; starting the worker again cannot help."""
+EXIT_REFUSED = 4
+"""The peer would not have this worker."""
+INHERITED = "fd:"
+"""Starts a socket's address if it is the number of a descriptor that is connected already."""
