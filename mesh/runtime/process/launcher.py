@@ -321,7 +321,8 @@ def stop(folder: MeshFolder, names: Sequence[str], timeout_s: float = STOP_S) ->
 
     with _at_ctrl_c(hasten):
         _signal_all(folder, names, signal.SIGCONT)
-        told = {name: _is_idle(folder, name) for name in names if len(names) > 1}
+        # A request, unlike SIGTERM, also tells a peer that no restart follows.
+        told = {name: _is_idle(folder, name) for name in running(folder) if name in names}
         staying = [name for name, is_idle in told.items() if is_idle is not None]
         _ask_to_stop(folder, [name for name in names if name not in staying])
         ends = time.monotonic() + timeout_s
