@@ -164,8 +164,10 @@ def test_a_host_is_replaced_under_its_name(hosts):
     until_electors(anna, started(bert), started(carl))
     until_replicated(carl)
 
-    hosts.destroy(anna, carl)
+    lost = hosts.destroy(anna, carl)
     anna = started(hosts.join("anna", carl, *hosts.equal))
+    until(lambda: len(asked(carl, "electorate")["electors"]) == 4, "a seat beside the namesake's")
+    carl.cli("electors", "remove", lost, *hosts.as_root)
     until_electors(anna, bert, carl)
     assert carl.cli("call", "echo", "text=hi", "--to", "anna").row["result"] == {"text": "hi"}
     assert "pass an id" in carl.cli("revoke", "anna", expect=2).err

@@ -14,8 +14,10 @@ from protocols.hosting import with_limit
 from protocols.identity import Ed25519Keyring, text_id
 from protocols.invitations.events import InvitationRedeemed
 from protocols.machine import SECOND_NS, Now
+from protocols.statements import Revocation
 from protocols.voting.commands import AdoptElectorate, FollowElectorate
-from protocols.voting.electorate import ELECTORS_LIMIT, Root, make_bundle
+from protocols.voting.electorate import ELECTORS_LIMIT, Root, electors_in, make_bundle
+from protocols.wire import seal
 from tests.core.lone_core import ROOT, LoneCore
 
 KEY, NEWCOMER = b"k" * 32, b"n" * 32
@@ -27,7 +29,7 @@ class Inviter(LoneCore):
     def __init__(self, path):
         super().__init__(1)
         self.folder, self.alive = MeshFolder(path), {self.peer}
-        self.folder.peer_folder(self.peer.hex()[:8]).path.mkdir(parents=True)
+        self.folder.peer_folder("anna").path.mkdir(parents=True)
         create_key(self.folder.root_key, "root-key", b"r" * 32)
         create_key(self.folder.root_public, "root-public", ROOT)
         bundle = make_bundle(Root(ROOT, Ed25519Keyring(b"r" * 32, ROOT)), 1, (self.peer,))
@@ -43,7 +45,7 @@ class Inviter(LoneCore):
         self.hear(NEWCOMER)
 
     def restart(self):
-        views = SimpleNamespace(name_of=lambda it: it.hex()[:8], alive_peers=lambda: self.alive)
+        views = SimpleNamespace(name_of=lambda _: "anna", alive_peers=lambda: self.alive)
         issuer = Issuer(self.folder, self.core, self.keyring, None)
         self.service = Appointments(self.folder, self.core, self, issuer, views, lambda: self.now)
 
@@ -79,6 +81,24 @@ def test_a_promise_survives_restarts_and_an_elector_has_to_run_first(inviter):
     assert inviter.offices() == (True, True)
     inviter.service.advance()
     assert inviter.service.describe() == {"issuers": [text_id(NEWCOMER)], "pending": []}
+
+
+@pytest.mark.parametrize("is_revoked", [False, True])
+def test_a_namesake_that_is_down_keeps_its_seat_unless_it_is_revoked(inviter, is_revoked):
+    root, other, namesake = Ed25519Keyring(b"r" * 32, ROOT), b"o" * 32, b"d" * 32
+    inviter.redeem()
+    inviter.service.advance()
+    electors = (inviter.peer, other, namesake)
+    inviter.submit(AdoptElectorate(make_bundle(Root(ROOT, root), 2, electors)))
+    if is_revoked:
+        said = Revocation(namesake, 0, "", 0)
+        inviter.core.trust.restore(said, seal(root, said))
+    inviter.alive |= {other, NEWCOMER}
+    proposed = []
+    inviter.submit = proposed.append
+    inviter.service.advance()
+    kept = electors[:2] if is_revoked else electors
+    assert electors_in(proposed[0].bundle) == (*kept, NEWCOMER)
 
 
 def test_another_invitation_appoints_nobody(inviter):

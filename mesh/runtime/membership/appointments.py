@@ -200,12 +200,13 @@ class Appointments:
 
     def _propose(self, promise: Appointment) -> None:
         peer, roll = peer_of_text(promise.peer), self._core.voting.electorate
-        alive, name_of = self._views.alive_peers(), self._views.name_of
+        alive = self._views.alive_peers()
         if peer not in alive:  # It would raise the quorum without being able to vote.
             raise Refused("Unavailable", "it is not running")
         if roll is None or len(alive.intersection(roll.electors)) < roll.quorum:
             raise Refused("NoQuorum", "the electors have no quorum")
-        lost = [it for it in roll.electors if it not in alive and name_of(it) == name_of(peer)]
+        # A newcomer chooses its own name, and an elector that is down may return.
+        lost = list(filter(self._issuer.is_outcast, roll.electors))
         root = present_root(self._folder, _key_of(promise))
         bundle = make_bundle(root, roll.epoch + 1, tuple(seated(roll.electors, peer, lost)))
         self._driver.submit(ProposeElectorate(bundle))
