@@ -1,13 +1,16 @@
 """Finds a peer for a worker. This blocks, so the supervisor runs it in a thread."""
 
+import contextlib
 import random
 import socket
-from collections.abc import Collection, Iterator, Mapping, Sequence
+import threading
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import partial
 
 import zmq
 
 from mesh.runtime.access.worker_token import WorkerToken
-from mesh.runtime.remote.link import CONNECT_S, Link, LinkLost, NoHandshake
+from mesh.runtime.remote.link import CONNECT_S, Link, LinkLost, NoHandshake, now
 from mesh.runtime.remote.revocations import Revocations
 from mesh.runtime.remote.wire import Doors
 from mesh.runtime.transport.address import Address
@@ -16,6 +19,10 @@ from protocols.identity import Ed25519Keyring
 
 KEY_BYTES = 32
 REASONS_SHOWN = 4
+SURVEY_S = 5.0
+"""How long a worker without a link waits for other peers' revocations. A new lease outlasts it."""
+SURVEY_LIMIT = 16
+"""The names that it asks, and the addresses that it asks behind each name."""
 
 
 class Dialler:
@@ -31,7 +38,7 @@ class Dialler:
         self._name = name
         self._connect = connect
         self._revocations = Revocations(token.mesh, Ed25519Keyring(token.seed, token.mesh))
-        self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
+        self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context.instance()
 
     def dial(self, linked: Mapping[bytes, str]) -> Link:
         """Attach to a random peer other than those with these CURVE keys and addresses.
@@ -50,13 +57,44 @@ class Dialler:
                 reasons[door], addresses = str(error), []
             for address in addresses:
                 try:
-                    return self._attach(address, known.get(door), known.values(), linked)
+                    link = self._attach(address, known.get(door), known.values(), linked)
+                    return link if linked else self._vetted(link)
                 except (LinkLost, OSError, zmq.ZMQError) as error:
                     if isinstance(error, LinkLost) and error.is_final:
                         raise
                     reasons[door] = str(error)
         shown = sorted(reasons.items())[:REASONS_SHOWN]
         raise LinkLost("; ".join(f"{door}: {reason}" for door, reason in shown))
+
+    def _vetted(self, link: Link) -> Link:
+        """Ask other peers for their revocations, because no peer reports its own.
+
+        The addresses from the operator come first, so the link's peer cannot crowd them out.
+
+        Raises:
+            LinkLost: The link's peer has been revoked.
+        """
+        known: dict[str, bytes] = {}
+        for door, key in self._token.doors + self.doors + link.doors:
+            known.setdefault(door, key)
+        others = [door for door, key in known.items() if key != link.key]
+        doors = [door for door in dict.fromkeys([*self._connect, *others]) if door != link.address]
+
+        def ask_address(door: str, address: Address) -> None:
+            self._attach(address, known.get(door), known.values(), [link.key]).close()
+
+        def ask(door: str) -> None:
+            addresses = [each for each in _resolved(door) if str(each) != link.address]
+            _survey(partial(ask_address, door, each) for each in addresses[:SURVEY_LIMIT])
+
+        _survey(partial(ask, door) for door in doors[:SURVEY_LIMIT])
+        try:
+            link.check_revocations()
+        except LinkLost:
+            link.close()
+            self.doors = self.doors or link.doors  # The token may name no other peer.
+            raise
+        return link
 
     def _attach(
         self,
@@ -103,6 +141,21 @@ class Dialler:
             except TimeoutError:
                 return b""
         return masked(answer, self._token.mesh) if len(answer) == KEY_BYTES else b""
+
+
+def _survey(questions: Iterable[Callable[[], None]]) -> None:
+    """Ask all questions at once, and wait until each has ended, for at most `SURVEY_S`."""
+
+    def ask(question: Callable[[], None]) -> None:
+        with contextlib.suppress(LinkLost, OSError, ValueError, zmq.ZMQError):
+            question()
+
+    ends_s = now() + SURVEY_S
+    threads = [threading.Thread(target=ask, args=(each,), daemon=True) for each in questions]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join(max(0.0, ends_s - now()))
 
 
 def _shuffled(doors: Collection[str]) -> list[str]:

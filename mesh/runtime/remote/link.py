@@ -103,10 +103,10 @@ class Link:
         self._send(wire.Attach(wire.VERSION, name, token.proof, keyring.peer, signature))
         if not isinstance(identity := self._await_message(), wire.Identity):
             raise NoHandshake("no peer of the token's mesh answers there")
-        self._verify(identity)
+        # Statements prove themselves. A revoked issuer may have revoked the peer that sends them.
         while isinstance(answer := self._await_message(), wire.Statements) and now() < self.ends_s:
             self._revocations.learn(answer.envelopes)
-        self.check_revocations()
+        self._verify(identity)
         if isinstance(answer, wire.Closed):
             raise LinkLost(answer.reason, answer.is_final)
         if not isinstance(answer, wire.Attached):
