@@ -149,7 +149,7 @@ def _is_mild(fault: Fault) -> bool:
     )
 
 
-def _holds_nobody_up(plan: Plan) -> bool:
+def _holds_nobody_up(faults: tuple[Fault, ...]) -> bool:
     """Whether links always work and no process is ever held up, though some may die.
 
     Who leaves for good is drained first, and refuses all that is meant for it meanwhile.
@@ -158,8 +158,26 @@ def _holds_nobody_up(plan: Plan) -> bool:
         isinstance(fault, Crash | Slow | Restore | Lose | Join | Blackout)
         or (isinstance(fault, Leave) and not fault.for_good)
         or _is_mild(fault)
-        for fault in plan.faults
+        for fault in faults
     )
+
+
+LIGHT_LOSS = 0.02
+
+
+def _loss_checker(plan: Plan) -> LossesAreSeenAtOnce:
+    """Return the checker of losses. With workers, it also applies under pauses and light loss."""
+    faults = plan.faults
+    if plan.scenario.workers.count:
+        faults = tuple(
+            msgspec.structs.replace(fault, loss=0.0)
+            if isinstance(fault, Conditions) and fault.loss <= LIGHT_LOSS
+            else fault
+            for fault in faults
+            if not isinstance(fault, Pause)
+        )
+    is_lossy = any(isinstance(fault, Conditions) and fault.loss for fault in plan.faults)
+    return LossesAreSeenAtOnce(_holds_nobody_up(faults) and not plan.scenario.liars, is_lossy)
 
 
 def _is_peaceful(plan: Plan) -> bool:
@@ -231,7 +249,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         NoActorRowsAreLeft(),
         RequestsAreAnswered(),
         WorkPassesCutLinks(has_only_lasting_cuts(plan)),
-        LossesAreSeenAtOnce(_holds_nobody_up(plan) and not liars),
+        _loss_checker(plan),
         NobodyWaitsBehindASlowOne(_may_run_anywhere(plan)),
         NobodyHonestIsBlamed(),
         LiesAreNoticed(),

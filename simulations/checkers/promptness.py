@@ -2,6 +2,8 @@
 
 Invariants:
     losses-seen: where links work, what a dead process ran is seen as lost within half a second.
+        That process is a peer, or a remote worker whose connection has closed. The time starts
+        again when a pause ends, and allows for three retransmissions if frames get lost.
     nobody-waits-in-vain: no job waits for a place at one peer while another that could run it has
         had nothing to do for a second.
 """
@@ -12,11 +14,13 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 from protocols.partitions.events import LeadershipEnded
 from protocols.tasks.events import AttemptsFailed, AttemptsStarted, TasksSettled
 from protocols.tasks.messages import ANEW, AWAY, RETURNED, Rejected
+from protocols.tasks.state.task import LOST
 from simulations.observations import JobFinished, PeerStarted, PeerStopped, Sent
 from simulations.peer import SimulatedPeer
 from simulations.world import Violation, World
 
 PROMPT_NS = 500 * MILLISECOND_NS
+RETRANSMITTED_NS = (1 + 2 + 4) * SECOND_NS
 CAUGHT_UP_NS = 5 * SECOND_NS
 """The replicas of a peer that has started count towards a majority again after this long."""
 IN_VAIN_NS = SECOND_NS
@@ -25,19 +29,20 @@ LOOK_NS = 50 * MILLISECOND_NS
 
 
 class LossesAreSeenAtOnce:
-    """Where no link is cut and nobody is held up, a closed port frees the work behind it."""
+    """Where no link is cut, a closed port or connection frees the work behind it."""
 
     hears = (
         AttemptsStarted, AttemptsFailed, TasksSettled, JobFinished, PeerStarted, PeerStopped,
         LeadershipEnded,
     )  # fmt: skip
 
-    def __init__(self, applies: bool) -> None:
-        """Only in scenarios whose links always work."""
+    def __init__(self, applies: bool, is_lossy: bool = False) -> None:
+        """Only in scenarios whose links always work, although they may lose a few frames."""
+        self._within_ns = PROMPT_NS + is_lossy * RETRANSMITTED_NS
         self._applies = applies
-        self._out: dict[str, tuple[SimulatedPeer, bytes]] = {}
-        """The leader and the worker of each task that has an attempt."""
-        self._lost: dict[str, tuple[SimulatedPeer, Instant]] = {}
+        self._out: dict[str, tuple[SimulatedPeer, bytes, int]] = {}
+        """The leader, the executing peer and the number of each task's current attempt."""
+        self._lost: dict[str, tuple[SimulatedPeer, Instant, str]] = {}
         self._started_at: dict[SimulatedPeer, Instant] = {}
         self._settled: set[str] = set()
 
@@ -45,11 +50,14 @@ class LossesAreSeenAtOnce:
         """Follows attempts, and the deaths of the peers they are at."""
         if not self._applies:
             return
+        for task, (_, _, lost_with) in self._lost.items():
+            if lost_with == "worker":  # A later failover does not excuse what is overdue.
+                self._check_delay(world, task)
         match event:
             case AttemptsStarted():
                 for key in event.attempts:
                     self._ended(world, peer, key.task)
-                    self._out[key.task] = (peer, event.peer)
+                    self._out[key.task] = (peer, event.peer, key.attempt)
             case AttemptsFailed():
                 for attempt in event.attempts:
                     self._ended(world, peer, attempt[0])
@@ -59,6 +67,8 @@ class LossesAreSeenAtOnce:
                     self._settled.add(settled.task)
             case JobFinished() if event.status in (AWAY, ANEW):
                 self._out.pop(event.task, None)
+            case JobFinished() if event.status == LOST:
+                self._worker_lost(world, peer, event)
             case PeerStarted() if peer.starts > 1:
                 self._started_at[peer] = world.now
             case PeerStopped():
@@ -68,12 +78,17 @@ class LossesAreSeenAtOnce:
 
     def _ended(self, world: World, peer: SimulatedPeer, task: str) -> None:
         self._out.pop(task, None)
-        lost = self._lost.pop(task, None)
-        if lost is not None:
-            world.coverage["an attempt is lost with its peer"] += 1
-            late = world.now - lost[1]
-            if late > PROMPT_NS and peer is lost[0] and not world.promises.may_repeat(task):
-                raise Violation(f"losses-seen: {peer.name} finds {task} lost after {late} ns")
+        if (lost := self._lost.get(task)) is not None:
+            world.coverage[f"an attempt is lost with its {lost[2]}"] += 1
+            if peer is lost[0]:
+                self._check_delay(world, task)
+            del self._lost[task]
+
+    def _check_delay(self, world: World, task: str) -> None:
+        leader, since, _ = self._lost[task]
+        late = world.now - max(since, *(each.paused_until for each in world.peers))
+        if late > self._within_ns and not world.promises.may_repeat(task):
+            raise Violation(f"losses-seen: {leader.name} has not found {task} lost in {late} ns")
 
     def _deposed(self, peer: SimulatedPeer) -> None:
         self._out = {task: out for task, out in self._out.items() if out[0] is not peer}
@@ -81,18 +96,24 @@ class LossesAreSeenAtOnce:
 
     def _stopped(self, world: World, peer: SimulatedPeer) -> None:
         self._deposed(peer)
-        for task, (leader, worker) in tuple(self._out.items()):
+        for task, (leader, worker, _) in tuple(self._out.items()):
             if worker == peer.peer:
-                self._lost[task] = (leader, world.now)
+                self._lost[task] = (leader, world.now, "peer")
                 del self._out[task]
         # With a second peer missing, a leader may lack the majority to record the loss.
-        if any(
-            other.core is None
-            or self._started_at.get(other, -CAUGHT_UP_NS) + CAUGHT_UP_NS > world.now
-            for other in world.peers
-            if other.starts and other is not peer
-        ):
+        if self._missing(world) - {peer}:
             self._lost.clear()
+
+    def _worker_lost(self, world: World, peer: SimulatedPeer, job: JobFinished) -> None:
+        leader = world.by_id[job.custodian]
+        is_current = self._out.get(job.task) == (leader, peer.peer, job.attempt)
+        if is_current and len(self._missing(world)) <= 1:
+            self._lost[job.task] = (leader, world.now, "worker")
+            del self._out[job.task]
+
+    def _missing(self, world: World) -> set[SimulatedPeer]:
+        starting = {peer for peer, at in self._started_at.items() if at + CAUGHT_UP_NS > world.now}
+        return starting | {peer for peer in world.peers if peer.starts and peer.core is None}
 
     def finish(self, world: World) -> None:
         """Check that every lost attempt that somebody waits for has been noticed.

@@ -33,7 +33,7 @@ from protocols.tasks.placement import pools as placement
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.pools import BoardPool, Claim
 from protocols.tasks.recovery import Recovery
-from protocols.tasks.state.task import CONFIRMING, RENEW, Attempt, Task
+from protocols.tasks.state.task import CONFIRMING, LOST, RENEW, Attempt, Task
 from protocols.tasks.state.timers import Timers
 from protocols.tasks.worker import jobs, worker
 from protocols.tasks.worker.delivery import Delivery
@@ -51,6 +51,16 @@ def _gate_forgets() -> Patch:
         add(self, machine, effect, True)
 
     return patch.object(Gate, "add", prompt_add)
+
+
+def _lost_workers_ignored() -> Patch:
+    results = Attempts.results
+
+    def without_losses(self: Attempts, link: bytes, message: Results, now: Now) -> None:
+        kept = tuple(each for each in message.outcomes if each.status != LOST)
+        results(self, link, Results(message.batch, kept), now)
+
+    return patch.object(Attempts, "results", without_losses)
 
 
 def _ack_at_once() -> Patch:
@@ -350,6 +360,7 @@ MACHINE_MUTANTS = (
         lambda: patch.object(Supply, "labels_of", lambda *_: ("eu", "gpu")),
         ("workers",),
     ),
+    Mutant("the report of a lost worker is ignored", _lost_workers_ignored, ("workers-lost",)),
     Mutant(
         "suspects of poison run beside each other",
         lambda: patch.object(worker, "holds_suspect", lambda held: False),

@@ -95,7 +95,7 @@ async def test_a_silent_worker_is_forgotten_only_after_its_own_lease(autojump_cl
     async with attached() as peer:
         await trio.sleep(wire.LEASE_S + 2)
         assert peer.service.is_attached("aa")
-        await trio.sleep(wire.SILENT_BEATS)
+        await trio.sleep(16 - (wire.LEASE_S + 2))  # The manual promises about 15 seconds.
         assert (peer.service.is_attached("aa"), peer.uses) == (False, [])
 
 
