@@ -111,13 +111,19 @@ def recover(
             "--allow-empty", help="Give up the strong board if no elector can be reached."
         ),
     ] = False,
+    ignore_clocks: Annotated[
+        bool,
+        typer.Option(
+            "--ignore-clocks", help="Go on although clocks differ, so fencing tokens may repeat."
+        ),
+    ] = False,
     root_key: RootKey = None,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
     """Appoint new electors when so many are permanently lost that there is no quorum."""
     folder = open_folder(at)
-    row = recover_electorate(folder, root_key, peers, allow_empty)
+    row = recover_electorate(folder, root_key, peers, allow_empty, ignore_clocks)
     if as_json:
         print_json(row)
         return
@@ -209,7 +215,11 @@ def change_electors(
 
 
 def recover_electorate(
-    folder: Any, root_key: Path | None, peers: list[str], allow_empty: bool = False
+    folder: Any,
+    root_key: Path | None,
+    peers: list[str],
+    allow_empty: bool = False,
+    ignore_clocks: bool = False,
 ) -> dict[str, Any]:
     """Signs a list that takes over without the electors of today, and waits until it decides.
 
@@ -218,20 +228,49 @@ def recover_electorate(
         root_key: the file of the root's key, if it is not in the folder.
         peers: names or ids of members: all electors from now on.
         allow_empty: whether to give up the log of electors that may only be unreachable.
+        ignore_clocks: whether to go on although a new elector's clock is behind another peer's.
 
     Returns:
         What the verb prints.
 
     Raises:
-        ConfigurationError: the key is not there, a quorum is, or such a list makes no sense.
+        ConfigurationError: the key is not there, a quorum is, a clock is slow, or such a list
+            makes no sense.
     """
+    from mesh.cli.recovery_clocks import MARGIN_S, clock_lag_s
     from mesh.storage.electorate import present_root
-    from protocols.errors import ConfigurationError
     from protocols.identity import peer_of_text
     from protocols.quorum import quorum, tolerated
     from protocols.voting.electorate import make_recovery
 
     root = present_root(folder, root_key)
+    entry, _, _, electors = _plan_recovery(folder, peers, allow_empty)
+    members = [] if ignore_clocks else ask_peer(entry, "peers", None)
+    time.sleep(MARGIN_S + clock_lag_s(members, entry.name, electors))
+    # An elector may have returned meanwhile.
+    entry, last, left, electors = _plan_recovery(folder, peers, allow_empty)
+    epoch = last["epoch"] + EPOCHS_LEFT
+    named = tuple(map(peer_of_text, electors))
+    bundle = make_recovery(root, epoch, named, last["log_height"], last["log_head"])
+    ask_peer(entry, "propose-electorate", {"bundle": bundle})
+    _await_newcomers(folder, electors)
+    return {
+        "epoch": epoch,
+        "electors": electors,
+        "quorum": quorum(len(electors)),
+        "tolerates": tolerated(len(electors)),
+        "height": last["log_height"],
+        "lost": [each for each in last["electors"] if each not in left],
+        "before": len(last["electors"]),
+    }
+
+
+def _plan_recovery(
+    folder: Any, peers: list[str], allow_empty: bool
+) -> tuple[Any, dict[str, Any], list[str], list[str]]:
+    """Return the peer with the longest log, its ``electorate``, the survivors and the new list."""
+    from protocols.errors import ConfigurationError
+
     told = [(ask_peer(entry, "electorate", None), entry) for entry in running_peers(folder)]
     last, entry = max(
         told, key=lambda it: (it[1].id in it[0]["electors"], it[0]["epoch"], it[0]["log_height"])
@@ -259,20 +298,7 @@ def recover_electorate(
             f"include {entry.name} in the new list of electors, because the other new electors "
             "must copy the log from it"
         )
-    epoch = last["epoch"] + EPOCHS_LEFT
-    named = tuple(map(peer_of_text, electors))
-    bundle = make_recovery(root, epoch, named, last["log_height"], last["log_head"])
-    ask_peer(entry, "propose-electorate", {"bundle": bundle})
-    _await_newcomers(folder, electors)
-    return {
-        "epoch": epoch,
-        "electors": electors,
-        "quorum": quorum(len(electors)),
-        "tolerates": tolerated(len(electors)),
-        "height": last["log_height"],
-        "lost": [each for each in today if each not in left],
-        "before": len(today),
-    }
+    return entry, last, left, electors
 
 
 def _refuse_needless_loss(survivors: list[str], missing: list[dict[str, Any]]) -> None:

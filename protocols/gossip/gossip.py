@@ -123,6 +123,8 @@ class Gossip:
         self._roster = roster = Roster(self._me, parameters, self._contacts, outbox, trust)
         self._rumours = Dissemination(parameters, rng, outbox, roster.alive)
         self._pinger = Pinger(rng, outbox, self._view)
+        self._wall_offset_ms = 0
+        """How far this peer's wall clock is ahead of its monotonic clock."""
         self._detector = FailureDetector(
             keyring, parameters, rng, roster, self._rumours, self._pinger, outbox
         )
@@ -146,7 +148,7 @@ class Gossip:
     def members(self) -> tuple[MemberView, ...]:
         """Every known member, oneself excluded, in the order of ids; also dead and left ones."""
         members = self._roster.members
-        return tuple(members[peer].view() for peer in sorted(members))
+        return tuple(members[peer].view(self._wall_offset_ms) for peer in sorted(members))
 
     def alive(self) -> tuple[bytes, ...]:
         """Alive and suspect members, sorted, oneself excluded."""
@@ -331,7 +333,7 @@ class Gossip:
         if member is not None:
             self._take_load(member, ack.load)
             if ack.wall_ms:
-                member.clock_ms = ack.wall_ms - self._pinger.wall_ms
+                member.clock_ms = ack.wall_ms - self._pinger.wall_ms + self._wall_offset_ms
             if ack.view and ack.view != self._view():
                 self._anti_entropy.views_differ(link, at)
         self._detector.acked(link, ack.nonce, at)
@@ -488,6 +490,7 @@ class Gossip:
     def _begin(self, now: Now) -> Instant:
         """Notices at the beginning of a step whether this peer was away."""
         at = now.monotonic_ns
+        self._wall_offset_ms = (now.wall_ns - at) // MILLISECOND_NS
         # Not again for each message of a frame.
         is_first, self._begun_at = at != self._begun_at, at
         may_be_late = is_first and self._parameters.lateness_rule and not self._late

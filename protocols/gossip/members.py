@@ -149,6 +149,7 @@ class Member:
     load: int = 0
     told_load: int = 0
     clock_ms: int | None = None
+    """Its wall clock minus our monotonic clock, which stays true when our wall clock is set."""
     suspicion: Suspicion | None = None
     evidence: tuple[Signed, ...] = ()
     """Accusations that a dead member died of."""
@@ -183,9 +184,10 @@ class Member:
         """The accusations of its present incarnation that are known here."""
         return self.suspicion.envelopes if self.suspicion is not None else self.evidence
 
-    def view(self) -> MemberView:
-        """A frozen copy."""
-        return view_of(self.record, self.state, self.load, self.clock_ms)
+    def view(self, wall_offset_ms: int) -> MemberView:
+        """Return a frozen copy, given how far our wall clock is ahead of our monotonic clock."""
+        clock_ms = None if self.clock_ms is None else self.clock_ms - wall_offset_ms
+        return view_of(self.record, self.state, self.load, clock_ms)
 
 
 def view_of(

@@ -21,6 +21,7 @@ from protocols.voting.blocks import (
     CLOCK_SLACK_MS,
     GENESIS,
     STATE_EVERY,
+    TOKENS_PER_MS,
     Block,
     Order,
     decode_block,
@@ -86,12 +87,26 @@ class Chain:
         self._sound: tuple[bytes, bytes, bytes] | None = None
         """The last block that was found sound, after which one, and for whom."""
         self._sound_ms = 0
+        self._floor = (0, 0)
+        """The epoch of a recovery, and the earliest time that its first block may have."""
 
     # Judging.
 
     def next_state(self) -> bytes:
         """The state before the next block, where that block has its digest; else empty."""
         return self.ledger.state() if (self.height + 1) % STATE_EVERY == 0 else b""
+
+    def floor_ms(self, now: Now) -> int:
+        """Return the earliest time for the first block after a recovery, and 0 for other blocks.
+
+        Lost blocks may have used every time up to now, and the parent does not show that. The clock
+        is read only once, so that a proposer whose clock is slow gets there in the end.
+        """
+        if self.recovery is None or self.recovery.height != self.height:
+            return 0
+        if self._floor[0] != self.recovery.epoch:
+            self._floor = (self.recovery.epoch, now.wall_ns // MILLISECOND_NS - CLOCK_SLACK_MS)
+        return self._floor[1]
 
     def judge(self, payload: bytes, roll: Roll, bundle: bytes, now: Now) -> bool | None:
         """Whether a block may be the next; None where its time has not come by this clock.
@@ -107,6 +122,8 @@ class Chain:
         if judged != self._sound:
             block = decode_block(payload)
             if block is None or not self._is_sound(block, roll, bundle):
+                return False
+            if block.tokens.start < self.floor_ms(now) * TOKENS_PER_MS:
                 return False
             self._sound, self._sound_ms = judged, block.time_ms
         return True if self._sound_ms <= now.wall_ns // MILLISECOND_NS + CLOCK_SLACK_MS else None

@@ -280,7 +280,7 @@ class Log:
         if not orders and not later:
             return None
         chain, state = self._chain, self._chain.next_state()
-        time_ms = max(chain.time_ms + 1, now.wall_ns // MILLISECOND_NS)
+        time_ms = max(chain.time_ms + 1, chain.floor_ms(now), now.wall_ns // MILLISECOND_NS)
         digest = state_digest(state) if state else b""
         return encode(Block(chain.height + 1, chain.head, time_ms, digest, orders, later))
 

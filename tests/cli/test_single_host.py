@@ -46,8 +46,42 @@ def test_a_peer_without_the_log_does_not_discard_it_needlessly(monkeypatch, fail
         "peers": [{"id": "c", "name": "c", "state": "alive"}],
         "reach": {"missing": missing},
     }
+    with pytest.raises(ConfigurationError, match=refusal):
+        recover(monkeypatch, answers)
+
+
+def recover(monkeypatch, answers, **options):
     monkeypatch.setattr("mesh.storage.electorate.present_root", lambda *_: None)
+    monkeypatch.setattr(electors, "id_of", lambda _, name, prefer: name)
     monkeypatch.setattr(electors, "running_peers", lambda _: [SimpleNamespace(id="c", name="c")])
     monkeypatch.setattr(electors, "ask_peer", lambda _, verb, *more: answers[verb])
+    electors.recover_electorate(None, None, ["c", "d"], **options)
+
+
+@pytest.mark.parametrize(
+    ("lost_ms", "new_ms", "is_ignored", "waits", "refusal"),
+    [
+        (60_000, 0, False, [], "clock of c is 60 s behind that of a"),
+        (None, -60_000, False, [], "clock of d is 60 s behind that of c"),
+        (3_000, -1_000, False, [6], "not needed"),
+        (-60_000, None, False, [2], "not needed"),
+        (60_000, 0, True, [2], "not needed"),
+    ],
+)
+def test_a_recovery_waits_for_slow_clocks_and_then_looks_again(
+    monkeypatch, lost_ms, new_ms, is_ignored, waits, refusal
+):
+    def sleep(seconds):
+        slept.append(seconds)
+        lost["state"] = "alive"
+
+    slept, lost = [], {"id": "a", "name": "a", "state": "dead", "clock_ms": lost_ms}
+    answers = {
+        "electorate": {"electors": ["a"], "quorum": 1, "epoch": 1, "log_height": 0},
+        "peers": [lost, {"id": "d", "name": "d", "state": "alive", "clock_ms": new_ms}],
+        "reach": {"missing": []},
+    }
+    monkeypatch.setattr(electors, "time", SimpleNamespace(sleep=sleep))
     with pytest.raises(ConfigurationError, match=refusal):
-        electors.recover_electorate(None, None, ["c"])
+        recover(monkeypatch, answers, ignore_clocks=is_ignored)
+    assert slept == waits

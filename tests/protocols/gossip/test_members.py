@@ -20,7 +20,7 @@ from protocols.gossip.records import (
     DrainsKept,
     IncarnationsReserved,
 )
-from protocols.machine import SECOND_NS
+from protocols.machine import SECOND_NS, Now
 from protocols.signals import (
     DepartureLearned,
     LoadChanged,
@@ -351,6 +351,8 @@ def test_how_far_a_members_wall_clock_is_off_is_known_from_its_acks() -> None:
     assert [member.clock_ms for member in one.gossip.members()] == [1_500, None]
     one.plain(1, Ack(2, 0, one.wall_ms - 20))
     assert one.gossip.members()[0].clock_ms == -20
+    one.gossip.wake(Now(one.now.monotonic_ns, one.now.wall_ns - 60 * 10**9))
+    assert one.gossip.members()[0].clock_ms == 59_980, "our own clock was set back"
 
 
 def test_a_stranger_gets_an_ack_and_is_asked_who_it_is() -> None:

@@ -1,7 +1,9 @@
 """Fencing tokens grow when the log loses its end, and when it began in an earlier release."""
 
 import pytest
+from msgspec.structs import astuple, replace
 
+from protocols.machine import SECOND_NS
 from protocols.voting.blocks import (
     ACTIONS_LIMIT,
     GENESIS,
@@ -10,13 +12,14 @@ from protocols.voting.blocks import (
     Block,
     LegacyBlock,
     decode_block,
+    instance_of,
     sign_order,
 )
 from protocols.voting.electorate import make_recovery
 from protocols.voting.ledger import Acquire
 from protocols.wire import encode
 from tests.protocols.voting.machines import KEYRINGS, LOG_ROOT, LogMesh, bundle_of, put
-from tests.protocols.voting.test_recovery import told
+from tests.protocols.voting.test_recovery import recovery_of, told
 
 
 def token(mesh, place):
@@ -38,6 +41,32 @@ def test_tokens_grow_when_a_peer_without_the_log_takes_over():
     told(mesh, [1], make_recovery(LOG_ROOT, 17, (KEYRINGS[1].peer,), 0, GENESIS))
     assert max(before) < token(mesh, 1) < 2**53
     assert mesh.peers[1].machine.height == 1
+
+
+LIES = {
+    "slow clock": lambda block: block,
+    "old time": lambda block: replace(block, time_ms=block.time_ms - 60_000),
+    "old format": lambda block: LegacyBlock(*astuple(block)),
+}
+
+
+@pytest.mark.parametrize("lie", LIES)
+@pytest.mark.parametrize("is_restarted", [False, True])
+def test_the_first_proposer_after_a_recovery_cannot_lower_the_tokens(lie, is_restarted):
+    mesh, heirs = LogMesh(1, outsiders=4), [1, 2, 3, 4]
+    before = token(mesh, 0)
+    mesh.down(0)
+    mesh.blocks.clear()
+    told(mesh, heirs, recovery_of(heirs, mesh.peers[1]))
+    for place in heirs if is_restarted else ():
+        mesh.peers[place].restart(True)
+    mesh.run(1)
+    first, second, *_ = mesh.peers[1].machine.electorate.order(instance_of(17, 1))
+    liar = mesh.peers[heirs[first]]
+    liar.skew_ns = -60 * SECOND_NS if lie == "slow clock" else 0
+    propose = liar.machine.propose
+    liar.machine.propose = lambda *at: (it := propose(*at)) and encode(LIES[lie](decode_block(it)))
+    assert token(mesh, heirs[second]) > before
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])
