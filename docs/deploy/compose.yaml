@@ -1,4 +1,4 @@
-# Three peers, two workers and a gateway on one host. See docs/how-to/kubernetes.md.
+# Three peers, their admin, two workers and a gateway on one host. See docs/how-to/kubernetes.md.
 #
 #   docker build -f docs/deploy/Containerfile -t mesh .
 #   AGENTS=$PWD/agents docker compose -f docs/deploy/compose.yaml up --detach --wait
@@ -27,9 +27,7 @@ x-peer: &peer
     - -ec
     - |
       mesh bootstrap prepare --store /var/lib/bootstrap --name "$$0" --door "$$0:7400" \
-        --founder peer-0 --unless-running peer-1:7400 --unless-running peer-2:7400
-      mesh bootstrap maintain --store /var/lib/bootstrap --root-key-copy /tmp/root.key \
-        --worker-token &
+        --founder peer-0
       exec mesh serve --config /etc/mesh/mesh.toml --advertise "$$0"
   healthcheck:
     test: [CMD, mesh, probe, ready]
@@ -42,17 +40,37 @@ services:
     command: [peer-0]
     volumes:
       - peer-0:/var/lib/mesh
-      - &record record:/var/lib/bootstrap/mesh
-      - &token worker-token:/var/lib/bootstrap/worker-token
+      - &roster roster:/var/lib/bootstrap/roster
       - &config ./compose.toml:/etc/mesh/mesh.toml:ro
   peer-1:
     <<: *peer
     command: [peer-1]
-    volumes: ["peer-1:/var/lib/mesh", *record, *token, *config]
+    volumes: ["peer-1:/var/lib/mesh", *roster, *config]
   peer-2:
     <<: *peer
     command: [peer-2]
-    volumes: ["peer-2:/var/lib/mesh", *record, *token, *config]
+    volumes: ["peer-2:/var/lib/mesh", *roster, *config]
+
+  # The only service that can read the root key. Give it no agents.
+  admin:
+    <<: *peer
+    entrypoint:
+      - tini
+      - --
+      - sh
+      - -ec
+      - |
+        mesh bootstrap prepare --store /var/lib/bootstrap --name admin --door admin:7400 \
+          --admin-of 3
+        mesh bootstrap maintain --store /var/lib/bootstrap --root-key-copy /tmp/root.key \
+          --worker-token &
+        exec mesh serve --config /etc/mesh/mesh.toml --advertise admin
+    volumes:
+      - admin:/var/lib/mesh
+      - record:/var/lib/bootstrap/mesh
+      - worker-token:/var/lib/bootstrap/worker-token
+      - *roster
+      - ./compose-admin.toml:/etc/mesh/mesh.toml:ro
 
   gateway:
     <<: *container
@@ -90,6 +108,8 @@ volumes:
   peer-0:
   peer-1:
   peer-2:
+  admin:
+  roster:
   # This one holds the root key.
   record:
   worker-token:

@@ -1,20 +1,22 @@
-"""The part of bootstrapping that needs a running peer: its appointments, and the mesh's tokens.
+"""The admin's work beside its running peer: appointing the other peers, and creating tokens.
 
 Nothing here forces a change. Where a quorum is lost, the commands refuse, and the steps wait until
 an operator has recovered the mesh.
 """
 
 from collections.abc import Callable, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
+from mesh.bootstrap.admin import is_current_root, synchronise
 from mesh.bootstrap.commands import run_command
-from mesh.bootstrap.preparation import is_current_root, synchronise
-from mesh.bootstrap.record import Host, changing_record
+from mesh.bootstrap.record import Host, changing_roster
 from mesh.bootstrap.store import NotYet, Store
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import create_key, public_of
 from mesh.storage.succession import current_root
+from protocols.quorum import quorum
 
 TOKEN_LIFE = "3650d"  # noqa: S105 - a duration
 
@@ -31,7 +33,7 @@ def token_commands(for_workers: bool, for_scaler: bool) -> dict[str, Sequence[st
 
 
 class Maintenance:
-    """Does for one peer what an operator would do after it has joined."""
+    """Does what an operator with the root key would do after a peer has joined."""
 
     def __init__(
         self,
@@ -53,21 +55,24 @@ class Maintenance:
         if len(names) != 1:
             raise NotYet(f"{self._folder.path} needs one peer: run `mesh bootstrap prepare` first")
         (name,) = names
-        record = synchronise(self._folder, self._store, name, self._root_key)
+        place = self._folder.peer_folder(name)
+        if place.may_hold_replicas() or not self._folder.issuer_key.exists():
+            raise NotYet(f"{name} is not the admin: use a folder that was prepared with --admin-of")
+        record = synchronise(self._folder, self._store, self._root_key)
         self._copy_root_key(record.root_key)
-        if name not in record.hosts:
-            raise NotYet(f"{name} is not recorded: run `mesh bootstrap prepare` with --door first")
-        if self._folder.peer_folder(name).running_pid() is None:
+        if place.running_pid() is None:
             raise NotYet(f"{name} is not running")
-        host = record.hosts[name]
-        if not host.is_appointed:
-            self._appoint(host)
-            with changing_record(self._store) as record:
-                if record.hosts.get(name) == host:
-                    record.hosts[name] = Host(host.seed, host.issuers, is_appointed=True)
-            self._report("appointed", name)
-        for token, command in self._tokens.items():
-            self._publish(token, command)
+        hosts = [host for host in record.hosts.values() if not host.is_appointed]
+        steps = [partial(self._admit, host, is_admin=host.seed.name == name) for host in hosts]
+        steps += [partial(self._publish, *token) for token in self._tokens.items()]
+        obstacles = []
+        for step in steps:  # A peer that never starts must not hold up the others.
+            try:
+                step()
+            except NotYet as error:
+                obstacles.append(str(error))
+        if obstacles:
+            raise NotYet("; ".join(obstacles))
 
     def _copy_root_key(self, key: bytes) -> None:
         # If the record is behind, the copy may hold a key that an operator has just rotated there.
@@ -76,20 +81,38 @@ class Maintenance:
             self._root_key.unlink(missing_ok=True)
             create_key(self._root_key, "root-key", key)
 
-    def _appoint(self, host: Host) -> None:
-        """Make the peer an elector and an issuer in place of its predecessors, and revoke those."""
-        me = host.seed.id
-        electors = self._ids("electors")
-        lost = [peer for peer in host.replaces if peer in electors]
-        if me not in electors:
-            self._as_root("electors", *(("replace", lost.pop()) if lost else ("add",)), me)
-        if lost:
-            self._as_root("electors", "remove", *lost)
-        if me not in self._ids("issuer"):
-            self._as_root("issuer", "add", me)
+    def _admit(self, host: Host, is_admin: bool) -> None:
+        """Put a peer in the place of its predecessors, and revoke those."""
+        name = host.seed.name
+        if not is_admin:
+            self._appoint(host)
         for peer in host.replaces:
             self._as_root("revoke", peer, "--member-only", "--reason", "its volume was replaced")
             self._report("revoked", peer)
+        with changing_roster(self._store) as roster:
+            if roster.hosts.get(name) == host:
+                roster.hosts[name] = Host(host.seed, host.issuers, is_appointed=True)
+        self._report("appointed", name)
+
+    def _appoint(self, host: Host) -> None:
+        peer, name = host.seed.id, host.seed.name
+        alive = {row["id"] for row in run_command(self._folder, "peers") if row["state"] == "alive"}
+        if peer not in alive:  # It would raise the quorum without being able to vote.
+            raise NotYet(f"{name} is not running")
+        electors = self._ids("electors")
+        # A proposal would stay open, and unseat a predecessor whose volume comes back.
+        if len(alive.intersection(electors)) < quorum(len(electors)):
+            raise NotYet(
+                f"the electors have no quorum to appoint {name}: start them with their volumes, or "
+                "run `mesh electors recover` if those are lost"
+            )
+        lost = [each for each in host.replaces if each in electors]
+        if peer not in electors:
+            self._as_root("electors", *(("replace", lost.pop()) if lost else ("add",)), peer)
+        if lost:
+            self._as_root("electors", "remove", *lost)
+        if peer not in self._ids("issuer"):
+            self._as_root("issuer", "add", peer)
 
     def _ids(self, group: str) -> list[str]:
         return [row["id"] for row in run_command(self._folder, group, "ls")]
@@ -103,7 +126,7 @@ class Maintenance:
             if name not in self._unstored:
                 (self._unstored[name],) = run_command(self._folder, *command)
             if not self._store.write(name, self._unstored[name]["token"].encode(), None):
-                raise NotYet(f"another peer created the {name} at the same time")
+                raise NotYet(f"somebody else created the {name} at the same time")
             self._report("published", name)
         elif (mine := self._unstored.get(name)) and mine["token"].encode() != stored.value:
             run_command(self._folder, "token", "revoke", mine["id"])

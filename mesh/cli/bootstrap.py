@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from mesh.bootstrap.store import Store
 
 KUBERNETES = "kubernetes:"
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.5, 15.0
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.5, 10.0
 
 Result = TypeVar("Result")
 StoreOption = Annotated[
@@ -31,7 +31,7 @@ StoreOption = Annotated[
     typer.Option(
         "--store",
         metavar="STORE",
-        help="Where the root key is kept: a shared folder, or kubernetes:PREFIX for Secrets.",
+        help="Where the mesh is recorded: a shared folder, or kubernetes:PREFIX for Secrets.",
     ),
 ]
 
@@ -52,12 +52,14 @@ def prepare(
     founder: Annotated[
         str, typer.Option("--founder", metavar="NAME", help="The peer that may found the mesh.")
     ] = "",
-    others: Annotated[
-        list[str] | None,
+    admin_of: Annotated[
+        int | None,
         typer.Option(
-            "--unless-running",
-            metavar="HOST:PORT",
-            help="Found no mesh while a peer listens at this address. Can be repeated.",
+            "--admin-of",
+            metavar="N",
+            min=1,
+            help="Prepare the admin, which keeps the root key and holds no replicas. A new mesh is "
+            "founded only when N other peers have reported an empty folder.",
         ),
     ] = None,
     zone: Annotated[
@@ -87,6 +89,8 @@ def prepare(
     folder.peer_folder(peer)  # This checks the name.
     if no_replicas == bool(door) or (no_replicas and peer == founder):
         raise typer.BadParameter("give either --door or, except for the founder, --no-replicas")
+    if admin_of and (no_replicas or peer == founder):
+        raise typer.BadParameter("the admin needs --door, and cannot be the founder")
     try:
         zones = labels([f"zone={zone}"]) if zone else None
     except ValueError as error:
@@ -99,7 +103,7 @@ def prepare(
         peer,
         addresses_of([door], "--door")[0] if door else "",
         founding if peer == founder else (),
-        addresses_of(others or [], "--unless-running"),
+        admin_of or 0,
     )
     opened = _open(store)
     outcome = _retry(lambda: preparation.prepare(folder, opened, plan, say), NotYet, timeout)
@@ -130,9 +134,9 @@ def maintain(
     at: NewDirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Make the running peer an elector and an issuer, and revoke the peer that it replaces.
+    """Make new peers electors and issuers, and revoke the peers that they replace.
 
-    It runs beside the peer until it is stopped, and creates the tokens whenever they are missing.
+    It runs beside the admin's peer until it is stopped, and creates tokens that are missing.
     """
     import signal
 

@@ -15,6 +15,7 @@ RELEASE = (
 )  # fmt: skip
 KEDA = "workers.keda.enabled=true,workers.keda.skills={ticket}"
 PEERS = ["m-peer-0", "m-peer-1", "m-peer-2"]
+ADMIN = "m-admin-0"
 API_PORT = "6443"
 
 

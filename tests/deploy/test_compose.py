@@ -35,6 +35,9 @@ def test_the_services_found_one_mesh_and_survive_a_lost_volume(engine):
     variables = {"AGENTS": AGENTS, "HOME": engine.folder}
     services, running = json.loads(output(*compose, env=variables))["services"], {}
 
+    mounts = [(name, each["source"]) for name in services for each in services[name]["volumes"]]
+    assert [name for name, source in mounts if source == "record"] == ["admin"]
+
     def await_health(name):
         check = services[name]["healthcheck"]["test"][1:]
         eventually(lambda: running[name].execute(*check) is not None, 3)
@@ -51,6 +54,6 @@ def test_the_services_found_one_mesh_and_survive_a_lost_volume(engine):
     running["peer-0"].stop()
     shutil.rmtree(engine.volume("peer-0"))
     again = start(engine, "peer-0", services["peer-0"])
-    eventually(lambda: "appointed" in again.log.read_text())
+    eventually(lambda: "\nrevoked " in running["admin"].log.read_text())
     eventually(lambda: is_whole(again, PEERS), 5)
     assert again.mesh("call", "ticket", "--key", "first")[0]["result"] == first["result"]

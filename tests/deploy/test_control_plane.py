@@ -14,7 +14,7 @@ import tomllib
 import pytest
 
 from tests.deploy.containers import DEPLOY, ROOT, eventually, inside, output, program
-from tests.deploy.pods import API_PORT, KEDA, PEERS, RELEASE, Pod, render
+from tests.deploy.pods import ADMIN, API_PORT, KEDA, PEERS, RELEASE, Pod, render
 from tests.deploy.secrets_api import make_account
 from tests.namespaces.network import ip
 
@@ -85,15 +85,16 @@ class ControlPlane:
     def act_as(self, pod):
         """Give a pod this API, and the token of its own service account."""
         token = self.run("kubectl", "create", "token", pod.spec["serviceAccountName"])
-        (self.account / "token").write_text(token)
+        pod.volumes["account"] = shutil.copytree(self.account, self._folder / pod.address)
+        (pod.volumes["account"] / "token").write_text(token)
         pod.namespace, pod.api = self.namespace, "127.0.0.1"
 
 
 def cluster_objects():
-    """Yield a restricted namespace, and five nodes and volumes. The large nodes are in one zone."""
+    """Yield a restricted namespace, and six nodes and volumes. The large nodes are in one zone."""
     restricted = {"pod-security.kubernetes.io/enforce": "restricted"}
     yield {"kind": "Namespace", "metadata": {"name": "shop", "labels": restricted}}
-    for name in ("a1", "a2", "a3", "b1", "c1"):
+    for name in ("a1", "a2", "a3", "a4", "b1", "c1"):
         labels = {"kubernetes.io/hostname": name, "topology.kubernetes.io/zone": name[0]}
         metadata = {"name": name, "labels": labels}
         room = {"cpu": "64" if name[0] == "a" else "4", "memory": "16Gi", "pods": "20"}
@@ -118,28 +119,40 @@ def test_the_chart_is_installed_scheduled_upgraded_and_removed(plane, engine):
     def nodes():
         pods = plane.get("pods")["items"]
         found = {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in pods}
-        return len(found) == 3 + 2 + 2 and all(found.values()) and found
+        return len(found) == 3 + 1 + 2 + 2 and all(found.values()) and found
 
-    def prepare(name):
-        pod = Pod(engine, render(), name)
-        plane.act_as(pod)
-        container = pod.run(pod.spec["initContainers"][0])
-        container.finish()
-        shutil.rmtree(pod.volumes["data"])
-        words = container.log.read_text().splitlines()[-1].split()
+    def prepare(*names):
+        pods = [Pod(engine, render(), name) for name in names]
+        for pod in pods:
+            plane.act_as(pod)
+            accounts[pod.name] = pod.volumes["account"]
+        containers = [pod.run(pod.spec["initContainers"][0]) for pod in pods]
+        for pod, container in zip(pods, containers, strict=True):
+            container.finish()
+            shutil.rmtree(pod.volumes["data"])
+        words = containers[0].log.read_text().splitlines()[-1].split()
         return words[0], words[-1]
 
+    accounts = {}
     plane.run("helm", "install", *RELEASE)
     placed = eventually(nodes)
     assert sorted(placed[name][0] for name in PEERS) == ["a", "b", "c"]
     eventually(lambda: plane.get("pdb", "m-peer")["status"]["desiredHealthy"] == 2)
 
-    outcome, mesh = prepare(PEERS[0])
+    outcome, mesh = prepare(*PEERS, ADMIN)
     assert outcome == "founded:"
-    plane.run(sys.executable, "-c", CHECK_STORE, plane.account)
+    plane.run(sys.executable, "-c", CHECK_STORE, accounts[ADMIN])
     assert prepare("m-gateway-a") == ("joined:", mesh)
-    with pytest.raises(AssertionError, match="is forbidden"):
-        plane.run(sys.executable, "-c", CHECK_STORE, plane.account)
+    for account in ("m-peer", "m-gateway", "default"):
+        for request in ("get secret m-mesh", "get secrets", "create secret generic new"):
+            with pytest.raises(AssertionError, match="is forbidden"):
+                plane.run("kubectl", f"--as=system:serviceaccount:shop:{account}", *request.split())
+    for value, advice in (
+        ("peers.replicas=1", "one peer at"),
+        ("fullnameOverride=n", "empty mesh"),
+    ):
+        with pytest.raises(AssertionError, match=advice):
+            plane.run("helm", "upgrade", *RELEASE, f"--set={value}")
 
     changes = ["--set=image.tag=next,peers.replicas=5,gateways.inPeerPods=true,backup.target=/b"]
     if definitions := os.environ.get("MESH_KEDA_CRDS"):
@@ -157,6 +170,7 @@ def test_the_chart_is_installed_scheduled_upgraded_and_removed(plane, engine):
     ("value", "advice"),
     [
         ("image.repository=", "set image.repository"),
+        ("image.tag=20261230", "want string"),
         ("peers.replica=5", "replica"),
         ("founding.replicas=4", "replicas"),
         ("workers.keda.enabled=true", "set workers.keda.skills"),

@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from tests.deploy.containers import ROOT, eventually, inside, is_whole
-from tests.deploy.pods import API_PORT, KEDA, PEERS, Pod, render, secret
+from tests.deploy.pods import ADMIN, API_PORT, KEDA, PEERS, Pod, render, secret
 from tests.deploy.secrets_api import make_account
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes, pytest.mark.namespaces]
@@ -42,6 +42,11 @@ def ticket(engine, gateway, token, key):
     return eventually(lambda: json.loads(engine.request(url, *options)).get("result"))
 
 
+def appointments(admin):
+    lines = admin["maintain"].log.read_text().splitlines()
+    return {line.split()[1] for line in lines if line.startswith("appointed ")}
+
+
 def backups(pod):
     return pod["backup"].log.read_text().count('"taken"')
 
@@ -61,7 +66,7 @@ def scaler_reading(engine, chart, gateway):
 def test_a_first_start_a_rescheduling_and_a_lost_volume(engine):
     chart = render(KEDA)
     with api(engine):
-        *peers, gateway = start(engine, chart, *PEERS, "m-gateway-a")
+        admin, *peers, gateway = start(engine, chart, ADMIN, *PEERS, "m-gateway-a")
         (worker,) = start(engine, chart, "m-worker-a")
         eventually(lambda: is_whole(peers[2]["peer"], PEERS), 5)
         token = peers[0]["peer"].mesh("token", "create", "shop")[0]["token"]
@@ -78,11 +83,14 @@ def test_a_first_start_a_rescheduling_and_a_lost_volume(engine):
     eventually(lambda: is_whole(peers[2]["peer"], PEERS), 5)
 
     with api(engine):
-        peers[0].kill()
-        shutil.rmtree(peers[0].volumes["data"])
+        for pod in (peers[0], admin):
+            pod.kill()
+            shutil.rmtree(pod.volumes["data"])
         gateway.stop()
         founder, gateway = start(engine, chart, PEERS[0], "m-gateway-b")
-        eventually(lambda: "appointed" in founder["maintain"].log.read_text())
+        ticket(engine, gateway, token, "without-the-admin")
+        (admin,) = start(engine, chart, ADMIN)
+        eventually(lambda: appointments(admin) == {ADMIN, PEERS[0]})
         eventually(lambda: is_whole(founder["peer"], PEERS), 5)
         assert ticket(engine, gateway, token, "second") == second
         assert founder["peer"].mesh("board", "strong", "get", "colour")[0]["value"] == "green"
@@ -97,31 +105,32 @@ def test_a_first_start_a_rescheduling_and_a_lost_volume(engine):
         founder["peer"].mesh("doctor")
 
         # This is how the manual removes a peer.
-        assert founder["maintain"].mesh("revoke", PEERS[2], "--member-only", ROOT_KEY)[0]["left"]
+        assert admin["maintain"].mesh("revoke", PEERS[2], "--member-only", ROOT_KEY)[0]["left"]
         ticket(engine, gateway, token, "third")
 
 
 def test_a_restore_a_root_rotation_and_the_loss_of_most_volumes(engine):
     values = (
-        "gateways.inPeerPods=true,backup.target=/backups/mesh,"
+        "peers.replicas=1,gateways.inPeerPods=true,backup.target=/backups/mesh,"
         "peers.volumes[0].name=backups,peers.volumes[0].persistentVolumeClaim.claimName=backups,"
         "peers.volumeMounts[0].name=backups,peers.volumeMounts[0].mountPath=/backups"
     )
     with api(engine):
-        (old,) = start(engine, render(values, "backup.every=3s"), PEERS[0])
+        admin, old = start(engine, render(values, "backup.every=3s"), ADMIN, PEERS[0])
         old["peer"].mesh("board", "put", "colour", "green")
         before = backups(old)  # The next one may have begun before that write.
         eventually(lambda: backups(old) > before + 1)
-        old.kill()
-        shutil.rmtree(old.volumes["data"])
+        for pod in (old, admin):
+            pod.kill()
+            shutil.rmtree(pod.volumes["data"])
         shutil.rmtree(engine.volume("secrets"))
 
         chart = render(values, "founding.restoreFrom=/backups/mesh")
-        (founder,) = start(engine, chart, PEERS[0])
+        admin, founder = start(engine, chart, ADMIN, PEERS[0])
         start(engine, chart, "m-worker-a")
         founder["peer"].mesh("restore", "--resume")
-        founder["maintain"].mesh("root", "rotate", ROOT_KEY)
-        eventually(lambda: json.loads(secret(engine, "m-mesh")["value"])["successions"])
+        admin["maintain"].mesh("root", "rotate", ROOT_KEY)
+        eventually(lambda: json.loads(secret(engine, "m-roster")["value"])["successions"])
 
         middle, last = start(engine, chart, *PEERS[1:])
         eventually(lambda: is_whole(last["peer"], PEERS), 5)
@@ -131,11 +140,13 @@ def test_a_restore_a_root_rotation_and_the_loss_of_most_volumes(engine):
         for pod in (founder, middle):
             pod.kill()
             shutil.rmtree(pod.volumes["data"])
-        new = start(engine, chart, *PEERS[:2])
-        operate = last["maintain"].mesh
+        start(engine, chart, *PEERS[:2])
+        operate = last["peer"].mesh
+        key = admin["maintain"].execute("cat", "/run/keys/root.key")
+        last["peer"].execute("sh", "-c", 'umask 077; printf %s "$0" > /tmp/root.key', key)
         eventually(lambda: operate("recover")[0]["recovered"], 5)
-        eventually(lambda: operate("electors", "recover", *PEERS, ROOT_KEY), 5)
+        eventually(lambda: operate("electors", "recover", *PEERS, "--root-key=/tmp/root.key"), 5)
         operate("token", "resume", "--all")
-        eventually(lambda: all("appointed" in pod["maintain"].log.read_text() for pod in new))
+        eventually(lambda: admin["maintain"].log.read_text().count("\nrevoked ") >= 2)
         eventually(lambda: is_whole(last["peer"], PEERS), 5)
         operate("call", "ticket")

@@ -5,7 +5,7 @@ clusterDomain: cluster.local
 image:
   # Required. Build it from docs/deploy/Containerfile.
   repository: ""
-  # Defaults to the chart's appVersion.
+  # Defaults to the chart's appVersion. Quote a tag that looks like a number.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
@@ -18,6 +18,7 @@ founding:
   # A backup to restore instead, such as s3://bucket/mesh.
   restoreFrom: ""
 
+# The admin pod takes its storage, annotations, node selector and tolerations from here too.
 peers:
   replicas: 3
   storage: 10Gi
@@ -81,7 +82,7 @@ gateways:
   # More options of `mesh gateway`, such as [--public-url=https://mesh.example.com].
   args: []
   serviceType: ClusterIP
-  # These apply to the gateway and to its peer separately.
+  # These apply to the gateway and to its peer separately, and to the admin's peer.
   resources:
     requests: {cpu: 100m, memory: 128Mi}
   podAnnotations: {}
@@ -107,7 +108,7 @@ podSecurityContext:
   runAsUser: 10001
   runAsGroup: 10001
   fsGroup: 10001
-  # Otherwise every mount opens the key files to the group, and the peer refuses them.
+  # Otherwise every mount changes all files, and the peer takes its volume for an outdated copy.
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 securityContext:

@@ -35,7 +35,7 @@ labels:
 
 {{- define "mesh.pod" -}}
 {{- $all := (first .).Values -}}
-{{- $own := get $all (printf "%ss" (last .)) -}}
+{{- $own := get $all (printf "%ss" (last .)) | default $all.peers -}}
 automountServiceAccountToken: false
 enableServiceLinks: false
 securityContext: {{ toJson $all.podSecurityContext }}
@@ -70,7 +70,7 @@ terminationMessagePolicy: FallbackToLogsOnError
 - {name: config, mountPath: /etc/mesh, readOnly: true}
 {{- end -}}
 
-{{/* Only the bootstrap containers get this, so agents and gateways cannot fetch the root key. */}}
+{{/* Only the bootstrap containers get this, so agents and gateways cannot read any Secret. */}}
 {{- define "mesh.accountMount" -}}
 - {name: account, mountPath: /var/run/secrets/kubernetes.io/serviceaccount, readOnly: true}
 {{- end -}}
@@ -84,6 +84,17 @@ terminationMessagePolicy: FallbackToLogsOnError
       - serviceAccountToken: {path: token, expirationSeconds: 3600}
       - configMap: {name: kube-root-ca.crt, items: [{key: ca.crt, path: ca.crt}]}
       - downwardAPI: {items: [{path: namespace, fieldRef: {fieldPath: metadata.namespace}}]}
+{{- end -}}
+
+{{- define "mesh.claims" -}}
+volumeClaimTemplates:
+  - metadata: {name: data}
+    spec:
+      accessModes: [ReadWriteOnce]
+      {{- with .storageClass }}
+      storageClassName: {{ quote . }}
+      {{- end }}
+      resources: {requests: {storage: {{ quote .storage }}}}
 {{- end -}}
 
 {{/* Takes the top-level keys. The JSON of a string, a number or a list is also TOML. */}}

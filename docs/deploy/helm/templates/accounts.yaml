@@ -1,5 +1,5 @@
 {{- $name := include "mesh.name" . }}
-{{- range $component := list "peer" "gateway" }}
+{{- range $component := list "admin" "peer" "gateway" }}
 {{- $metadata := include "mesh.metadata" (list $ $component) | nindent 2 }}
 ---
 apiVersion: v1
@@ -11,16 +11,19 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: {{- $metadata }}
 rules:
-  {{- if eq $component "peer" }}
-  # The peers create the Secrets, so that no upgrade, rollback or sync of the chart can reset them.
-  # Kubernetes cannot limit this verb to certain names.
+  {{- if eq $component "admin" }}
+  # The admin creates the Secrets, so that no upgrade, rollback or sync of the chart can reset them.
+  # Kubernetes cannot limit this verb to certain names. No other pod may have it, because a new
+  # Secret can ask for the token of any service account.
   - {apiGroups: [""], resources: [secrets], verbs: [create]}
   - apiGroups: [""]
     resources: [secrets]
-    resourceNames: [{{ $name }}-mesh, {{ $name }}-worker-token, {{ $name }}-scaler-token]
+    resourceNames: [{{ $name }}-mesh, {{ $name }}-roster, {{ $name }}-worker-token, {{ $name }}-scaler-token]
     verbs: [get, patch]
+  {{- else if eq $component "peer" }}
+  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-roster], verbs: [get, patch]}
   {{- else }}
-  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-mesh], verbs: [get]}
+  - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-roster], verbs: [get]}
   {{- end }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1

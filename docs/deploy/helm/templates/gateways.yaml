@@ -16,6 +16,8 @@ kind: PodDisruptionBudget
 metadata: {{- include "mesh.metadata" $gateway | nindent 2 }}
 spec:
   maxUnavailable: 1
+  # Otherwise gateways that are not ready keep their nodes from being drained.
+  unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels: {{- include "mesh.selector" $gateway | nindent 6 }}
 ---

@@ -63,7 +63,6 @@ spec:
             - --door=$(POD_NAME).{{ include "mesh.peers" . }}:7400
             - --zone=$(ZONE)
             - --founder={{ $name }}-peer-0
-            - --unless-running={{ include "mesh.peers" . }}:7400
             - --partitions={{ .Values.founding.partitions }}
             - --replicas={{ .Values.founding.replicas }}
             {{- with .Values.founding.restoreFrom }}
@@ -97,23 +96,6 @@ spec:
           volumeMounts:
             {{- include "mesh.mounts" . | nindent 12 }}
             {{- with $peers.volumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
-        - name: maintain
-          {{- include "mesh.container" . | nindent 10 }}
-          args:
-            - bootstrap
-            - maintain
-            - --store=kubernetes:{{ $name }}
-            - --root-key-copy=/run/keys/root.key
-            - --worker-token
-            {{- if .Values.workers.keda.enabled }}
-            - --scaler-token
-            {{- end }}
-          env: {{- include "mesh.env" . | nindent 12 }}
-          resources: {{ toJson .Values.bootstrap.resources }}
-          volumeMounts:
-            {{- include "mesh.mounts" . | nindent 12 }}
-            {{- include "mesh.accountMount" . | nindent 12 }}
-            - {name: keys, mountPath: /run/keys}
         {{- if .Values.backup.target }}
         - name: backup
           {{- include "mesh.container" . | nindent 10 }}
@@ -136,13 +118,5 @@ spec:
         {{- end }}
       volumes:
         {{- include "mesh.volumes" . | nindent 8 }}
-        - {name: keys, emptyDir: {medium: Memory}}
         {{- with $peers.volumes }}{{ toYaml . | nindent 8 }}{{ end }}
-  volumeClaimTemplates:
-    - metadata: {name: data}
-      spec:
-        accessModes: [ReadWriteOnce]
-        {{- with $peers.storageClass }}
-        storageClassName: {{ quote . }}
-        {{- end }}
-        resources: {requests: {storage: {{ quote $peers.storage }}}}
+  {{- include "mesh.claims" $peers | nindent 2 }}

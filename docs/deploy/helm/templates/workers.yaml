@@ -57,7 +57,7 @@ spec:
             {{- with $workers.volumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
       volumes:
         - {name: tmp, emptyDir: {}}
-        # The pod waits until a peer has created this Secret.
+        # The pod waits until the admin has created this Secret.
         - {name: token, secret: {secretName: {{ include "mesh.name" . }}-worker-token}}
         {{- with $workers.volumes }}{{ toYaml . | nindent 8 }}{{ end }}
 {{- end }}
