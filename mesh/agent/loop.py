@@ -214,4 +214,4 @@ class LoopHost:
 
 
 def _not_running(*arguments: Any) -> Any:
-    raise RuntimeError("the loop of this worker does not run yet")
+    raise RuntimeError("this worker's event loop is not running yet")

@@ -504,9 +504,9 @@ def main() -> None:
 
     parser = argparse.ArgumentParser(prog="python -m mesh.agent.worker", description=__doc__)
     parser.add_argument("--socket", required=True, help="the local socket of the peer")
-    parser.add_argument("--parent", type=int, default=0, help="end with this process")
-    parser.add_argument("--chosen", default="", help="the interpreter that was chosen for it")
-    parser.add_argument("--slots", type=int, default=0, help="the slots of every skill")
+    parser.add_argument("--parent", type=int, default=0, help="exit when this process id ends")
+    parser.add_argument("--chosen", default="", help="the interpreter that the peer chose")
+    parser.add_argument("--slots", type=int, default=0, help="concurrent attempts for each skill")
     parser.add_argument("--label", action="append", default=[], help="a label for every agent")
     parser.add_argument("targets", nargs="+", metavar="FILE[:NAME]")
     options = parser.parse_args()

@@ -42,7 +42,7 @@ def prepare(
     door: Annotated[
         str,
         typer.Option(
-            "--door", metavar="HOST:PORT", help="The lasting address of this peer's handshake port."
+            "--door", metavar="HOST:PORT", help="The stable address of this peer's handshake port."
         ),
     ] = "",
     no_replicas: Annotated[
@@ -50,7 +50,7 @@ def prepare(
         typer.Option("--no-replicas", help="Prepare a short-lived peer, which needs no --door."),
     ] = False,
     founder: Annotated[
-        str, typer.Option("--founder", metavar="NAME", help="The peer that may found the mesh.")
+        str, typer.Option("--founder", metavar="NAME", help="The peer that may create the mesh.")
     ] = "",
     admin_of: Annotated[
         int | None,
@@ -70,7 +70,9 @@ def prepare(
     restore: Annotated[
         str,
         typer.Option(
-            "--restore", metavar="SOURCE", help="Found the mesh from this backup, paused."
+            "--restore",
+            metavar="SOURCE",
+            help="Create the mesh from this backup, with work paused.",
         ),
     ] = "",
     timeout: Annotated[

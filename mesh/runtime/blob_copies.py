@@ -215,7 +215,10 @@ class BlobCopies:
 
     def _require_wanted(self, sender: _Sender, request: TakeCopy) -> None:
         if not (self._lasts and self._core.gossip.may_hold_replicas(self._core.peer)):
-            raise Refused("Unavailable", "its disk does not last either")
+            raise Refused(
+                "Unavailable",
+                "its disk is temporary or being drained too, so it cannot keep a copy",
+            )
         if trio.current_time() - sender.heard_at[request.id] > SILENCE_S:
             # The sender has given up, so nobody would know of this copy, or ever remove it.
             raise Refused("Unavailable", "the request was not repeated in time")

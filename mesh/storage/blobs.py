@@ -184,7 +184,7 @@ class BlobStore:
             OSError: the disk does not take it.
         """
         if blob not in self._open:
-            raise OSError("the blob is not open")
+            raise OSError("the blob's file is not open")
         _write_at(self._open[blob][0], data, chunk * CHUNK_BYTES)
 
     def finish(self, blob: bytes) -> None:
@@ -194,7 +194,7 @@ class BlobStore:
             OSError: the disk does not take it.
         """
         if blob not in self._open:
-            raise OSError("the blob is not open")
+            raise OSError("the blob's file is not open")
         self._name(self._open[blob][0], self._part(blob), blob)
         self.let_go(blob)
 

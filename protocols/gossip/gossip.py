@@ -552,7 +552,10 @@ class Gossip:
                 case DrainsKept():
                     self._drains.restore(record.entries)
                 case _:
-                    raise StorageCorrupt(f"gossip wrote no {type(record).__name__}")
+                    raise StorageCorrupt(
+                        f"the journal has a {type(record).__name__} record, which the gossip "
+                        "protocol never writes"
+                    )
 
     def check(self) -> None:
         """Asserts the invariants of all parts."""

@@ -62,7 +62,7 @@ async def test_a_peer_that_answers_syncs_a_copy_for_the_same_holder(
 
 
 @pytest.mark.parametrize(
-    ("other", "why"), [({"quota": 7}, "50% of its quota"), ({"is_temporary": True}, "not last")]
+    ("other", "why"), [({"quota": 7}, "50% of its quota"), ({"is_temporary": True}, "temporary")]
 )
 async def test_an_upload_without_a_copy_is_refused(autojump_clock, gateway, nursery, other, why):
     Peer(gateway.peers, nursery, b"a", **other)
@@ -78,7 +78,7 @@ async def test_a_peer_that_is_drained_during_its_fetch_confirms_nothing(
     await trio.sleep(5)
     await other.copies.hand_over(lambda: False)
     await trio.sleep(60)
-    assert "not last" in other.effects[-1].message.error
+    assert "temporary" in other.effects[-1].message.error
 
 
 async def test_one_member_cannot_take_all_transfers(autojump_clock, gateway, nursery):

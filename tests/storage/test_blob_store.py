@@ -95,7 +95,7 @@ def test_at_start_what_no_record_names_goes(store: BlobStore, tmp_path: Path) ->
 def test_a_disk_that_does_not_take_it_says_why(store: BlobStore, tmp_path: Path) -> None:
     blob, index = named(content_of(1))
     written = store.perform(jobs.WriteChunk(blob, 0, b"x"))
-    assert written == commands.ChunkWritten(blob, 0, "the blob is not open")
+    assert written == commands.ChunkWritten(blob, 0, "the blob's file is not open")
     kept, _ = store.put([b"kept"])
     store.path(kept).unlink()
     store.path(kept).mkdir()

@@ -38,7 +38,7 @@ def require_right(core: PeerCore, peer: bytes) -> None:
     """Raise `Refused` unless a peer may read all data, which is so if it may hold replicas."""
     has_right = core.gossip.may_hold_replicas(peer)
     if has_right is None:
-        raise Refused(UNAVAILABLE, "it has not met the peer that takes the backup")
+        raise Refused(UNAVAILABLE, "it does not yet know the peer that takes the backup")
     if not has_right:
         text = "a peer that may not hold replicas cannot take a backup. Run it on another host"
         raise Refused("NotAllowed", text)
@@ -111,7 +111,7 @@ class BackupSource:
 
     def _capture(self, cut: int, nursery: trio.Nursery) -> Spool:
         if cut in self._spools:
-            raise Refused(FAILED, "this cut has been captured already")
+            raise Refused(FAILED, "this peer has already captured its state for this backup")
         self._driver.submit(HoldMessages(cut))
         if len(self._spools) >= SPOOLS_LIMIT:
             self._end(min(self._spools, key=lambda each: self._spools[each][1].deadline))

@@ -154,7 +154,9 @@ class Link:
             match message := wire.decode(self.socket.recv(), wire.FROM_PEER):
                 case wire.Data():
                     if not self._window.admits(message):
-                        raise LinkLost("the peer sent more than its window allows")
+                        raise LinkLost(
+                            "the peer sent more data than its flow-control window allows"
+                        )
                     yield message.data
                 case wire.Taken():
                     self._window.widen(message)
