@@ -329,12 +329,14 @@ def stop(folder: MeshFolder, names: Sequence[str], timeout_s: float = STOP_S) ->
         busy = [name for name in staying if not told[name]]
         while busy and not is_hastened and time.monotonic() < ends:
             time.sleep(POLL_S)
-            busy = [name for name in busy if _is_idle(folder, name) is False]
+            # A peer that misses an answer may only be slow, and a signal would end its work.
+            busy = [name for name in running(folder) if name in busy and not _is_idle(folder, name)]
         _ask_to_stop(folder, staying)
-        while left and time.monotonic() < ends:
+        while True:
             left = [name for name in left if folder.peer_folder(name).running_pid() is not None]
-            if left:
-                time.sleep(POLL_S)
+            if not left or time.monotonic() >= ends:
+                break
+            time.sleep(POLL_S)
     _signal_all(folder, left, signal.SIGKILL)
     return left
 
