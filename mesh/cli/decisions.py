@@ -100,7 +100,7 @@ def decide(
 
     values, options = parse_inputs(inputs or []), _options(option or [], parse)
     home = find_folder(folder)
-    with Client(dir=home) as client:
+    with Client(dir=home, restart_timeout=deadline) as client:
         try:
             with on_interrupt(lambda: GOES_ON):
                 decision = client.decide(

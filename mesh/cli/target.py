@@ -79,12 +79,16 @@ def url_words() -> str:
     return f" --url {shlex.quote(','.join(_urls.get()))}" if is_remote() else ""
 
 
-def connect(folder: Path | None) -> "Client":
-    """Return a client of the mesh that the running command addresses."""
+def connect(folder: Path | None, *limits_s: float | None) -> "Client":
+    """Return a client of the mesh that the running command addresses.
+
+    It waits for a restarting peer no longer than the shortest of the command's time limits.
+    """
     from mesh.client import Client
 
     if not is_remote():
-        return Client(dir=folder)
+        shortest_s = min((each for each in limits_s if each is not None), default=None)
+        return Client(dir=folder, restart_timeout=shortest_s)
     token = os.environ.get("MESH_TOKEN")
     if not token:
         fail("a gateway needs a token: set $MESH_TOKEN to one from `mesh token create`", USAGE)

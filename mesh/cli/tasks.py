@@ -72,10 +72,11 @@ def task(
     """
     if timeout is not None and not wait:
         raise typer.BadParameter("--timeout can only be used with --wait")
-    with connect(folder) as client:
+    until = None if timeout is None else time.monotonic() + timeout
+    with connect(folder, timeout) as client:
         if wait:
             with on_interrupt(lambda: one_goes_on(task_id, folder)):
-                row = _ended(client, task_id, timeout)
+                row = _ended(client, task_id, until)
         else:
             row = client.task(task_id)
     if as_json:
@@ -102,11 +103,10 @@ def task(
         fail(f"task {task_id} has not ended within {timeout:g} s and goes on", TIMED_OUT)
 
 
-def _ended(client: "Client", task_id: str, timeout: float | None) -> dict[str, Any]:
+def _ended(client: "Client", task_id: str, until: float | None) -> dict[str, Any]:
     """A task once it has ended, or as it is when the time is up. It waits through a failover."""
     from mesh.client import Refused
 
-    until = None if timeout is None else time.monotonic() + timeout
     pause = FIRST_PAUSE_S
     while True:
         try:

@@ -53,7 +53,7 @@ def publish(
     """Append an event to a topic, and print its id once it is stored."""
     data = parse_inputs(fields or [])
     with (
-        client_of(folder) as client,
+        client_of(folder, patience) as client,
         say_if_slow("waiting for the leader of the topic's partition"),
     ):
         told = client.options(patience=patience or 20).publish(topic, data, key=key, id=event_id)
@@ -151,9 +151,9 @@ def await_subscriptions(peer: "PeerEntry") -> bool:
 
 
 @contextmanager
-def client_of(folder: Path | None) -> Iterator["Client"]:
+def client_of(folder: Path | None, limit_s: float | None = None) -> Iterator["Client"]:
     """Connect to the mesh, and report a `ValueError` as a mistake in the command line."""
-    with connect(folder) as client:
+    with connect(folder, limit_s) as client:
         try:
             yield client
         except ValueError as error:

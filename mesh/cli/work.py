@@ -173,7 +173,7 @@ def call(
     """
     values, alone = parse_inputs(inputs or []), exclusive_of(exclusive)
     begun = time.monotonic()
-    with connect(folder) as client:
+    with connect(folder, wait, deadline) as client:
         view = with_options(
             client,
             timeout=timeout, deadline=deadline, to=to, strategy=strategy, key=key,
@@ -190,7 +190,7 @@ def call(
             say_if_slow(NOT_ACCEPTED_YET),
         ):
             handle = view.submit(skill, **values)
-        left = None if wait is None else max(0.0, begun + wait - time.monotonic())
+        left = _time_left(begun, wait)
         parts = handle.parts(left) if stream else None
         _print_end(client, handle, parts, wait=wait, left=left, folder=folder, as_json=as_json)
 
@@ -215,14 +215,20 @@ def read_stream(
     """
     from mesh.local.resumed_streams import parse_start
 
-    with connect(folder) as client:
+    begun = time.monotonic()
+    with connect(folder, wait) as client:
         try:
             parse_start(start)
             handle = client.handle(task)
         except ValueError as error:
             fail(str(error), USAGE)
-        events = handle.stream(start, wait)
-        _print_end(client, handle, events, wait=wait, left=wait, folder=folder, as_json=as_json)
+        left = _time_left(begun, wait)
+        events = handle.stream(start, left)
+        _print_end(client, handle, events, wait=wait, left=left, folder=folder, as_json=as_json)
+
+
+def _time_left(begun: float, wait: float | None) -> float | None:
+    return None if wait is None else max(0.0, begun + wait - time.monotonic())
 
 
 def _print_end(
@@ -309,7 +315,7 @@ def submit(
     if file is None and decimal:
         raise typer.BadParameter("--decimal can only be used with --from")
     values, alone = parse_inputs(inputs or []), exclusive_of(exclusive)
-    with connect(folder) as client:
+    with connect(folder, deadline) as client:
         view = with_options(
             client,
             timeout=timeout, deadline=deadline, to=to, strategy=strategy, key=key,
@@ -377,7 +383,7 @@ def map_inputs(
 
     alone = exclusive_of(exclusive)
     failed = done = 0
-    with connect(folder) as client, Progress("tasks") as progress:
+    with connect(folder, deadline) as client, Progress("tasks") as progress:
         view = with_options(
             client,
             timeout=timeout, deadline=deadline, to=to, strategy=strategy,

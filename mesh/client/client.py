@@ -30,6 +30,8 @@ class Client(Calls):
         url: The URL of a gateway, or several to fail over between. Use it instead of `dir` on a
             host that runs no peer. It needs a `token`, and the extra ``remote``.
         tls: A file of CA certificates to trust instead of the system's, or an `ssl.SSLContext`.
+        restart_timeout: How many seconds this constructor may wait for a local peer that is
+            restarting. By default it waits for as long as the restart is expected.
 
     Raises:
         NoPeer: No peer can be reached, or no mesh was found.
@@ -46,12 +48,13 @@ class Client(Calls):
         token: str | None = None,
         url: str | Sequence[str] | None = None,
         tls: "PathLike | SSLContext | None" = None,
+        restart_timeout: float | None = None,
     ) -> None:
         addresses, homes, self._options = route_of(dir, address, url, token, tls)
         self._core = ClientCore(os.urandom(8).hex(), token=token)
-        self._transport = Transport(self._core, addresses, homes)
+        self._transport = transport = Transport(self._core, addresses, homes)
         with while_waiting():
-            self._transport.connect()
+            transport.connect(restart_timeout)
 
     def __enter__(self) -> Self:
         return self

@@ -13,6 +13,7 @@ client that it has interrupted has a connection of its own for that (`usable`).
 """
 
 import contextlib
+import math
 import os
 import select
 import socket
@@ -128,7 +129,7 @@ class Transport:
                 self._elsewhere = Transport(core, self._addresses, self._homes.beyond(self.home))
             return self._elsewhere
 
-    def connect(self) -> None:
+    def connect(self, restart_timeout: float | None = None) -> None:
         """Connects to the first live peer; waits a while where peers are full or restart.
 
         Raises:
@@ -137,11 +138,12 @@ class Transport:
         """
         begun = time.monotonic()
         until, full = begun + FAIL_OVER_S * self._homes.slowness, ""
+        latest = math.inf if restart_timeout is None else begun + restart_timeout
         while (problems := self._try_all(until)) is not None:
             self._abandon_attempt()
             if refusal := self._homes.refusal(begun):
                 raise refusal
-            if self._homes.restarting_at >= begun:
+            if self._homes.restarting_at >= begun and time.monotonic() < latest:
                 time.sleep(PAUSE_S)
                 begun = time.monotonic()
                 until = begun + FAIL_OVER_S

@@ -8,6 +8,7 @@ import anyio
 import pytest
 
 from mesh import AsyncClient, Client, NoPeer, Refused
+from mesh.cli import decisions, tasks, topics, work
 from mesh.client import transport
 from mesh.client.core import ClientCore
 from mesh.local.discovery import RESTART_S, RESTARTING_FILE, STARTING_S, is_restarting, note_restart
@@ -34,6 +35,27 @@ def test_the_wait_for_a_restart_is_limited(tmp_path):
     assert not is_awaited_after(RESTART_S + 1)
     with pytest.raises(NoPeer):
         Client(folder.path)
+
+
+LIMITED = {
+    "client": lambda at: Client(at, restart_timeout=0.01),
+    "call --wait": lambda at: work.call("echo", wait=0.0, deadline=600, folder=at),
+    "call --deadline": lambda at: work.call("echo", deadline=0.01, folder=at),
+    "submit": lambda at: work.submit("echo", deadline=0.01, folder=at),
+    "stream": lambda at: work.read_stream("a", wait=0.01, folder=at),
+    "task": lambda at: tasks.task("a", wait=True, timeout=0.01, folder=at),
+    "publish": lambda at: topics.publish("a", patience=0.01, folder=at),
+    "decide": lambda at: decisions.decide("echo", deadline=0.01, folder=at),
+}
+
+
+@pytest.mark.parametrize("name", LIMITED)
+def test_a_time_limit_ends_the_wait_for_a_restart(tmp_path, name):
+    folder = launcher.prepare(tmp_path / "mesh", 1, [])
+    note_restart(folder.peer_folder("peer-1").path, is_expected=True)
+    with pytest.raises(NoPeer):
+        LIMITED[name](folder.path)
+    assert is_restarting(folder.path)
 
 
 @pytest.mark.slow

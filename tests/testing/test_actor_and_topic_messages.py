@@ -19,7 +19,7 @@ def mesh(agent, monkeypatch):
         yield text
 
     with local_mesh([agent]) as mesh:
-        monkeypatch.setattr(topics, "connect", lambda _: nullcontext(mesh.client))
+        monkeypatch.setattr(topics, "connect", lambda *_: nullcontext(mesh.client))
         yield mesh
 
 
