@@ -110,18 +110,15 @@ def remove(
 
 
 def _drained_for_removal(entry: Any, timeout_s: float, quiet: bool, force: bool) -> dict[str, Any]:
-    """Drain a peer. With `force`, it keeps the blobs that are refused or do not move in time."""
-    told = drained(entry, timeout_s, quiet, waits_for_room=False)
+    """Drain a peer. With `force`, it keeps the blobs that do not move in time."""
+    from mesh.local.leaving import blobs_warning
+
+    told = drained(entry, timeout_s, quiet)
     if force and "blobs" in told:
-        say(f"the blobs of {entry.name} that no other peer has taken stay in its folder")
         ask_peer(entry, "drain", {"leave_blobs": True}, may_leave=True)
-        return drained(entry, ASK_S, quiet=True)
-    if told.get("blobs") == "refused":
-        fail(
-            f"{entry.name} is not removed, and keeps draining: {_left_to_do(told)}; --force "
-            "leaves such blobs in its folder",
-            FAILED,
-        )
+        told = drained(entry, ASK_S, quiet=True)
+    if warning := blobs_warning(entry.name, told):
+        say(warning)
     return told
 
 
@@ -246,16 +243,12 @@ def drain(
         refuse_undrained(peer, told, timeout)
 
 
-def drained(
-    entry: Any, timeout_s: float, quiet: bool, waits_for_room: bool = True
-) -> dict[str, Any]:
+def drained(entry: Any, timeout_s: float, quiet: bool) -> dict[str, Any]:
     """Has a local peer drain, and waits for so long until it has left; how far it is then."""
     ends = time.monotonic() + timeout_s
     told: dict[str, Any] = ask_peer(entry, "drain", None, may_leave=True)
     said = None
     while told["state"] != "left" and time.monotonic() < ends:
-        if told.get("blobs") == "refused" and not waits_for_room:
-            break
         waits_for = _left_to_do(told)
         if not quiet and waits_for not in (said, DONE):
             say(f"{entry.name} drains: {waits_for}")

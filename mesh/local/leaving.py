@@ -33,7 +33,18 @@ def drain_notice(name: str, told: dict[str, Any], warning: str) -> str:
     """Return what to say after the answer to ``drain``, given the earlier `quorum_warning`."""
     if told.get("only_copy"):
         return f"keep the folder of {name} unless you are giving up the mesh: {ONLY_COPY}"
-    return warning
+    return "\n".join(filter(None, (blobs_warning(name, told), warning)))
+
+
+def blobs_warning(name: str, told: dict[str, Any]) -> str:
+    """Return a warning if the answer to ``drain`` says that blobs have not moved, or else ""."""
+    if not told.get("blobs_left"):
+        return ""
+    return (
+        f"warning: no other peer took {told['blobs_left']} of the blobs of {name}, so keep its "
+        "folder. To move them, make room at another peer, restart this one and drain it again. To "
+        f"give them up, run `mesh revoke {name}`; until then, backups list it as absent"
+    )
 
 
 def single_copy_warning(entry: Any, timeout_s: float) -> str:

@@ -33,6 +33,10 @@ ATTEMPT_S = 300.0
 """The same happens if its fetch takes longer than this."""
 UPLOAD_S = 20.0
 """How long an upload waits for its copy."""
+REFUSED_S = 5.0
+"""A hand-over gives up once all peers have refused all remaining blobs for this long."""
+BUSY = "it is busy with other copies"
+NO_ANSWER = "no answer in time"
 COPIES_LIMIT = 8
 """The copies that a peer fetches for others at once, and that it hands over at once."""
 MEMBER_COPIES_LIMIT = 2
@@ -58,6 +62,7 @@ class BlobCopies:
         obstacle: Why the hand-over cannot go on at the moment, or "".
         stage: "moving" during a hand-over, "refused" once all blobs that remain have been offered
             in vain, and "" if no hand-over is running.
+        left_behind: How many blobs no peer had taken when the hand-over ended.
     """
 
     hears = (CopyMessageReceived,)
@@ -81,6 +86,9 @@ class BlobCopies:
         self._transfers = trio.CapacityLimiter(COPIES_LIMIT)
         self.stage: Literal["", "moving", "refused"] = ""
         self.obstacle = ""
+        self.left_behind = 0
+        self._hopeful_at = 0.0
+        """When a request last succeeded, or failed for a reason that may pass."""
 
     async def secure_upload(self, blob: bytes, holder: str) -> None:
         """Return once an upload is on a lasting disk, which may be this peer's own.
@@ -102,11 +110,14 @@ class BlobCopies:
             )
 
     async def hand_over(self, is_last: Callable[[], bool]) -> bool:
-        """Give all kept blobs to lasting peers. Return False if this peer became the last first."""
+        """Offer all kept blobs to lasting peers. Return False if this peer became the last first.
+
+        It waits for peers that are busy or silent, but not for one that has no room.
+        """
         self._lasts = False
         blobs = self._core.blobs
         waiting = deque((blob, each) for blob, *_ in blobs.listed() for each in blobs.holders(blob))
-        refused: deque[tuple[bytes, str]] = deque()
+        remaining = set(waiting)
 
         async def work() -> None:
             while waiting and not is_last():
@@ -116,31 +127,38 @@ class BlobCopies:
                         f"no peer takes the blob {blob.hex()} ({why}): start or add a peer with "
                         "room for it, or remove it with `mesh blob rm`"
                     )
-                    refused.append((blob, holder))
-                    if self.stage == "refused":
-                        await trio.sleep(REPEAT_S)
+                else:
+                    remaining.remove((blob, holder))
 
-        self.stage = "moving"
+        self.stage, self._hopeful_at = "moving", trio.current_time()
         try:
             while waiting and not is_last():
+                begun = trio.current_time()
                 async with trio.open_nursery() as nursery:
                     for _ in range(COPIES_LIMIT):
                         nursery.start_soon(work)
-                waiting.extend(refused)
-                refused.clear()
+                if waiting or not remaining or begun - self._hopeful_at >= REFUSED_S:
+                    break
+                waiting.extend(sorted(remaining))
                 self.stage = "refused"
+                await trio.sleep(REPEAT_S)
         finally:
             self.stage, self.obstacle = "", ""
+            self.left_behind = len({blob for blob, _ in remaining})
         return not waiting
 
     async def _copy(self, blob: bytes, holder: str) -> str:
         """Ask one peer after another. Return why none has taken a copy, or "" if one has."""
         gossip = self._core.gossip
-        peers = filter(gossip.may_hold_replicas, gossip.alive())
+        peers = list(filter(gossip.may_hold_replicas, gossip.alive()))
+        if not peers:
+            self._hopeful_at = trio.current_time()
         why = "no other peer that may hold replicas is reachable"
         # Rendezvous hashing spreads the blobs, and sends a repeated request to the same peer.
         for peer in sorted(peers, key=lambda each: hashlib.sha256(blob + each).digest()):
             refusal = await self._ask(peer, TakeCopy(secrets.randbits(62), blob, holder))
+            if refusal in ("", BUSY, NO_ANSWER):
+                self._hopeful_at = trio.current_time()
             if not refusal:
                 return ""
             why = f"at the last peer that was asked: {refusal}"
@@ -157,7 +175,7 @@ class BlobCopies:
                     await trio.sleep(REPEAT_S)
         finally:
             del self._asked[peer, request.id]
-        return replies[0].error if replies else "no answer in time"
+        return replies[0].error if replies else NO_ANSWER
 
     def notify(self, event: msgspec.Struct) -> None:
         """Take a request or a reply."""
@@ -180,7 +198,7 @@ class BlobCopies:
             sender.heard_at[request.id] = trio.current_time()
             self._driver.submit(SendCopyMessage(peer, CopyReply(request.id, False)))
         elif len(sender.heard_at) >= MEMBER_REQUESTS_LIMIT:
-            self._refuse(peer, request, "it is busy with other copies for the same peer")
+            self._refuse(peer, request, BUSY)
         else:
             sender.heard_at[request.id] = trio.current_time()
             self._spawn(self._take, peer, request)
@@ -206,7 +224,7 @@ class BlobCopies:
         with trio.move_on_after(SILENCE_S) as waiting:
             await self._transfers.acquire()
         if waiting.cancelled_caught:
-            raise Refused("Busy", "it is busy with other copies")
+            raise Refused("Busy", BUSY)
         try:
             if (fault := await self._fetch(blob, peer)) is not None:
                 raise fault

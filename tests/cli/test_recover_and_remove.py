@@ -8,6 +8,7 @@ import pytest
 import typer
 
 from mesh.runtime.process import launcher
+from tests.cli.test_output import HARMLESS, HOSTILE
 
 recover = importlib.import_module("mesh.cli.recover")
 remove = importlib.import_module("mesh.cli.remove")
@@ -75,3 +76,14 @@ def test_a_drain_says_when_it_leaves_a_single_copy(states, blocked, remedy, monk
         assert said == ""
     else:
         assert f"a single copy, on the disk of a. For a second copy, {remedy}" in said
+
+
+def test_the_refusal_of_another_peer_drives_no_terminal_and_forges_no_line(monkeypatch, capsys):
+    told = {"state": "draining", "idle": True, "undecided": 0, "blocked": f"{HOSTILE}\nforged"}
+    monkeypatch.setattr(remove, "open_folder", Mock())
+    monkeypatch.setattr(remove, "ask_peer", lambda *_, **__: told)
+    monkeypatch.setattr("mesh.local.leaving.quorum_warning", lambda *_: "")
+    with pytest.raises(SystemExit):
+        remove.drain("b", wait=True, timeout=0.01)
+    for printed in capsys.readouterr():
+        assert {f"{HARMLESS} forged" in line for line in printed.splitlines()} == {True}

@@ -55,7 +55,7 @@ def test_blobs_move_on_with_each_drain_and_stay_at_the_last_peer(tmp_path):
         assert mesh.cli("drain", "peer-1", "--wait").row["only_copy"]
 
 
-def test_only_a_forced_removal_leaves_a_blob_that_no_peer_has_room_for(tmp_path):
+def test_a_blob_that_no_peer_has_room_for_stays_behind_and_backups_miss_its_peer(tmp_path):
     with local_mesh(tmp_path, 2) as mesh:
         mesh.down()
         mesh.folder.update_peer("peer-1", blob_quota=1024)
@@ -63,10 +63,14 @@ def test_only_a_forced_removal_leaves_a_blob_that_no_peer_has_room_for(tmp_path)
         with mesh.client("peer-2") as client:
             large, small = client.blobs.put(CONTENT), client.blobs.put(b"a")
         mesh.cli("electors", "remove", "peer-2")
-        remove = "remove", "peer-2", "--timeout", "30"
-        assert "--force" in mesh.cli(*remove, expect=1, timeout_s=90).err
-        forced = mesh.cli(*remove, "--force", timeout_s=90)
-        assert "stay in its folder" in forced.err
-        assert Path(forced.row["folder"], "blobs", large.blob).read_bytes() == CONTENT
+        drained = mesh.cli("drain", "peer-2", "--wait", "--timeout", "60", timeout_s=90)
+        assert drained.row["blobs_left"] == 1
+        removed = mesh.cli("remove", "peer-2")
+        assert all("keep its folder" in each.err for each in (drained, removed))
+        assert Path(removed.row["folder"], "blobs", large.blob).read_bytes() == CONTENT
         with mesh.client() as client:
             assert kept(client) == [small.blob]
+            assert client.options(key="k").call("echo", n=1) == {"n": 1}
+        assert mesh.cli("backup", str(tmp_path / "backups")).row["absent"] == ["peer-2"]
+        mesh.cli("revoke", "peer-2")
+        assert mesh.cli("backup", str(tmp_path / "backups")).row["absent"] == []

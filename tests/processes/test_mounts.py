@@ -98,12 +98,11 @@ def test_a_drain_does_not_fill_the_disk_of_the_peer_that_stays(mesh: LocalMesh) 
         with mesh.client("peer-2") as client:
             for _ in range(64):
                 client.blobs.put(os.urandom(1024 * 1024))
-            until(lambda: client.ask("drain").get("blobs") == "refused", "the disk to fill")
+        left = mesh.cli("drain", "peer-2", "--wait", timeout_s=90).row["blobs_left"]
         with mesh.client("peer-1") as client:
-            assert 0 < len(client.blobs.ls().blobs) < 64
+            assert 0 < len(client.blobs.ls().blobs) == 64 - left
             assert client.options(key="k", patience=5).call("echo", n=1) == {"n": 1}
         assert mesh.status("peer-1")["space"]["level"] == "ok"
-        assert mesh.status("peer-2")["state"] == "draining"
     finally:
         for peer in psutil.Process(process.pid).children():
             peer.terminate()

@@ -117,3 +117,15 @@ async def test_a_hand_over_says_why_it_waits_until(autojump_clock, gateway, nurs
         is_last.set()
     await trio.sleep(60)
     assert gateway.copies.obstacle == ""
+
+
+async def test_a_hand_over_gives_up_only_when_every_peer_refuses(autojump_clock, gateway, nursery):
+    _, silent = (Peer(gateway.peers, nursery, name, quota=7) for name in (b"a", b"b"))
+    silent.is_deaf = True
+    nursery.start_soon(gateway.copies.hand_over, lambda: False)
+    await trio.sleep(100)
+    assert gateway.copies.stage == "refused"
+    silent.is_deaf = False
+    await trio.sleep(100)
+    assert gateway.copies.stage == ""
+    assert gateway.copies.left_behind == 1

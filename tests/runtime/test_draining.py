@@ -44,8 +44,10 @@ class Steps:
         )
         core: Any = SimpleNamespace(peer=ME, tasks=self.tasks, partitions=partitions)
         self.departures = Departures(self, core, NAMES.__getitem__)
-        blobs: Any = SimpleNamespace(obstacle="", stage="", hand_over=AsyncMock(return_value=True))
-        self.draining = Draining(self, core, self.departures, blobs)
+        self.blobs: Any = SimpleNamespace(
+            obstacle="", stage="", left_behind=0, hand_over=AsyncMock(return_value=True)
+        )
+        self.draining = Draining(self, core, self.departures, self.blobs)
 
     def submit(self, command: msgspec.Struct) -> None:
         self.given.append(command)
@@ -151,3 +153,13 @@ def test_a_peer_that_is_only_stopped_keeps_its_replicas() -> None:
     steps = Steps()
     steps.draining.begin()
     assert steps.given == [Drain()]
+
+
+async def test_a_peer_that_is_told_to_leave_its_blobs_does_not_leave_for_good(autojump_clock):
+    steps = Steps()
+    steps.blobs.hand_over, steps.blobs.left_behind = lambda _: trio.Event().wait(), 2
+    steps.draining.order({"leave_blobs": True})
+    steps.departures.notify(Evacuated(ME))
+    assert await steps.has_left()
+    assert steps.given[-1] == Leave(for_good=False)
+    assert steps.draining.order()["blobs_left"] == 2

@@ -98,6 +98,8 @@ class Draining:
         told = self.told()
         if self._blobs.stage:
             told["blobs"] = self._blobs.stage
+        if self._has_left and self._blobs.left_behind:
+            told["blobs_left"] = self._blobs.left_behind
         why = self._departures.why_waiting(self._core.peer) if told["keeps"] else ""
         return told | {
             "only_copy": self._left_as_last if self._has_left else self._is_last,
@@ -135,7 +137,7 @@ class Draining:
                 await self._until_nothing_is_left()
         await self._until_nothing_is_left()
         self._left_as_last = self._is_last
-        self.leave(for_good=not self._left_as_last)
+        self.leave(for_good=not (self._left_as_last or self._blobs.left_behind))
 
     async def _until_nothing_is_left(self) -> None:
         while True:
