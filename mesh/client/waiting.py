@@ -111,8 +111,12 @@ def _wait_for_end(
 ) -> bool:
     core = carrier.core
     begun = core.clock()
+
+    def is_done() -> object:
+        return entry.outcome is not None or is_enough(entry)
+
     while True:
-        if entry.outcome is not None or is_enough(entry):
+        if is_done():
             return True
         latest = core.until(entry)
         limits = [latest, None if timeout is None else begun + timeout]
@@ -121,7 +125,7 @@ def _wait_for_end(
         def is_over(latest: float | None = latest) -> object:
             refuse_stuck(entry.id)
             # A peer that is full makes it less.
-            return entry.outcome is not None or is_enough(entry) or core.until(entry) != latest
+            return is_done() or core.until(entry) != latest
 
         left = None if least is None else max(0.0, least - core.clock())
         try:
