@@ -10,16 +10,10 @@ from collections.abc import Callable
 from typing import Any
 from urllib.parse import unquote
 
+from mesh.local.schema_keywords import NAMED, NESTED
+
 PREFIX = "#/components/schemas/"
 DROPPED = ("$defs", "definitions", "$id", "$schema", "$anchor", "$ref", "$dynamicRef", "x-mesh")
-NAMED = ("properties", "patternProperties", "dependentSchemas")
-"""Keywords whose values are schemas by name."""
-NESTED = (
-    "additionalProperties", "allOf", "anyOf", "contains", "contentSchema", "else", "if", "items",
-    "not", "oneOf", "prefixItems", "propertyNames", "then", "unevaluatedItems",
-    "unevaluatedProperties",
-)  # fmt: skip
-"""Keywords whose values are a schema or a list of schemas. All other values are data."""
 
 
 class Components:

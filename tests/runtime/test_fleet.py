@@ -1,14 +1,17 @@
 """What a peer makes of its remote workers' registrations, and which of them gets a job."""
 
+import json
 from types import SimpleNamespace
+from typing import Annotated
 
+import msgspec
 import pytest
 import trio
 from trio.testing import MockClock
 
 from mesh.local.messages import Health, Price, Register, SkillDeclaration, SkillPrice
 from mesh.runtime.workers.fleet import AGENTS_LIMIT, SLOTS_LIMIT, Fleet
-from mesh.runtime.workers.hosted_skills import skill_spec
+from mesh.runtime.workers.hosted_skills import HostedSkills, skill_spec
 from mesh.runtime.workers.listing import WorkerListing
 from protocols.errors import Refused
 from protocols.gossip.messages import SKILLS_PER_PEER_LIMIT
@@ -136,3 +139,37 @@ def test_a_listing_takes_pages_repeats_lost_ones_and_names_silent_peers(why):
     assert [row["name"] for row in answer["workers"]] == [row.name for row in rows]
     assert answer["missing"] == ["far"]
     assert max(sizes) < MESSAGE_LIMIT
+
+
+def schemas_with(docstring):
+    line = msgspec.defstruct("Line", [("description", str)], namespace={"__doc__": docstring})
+    note = Annotated[str, msgspec.Meta(description=docstring)]
+    schema = json.dumps(msgspec.json.schema(tuple[list[line], note | None]))
+    return {"input_schema": schema, "output_schema": schema, "description": docstring or ""}
+
+
+@pytest.mark.parametrize("before", [None, "Old."])
+def test_the_docstrings_of_classes_are_no_part_of_the_interface(fleet, before):
+    old, new = schemas_with(before), schemas_with("New.")
+    join(fleet, "old", **old)
+    join(fleet, "new", **new)
+    own = HostedSkills()
+    assert all(own.try_inline([SkillDeclaration(name="s", **each)]) for each in (old, new))
+    assert list(fleet.displaced_by(own.changed())) == []
+    assert fleet.hosts("s", "1") == ["old", "new"]
+    assert fleet.added_to(OWN).skills[0][0].output_schema == new["output_schema"].encode()
+
+
+@pytest.mark.parametrize(
+    "schema",
+    [
+        '{"properties": {"description": {"type": "X"}}}',
+        '{"$defs": {"description": {"type": "X"}}}',
+        '{"const": {"description": "X"}}',
+        '{"description": "X"',
+    ],
+)
+def test_other_things_named_description_are_part_of_the_interface(fleet, schema):
+    join(fleet, "old", output_schema=schema.replace("X", "string"))
+    with pytest.raises(Refused, match="another type of result"):
+        join(fleet, "new", output_schema=schema.replace("X", "integer"))

@@ -14,6 +14,7 @@ from typing import Generic, TypeVar
 import msgspec
 
 from mesh.local.messages import Health, Price, Register
+from mesh.local.schema_keywords import is_same_type
 from mesh.runtime.workers.agent_reports import PRICES_LIMIT, REASON_LIMIT, valid_s
 from mesh.runtime.workers.hosted_skills import Key, SkillConflict, checked_spec
 from protocols.auction.commands import PricedSlots, SetGroupPrices
@@ -130,7 +131,7 @@ class Fleet(Generic[L]):
             key = (skill.name, skill.version)
             spec = checked_spec(skill, known.get(key))
             # Leaders check results against one schema. Anything else may differ during a rollout.
-            if known.get(key, spec).output_schema != spec.output_schema:
+            if not is_same_type(known.get(key, spec).output_schema, spec.output_schema):
                 raise SkillConflict(
                     f"{skill.name}@{skill.version} is already hosted with another type of result: "
                     "give the new one another version"
@@ -202,7 +203,7 @@ class Fleet(Generic[L]):
         mine = _specs_of(own)
         for link, worker in reversed(tuple(self._workers.items())):
             differs = any(
-                mine.get(key, slots.spec).output_schema != slots.spec.output_schema
+                not is_same_type(mine.get(key, slots.spec).output_schema, slots.spec.output_schema)
                 for key, slots in worker.skills.items()
             )
             if worker.state != "draining" and (differs or not self._fits(own)):

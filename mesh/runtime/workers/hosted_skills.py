@@ -12,9 +12,12 @@ calls sick stays so when that process ends, until the next one says otherwise.
 from itertools import chain
 from typing import Generic, TypeVar
 
+import msgspec
+
 from mesh.core.schemas import compile_schema
 from mesh.limits import TooMuchWork
 from mesh.local.messages import SkillDeclaration
+from mesh.local.schema_keywords import without_descriptions
 from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols.gossip.messages import LABEL_LIMIT, LABELS_PER_PEER_LIMIT
 from protocols.hosting import HostingLimit
@@ -227,11 +230,21 @@ class HostedSkills(Generic[L]):
         others = [self._inline]
         others += [s for p, s in self._by_link.values() if p is None or p is not instead_of]
         for skills in others:
-            if key in skills and skill_spec(skills[key]) != spec:
+            if key in skills and _interface(skill_spec(skills[key])) != _interface(spec):
                 raise SkillConflict(
                     f"{skill.name}@{skill.version} is declared twice, differently: "
                     "give one of them another version"
                 )
+
+
+def _interface(spec: SkillSpec) -> SkillSpec:
+    """Return a spec without any descriptions. This is only compared, and never stored or sent."""
+    return msgspec.structs.replace(
+        spec,
+        description="",
+        input_schema=without_descriptions(spec.input_schema),
+        output_schema=without_descriptions(spec.output_schema),
+    )
 
 
 def checked_spec(skill: SkillDeclaration, known: SkillSpec | None = None) -> SkillSpec:
