@@ -65,7 +65,7 @@ OPTIONS = (
 def main() -> None:
     """See the module."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks", description=__doc__)
-    known = (*BENCHMARKS, *SOAKS)
+    known = (*BENCHMARKS, *SOAKS, "rival_workers")
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(known))
     parser.add_argument("--json", action="store_true", help="one object per figure")
     for flag, kind, text in OPTIONS:

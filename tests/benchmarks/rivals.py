@@ -6,6 +6,7 @@ folder, which has `setup.sh` and `run.py`. The first installs the others, for wh
 
 import json
 import os
+import shutil
 import statistics
 import subprocess
 import sys
@@ -18,6 +19,7 @@ from tests.benchmarks.figures import Figure
 
 MESH, JETSTREAM, RAY = "stigmesh", "nats-jetstream", "ray-actors"
 WORKERS = "stigmesh-workers"
+ADAPTER = "rivals_adapter.py"
 ROUNDS = 5
 DISTURBED = 0.25
 """Cores that others used meanwhile; the harness measures such a run again."""
@@ -52,9 +54,7 @@ def run(rivals: Path | None = None, rounds: int = ROUNDS) -> list[Figure]:
     if rivals is None:
         print("left out: --rivals names the folder of their harness", file=sys.stderr)
         return []
-    if not (rivals / "run.py").is_file():
-        raise SystemExit(f"{rivals} has no run.py: --rivals names the folder of the harness")
-    lines = _measured(rivals.resolve(), rounds)
+    lines = measured(rivals, rounds, (MESH, WORKERS, JETSTREAM, RAY), "A A1 B C F E4 E8 E16")
     figures = []
     for name, workload, figure, unit, reach in ROWS:
         ours, jetstream, ray = (
@@ -62,6 +62,12 @@ def run(rivals: Path | None = None, rounds: int = ROUNDS) -> list[Figure]:
         )
         note = f"JetStream {jetstream:,.2f}: {ours / jetstream:.2f} x; Ray {ray:,.2f}"
         figures.append(Figure(name, ours, unit, reach, note))
+    return figures + workers_figures(lines)
+
+
+def workers_figures(lines: list[Line]) -> list[Figure]:
+    """Return the figures of one peer with four workers."""
+    figures = []
     for name, workload, figure, unit, reach in WORKERS_ROWS:
         ours, jetstream = (_median(lines, each, workload, figure) for each in (WORKERS, JETSTREAM))
         note = f"JetStream {jetstream:,.2f}: {ours / jetstream:.2f} x"
@@ -69,7 +75,10 @@ def run(rivals: Path | None = None, rounds: int = ROUNDS) -> list[Figure]:
     return figures
 
 
-def _measured(harness: Path, rounds: int) -> list[Line]:
+def measured(harness: Path, rounds: int, systems: tuple[str, ...], workloads: str) -> list[Line]:
+    """Run a temporary copy of the harness, to which our adapter is added, and return its lines."""
+    if not (harness / "run.py").is_file():
+        raise SystemExit(f"{harness} has no run.py: --rivals names the folder of the harness")
     kept = Path(os.environ.get("BENCH_VENVS") or Path(tempfile.gettempdir()) / "bench_venvs")
     environment = os.environ | {"BENCH_VENVS": str(kept)}
     environment.pop("PYTHONDONTWRITEBYTECODE", None)
@@ -77,17 +86,30 @@ def _measured(harness: Path, rounds: int) -> list[Line]:
     def launch(*words: object) -> None:
         subprocess.run(list(map(str, words)), env=environment, stdout=sys.stderr, check=True)
 
-    launch(harness / "setup.sh", "nats", "ray")
+    launch(harness.resolve() / "setup.sh", "nats", *(["ray"] if RAY in systems else []))
     (kept / MESH).unlink(missing_ok=True)
     (kept / MESH).symlink_to(sys.prefix)
     with tempfile.TemporaryDirectory() as scratch:
         out = Path(scratch) / "lines.jsonl"
+        _copy_with_adapter(harness, Path(scratch))
         launch(
-            sys.executable, harness / "run.py", "--reps", rounds, "--out", out,
-            "--only", MESH, WORKERS, JETSTREAM, RAY,
-            "--work", "A", "A1", "B", "C", "F", "E4", "E8", "E16",
+            sys.executable, Path(scratch) / "run.py", "--reps", rounds, "--out", out,
+            "--only", *systems, "--work", *workloads.split(),
         )  # fmt: skip
         return [json.loads(line) for line in out.read_text().splitlines()]
+
+
+def _copy_with_adapter(harness: Path, copy: Path) -> None:
+    (copy / "rivals").mkdir()
+    for file in (*harness.glob("*.py"), *harness.glob("rivals/*.py")):
+        shutil.copyfile(file, copy / file.relative_to(harness))
+    shutil.copyfile(Path(__file__).with_name(ADAPTER), copy / "rivals" / ADAPTER)
+    groups = [["A", "A1", "B", "F"], ["E4"]]
+    ours = (WORKERS, MESH, f"rivals/{ADAPTER}", {"PYTHONPATH": str(copy)}, groups)
+    with (copy / "configs.py").open("a") as configs:
+        configs.write(f"\nTASKS.append({ours!r})\n")
+        # The harness itself starts JetStream only with 8 and 16 workers.
+        configs.write(f"TASKS += [(*t[:4], [['E4']]) for t in TASKS if t[0] == {JETSTREAM!r}]\n")
 
 
 def _median(lines: list[Line], rival: str, workload: str, figure: Callable[[Line], float]) -> float:
