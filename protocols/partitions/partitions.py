@@ -63,6 +63,8 @@ from protocols.wire import encode
 
 EVACUATION_ELECTIONS = 3
 """A leader forgets an evacuation that has not been repeated for this many election timeouts."""
+LEADER_WAIT_NS = 300 * SECOND_NS
+"""How long a retired or lost replica counts as catching up while its partition has no leader."""
 
 
 class Partitions:
@@ -183,6 +185,30 @@ class Partitions:
         rafts = {each.raft.id: each.raft for each in self._replicas.running.values()}
         found = [status_of(each, rafts.get(key)) for key, each in self._replicas.stored.items()]
         return sorted(found, key=lambda status: status.partition)
+
+    def catching_up(self, now: Instant) -> list[int]:
+        """Return the partitions whose replica here is being replaced, or lags since the restart.
+
+        Only a leader can end either, so a partition that stays without one is left out.
+        """
+        if self.lacks_right(self._me):
+            return []
+        return [each for each in range(self.count) if self._is_catching_up(each, now)]
+
+    def _is_catching_up(self, partition: int, now: Instant) -> bool:
+        replicas, route = self._known(), self._routes.get(partition)
+        running = replicas.running.get(partition)
+        if route is None:
+            records = [stored.record for stored in replicas.stored.values()]
+            is_missing = any(each.is_retired for each in records if each.partition == partition)
+        else:
+            # A route lists the old replica until the new one has caught up and taken its place.
+            listed = [each for each in route.replicas if peer_of(each) == self._me]
+            is_missing = any(running is None or each != running.raft.id for each in listed)
+        if is_missing:
+            return now < self._led_until.get(partition, now) + LEADER_WAIT_NS
+        is_behind = running is not None and running.is_catching_up
+        return is_behind and replicas.has_leader(partition, now)
 
     # The machine.
 

@@ -91,6 +91,15 @@ class RunningReplica:
         """When the applied index was last noted, and what it was."""
         self._old = 0
         """The entries up to this index were applied at least `log_age_ns` ago."""
+        self._missed_index: int | None = None if stored.is_complete else 0
+        """The commit index of the first `Append` since the restart. A new replica missed none."""
+
+    @property
+    def is_catching_up(self) -> bool:
+        """Whether it is known to lack entries that were committed while its peer was down."""
+        if self._missed_index is None:
+            return self._receiver.space is not None
+        return self.raft.commit_index < self._missed_index
 
     @property
     def has_unapplied(self) -> bool:
@@ -191,6 +200,8 @@ class RunningReplica:
             if waiting > self._surroundings.parameters.backlog_bytes:
                 return
         raft.receive(now, sender, message)
+        if self._missed_index is None and type(message) is Append and raft.leader == sender:
+            self._missed_index = message.commit_index
         if raft.leader == sender or type(message) is TimeoutNow:
             self._last_leader = sender
         if type(message) is TimeoutNow or (type(message) is VoteRequest and message.transfer):

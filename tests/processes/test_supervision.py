@@ -13,7 +13,8 @@ import pytest
 
 from mesh.client import transport
 from mesh.local.errors import NoPeer
-from tests.processes.rig import LocalMesh, finish, start_cli, until
+from mesh.storage.stamp import STAMP_FILE
+from tests.processes.rig import LocalMesh, finish, local_mesh, start_cli, until
 from tests.telemetry.test_monitoring_files import MONITORING
 
 pytestmark = pytest.mark.slow
@@ -86,6 +87,19 @@ def test_a_backlog_and_a_worker_token_show_in_the_metrics(tmp_path):
             'mesh_worker_token_expiry_timestamp_seconds{peer="peer-1",token="fleet"}',
         ):
             until(lambda sample=sample: sample in get("/metrics")[1], sample)
+
+
+def test_a_peer_whose_files_changed_mode_is_ready_once_it_has_new_replicas(tmp_path):
+    with local_mesh(tmp_path, 3) as mesh:
+        mesh.down()
+        (mesh.folder.peer_folder("peer-1").path / STAMP_FILE).chmod(0o660)
+        with served(mesh) as (_, get):
+            assert "waiting to be replaced" in get("/readyz")[1]
+            mesh.up()
+            until(lambda: get("/readyz")[0] == 200, "new replicas")
+            with mesh.client("peer-1") as client:
+                replicas = client.ask("replication")["replicas"]
+            assert {each["role"] for each in replicas} <= {"leader", "follower"}
 
 
 def test_a_drained_peer_is_live_but_not_ready(tmp_path):

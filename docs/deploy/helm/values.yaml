@@ -28,7 +28,7 @@ peers:
   # More top-level keys of docs/deploy/mesh.toml, such as {retention: 30d, durability: disk}.
   config: {}
   drainSeconds: 30
-  # During an update, how long a peer has to catch up before the next one is stopped.
+  # During an update, how long a peer must stay ready before the next one is stopped.
   minReadySeconds: 30
   # DoNotSchedule insists on an even spread, and needs a zone label on every node.
   zoneSpreading: ScheduleAnyway

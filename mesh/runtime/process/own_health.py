@@ -1,9 +1,13 @@
 """Decides whether a peer is ready, from its own state alone.
 
 Neither a quorum nor any other peer counts. Otherwise the loss of two hosts would make an
-orchestrator take the healthy ones out of service too.
+orchestrator take the healthy ones out of service too. Its own replicas do count, because a rollout
+that stops the next peer before they are back can cost a partition its majority.
 """
 
+import time
+
+from mesh.core.peer import PeerCore
 from mesh.runtime.membership.draining import Draining
 from mesh.runtime.membership.membership import Membership
 from mesh.runtime.workers.host import WorkerHost
@@ -14,11 +18,14 @@ LOADED_STATES = frozenset({"ready", "asleep"})
 class OwnHealth:
     """The answer to the readiness probe."""
 
-    def __init__(self, draining: Draining, membership: Membership, workers: WorkerHost) -> None:
+    def __init__(
+        self, draining: Draining, membership: Membership, workers: WorkerHost, core: PeerCore
+    ) -> None:
         """Take the parts of the peer, which are only read."""
         self._draining = draining
         self._membership = membership
         self._workers = workers
+        self._core = core
         self._has_loaded = False
 
     def why_not_ready(self) -> str:
@@ -36,4 +43,9 @@ class OwnHealth:
             if not states <= LOADED_STATES:
                 return "its agents are still loading"
             self._has_loaded = True
+        if partitions := self._core.partitions.catching_up(time.monotonic_ns()):
+            return (
+                f"its replica of partition {partitions[0]} is catching up or waiting to be "
+                "replaced: `mesh partitions` shows the progress"
+            )
         return ""

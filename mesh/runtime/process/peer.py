@@ -425,7 +425,7 @@ class PeerProcess:
         self._departures = Departures(self._driver, self._core, self._views.name_of)
         self._recovering = Recovering(self._driver, self._core, self._views.name_of)
         self._draining = Draining(self._driver, self._core, self._departures, self._blobs.copies)
-        self._health = OwnHealth(self._draining, self._membership, self._workers)
+        self._health = OwnHealth(self._draining, self._membership, self._workers, self._core)
         self._versions = VersionService(
             self._core, self._driver, self._place.path, self._workers.code, self._show
         )
