@@ -20,6 +20,8 @@ def workers(folder: DirOption = None, as_json: JsonOption = False) -> None:
     with client_of(folder) as client:
         answer = client.ask("workers")
     rows = answer["workers"]
+    if not as_json:
+        rows = [row | {key: " ".join(row[key]) for key in ("skills", "labels")} for row in rows]
     _print(rows, WORKER_COLUMNS + (["why"] if any(row["why"] for row in rows) else []), as_json)
     _require_all("peers", answer["missing"])
     if not rows and not as_json:

@@ -62,7 +62,8 @@ def _losses(rows: list[dict[str, Any]]) -> list[str]:
     if missing := sorted({name for row in rows for name in row["missing"]}):
         losses.append(
             f"the latest changes that were stored only at {', '.join(missing)}: tasks may be "
-            "missing, finished tasks and steps may run again, and their keys may be accepted again"
+            "missing, finished tasks and steps may run again, and their keys may be accepted "
+            "again. Blobs that only those peers had are missing too, however old they are"
         )
     if damaged := _damaged(rows):
         numbers = ", ".join(str(row["partition"]) for row in rows if row.get("damaged"))

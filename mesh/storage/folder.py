@@ -215,7 +215,10 @@ class MeshFolder:
             if entry.name == name:
                 return entry
         known = ", ".join(entry.name for entry in peers) or "none"
-        raise ConfigurationError(f"{self.path} has no peer {name!r}; it has: {known}")
+        raise ConfigurationError(
+            f"{self.path} has no peer {name!r}; it has: {known}. "
+            "For a peer on another host, run the command there"
+        )
 
     def peer_folder(self, name: str) -> PeerFolder:
         """The paths of a peer's files.

@@ -269,6 +269,8 @@ def test_what_keeps_a_member_away_is_told(
     (member,) = [each for each in told if each.check == "member"]
     assert why in member.why
     assert remedy in member.remedy
+    may_be_lost = failure in ("refused", "unreachable")
+    assert ("`mesh revoke b --member-only`" in member.remedy) == may_be_lost
     (decides,) = [each for each in told if each.check == "electorate"]
     assert electorate in decides.remedy
 

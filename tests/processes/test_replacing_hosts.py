@@ -134,7 +134,7 @@ def test_all_five_hosts_are_replaced_beginning_with_the_founder(hosts):
     assert (kept["result"], kept["accepted_ns"]) == (done["result"], done["accepted_ns"])
 
 
-def test_a_plain_member_restores_decisions_and_admission_with_the_root_key(hosts):
+def test_a_plain_member_restores_decisions_and_admission_with_the_root_key(hosts, tmp_path):
     anna = hosts.found("anna")
     bert = started(hosts.join("bert", anna))
     until(lambda: asked(bert, "status")["electorate"], "bert to know the electors")
@@ -149,8 +149,11 @@ def test_a_plain_member_restores_decisions_and_admission_with_the_root_key(hosts
     lost = hosts.destroy(anna, bert)
     assert bert.cli("electors", "recover", "bert", *hosts.as_root).row["lost"] == [lost]
     assert fencing_token(bert, "a") > max(before)
-    bert.cli("recover")
+    assert "Blobs" in bert.cli("recover").row["may_be_lost"][0]
     bert.cli("issuer", "add", "bert", *hosts.as_root)
+    assert bert.cli("backup", str(tmp_path / "backups")).row["absent"]
+    bert.cli("revoke", "anna", "--member-only", *hosts.as_root)
+    assert not bert.cli("backup", str(tmp_path / "backups")).row["absent"]
     carl = started(hosts.join("carl", bert, *hosts.equal))
     until_electors(bert, carl)
     assert fencing_token(carl, "b") > max(before)

@@ -68,7 +68,7 @@ def test_what_a_peer_says_of_itself_can_change(tmp_path: Path) -> None:
     assert folder.peer("b") == before
     folder.update_peer("b", socket=Path("/tmp/elsewhere.sock"))
     assert folder.peer("b").socket == "/tmp/elsewhere.sock"
-    with pytest.raises(ConfigurationError, match="no peer 'c'; it has: a, b"):
+    with pytest.raises(ConfigurationError, match=r"no peer 'c'; it has: a, b.*another host"):
         folder.update_peer("c", door="x")
 
 

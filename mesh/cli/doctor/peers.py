@@ -329,15 +329,19 @@ def _alone(peers: list[Seen], missing: dict[str, Missing]) -> Iterator[Finding]:
     )  # fmt: skip
 
 
-def _remedy(member: Missing | None, by: str) -> tuple[str, str]:
+def _remedy(member_id: str, member: Missing | None, by: str) -> tuple[str, str]:
     """Why a member is missed, and what to try."""
     logs = f"`mesh logs --kind gossip --peer {by}`"
+    if_lost = f"If its disk was destroyed, run `mesh revoke {member_id} --member-only`"
     if member is None or not member.may_run:
         why = (
             "its work is run elsewhere, and if three or more peers may hold replicas, the others "
             "have replicas of its tasks"
         )
-        return why, f"start it again; if it has moved, `mesh connect HOST:PORT`; or {logs}"
+        return (
+            why,
+            f"start it again; if it has moved, `mesh connect HOST:PORT`; or {logs}. {if_lost}",
+        )
     if member.failure == "data_port_shut":
         return member.why, "the peer is running: open that port in its host's firewall"
     if not member.failure:
@@ -346,7 +350,10 @@ def _remedy(member: Missing | None, by: str) -> tuple[str, str]:
             "allow it to reach this host's handshake and data ports; `mesh doctor` on its host "
             "shows which one is blocked",
         )
-    return member.why, f"check that its host is up and that its handshake port is open; see {logs}"
+    return (
+        member.why,
+        f"check that its host is up and that its handshake port is open; see {logs}. {if_lost}",
+    )
 
 
 def _members(peers: list[Seen], missing: dict[str, Missing]) -> Iterator[Finding]:
@@ -381,7 +388,8 @@ def _members(peers: list[Seen], missing: dict[str, Missing]) -> Iterator[Finding
                 "this peer's host",
             )  # fmt: skip
             continue
-        yield Finding("member", name, "warning", found, *_remedy(missing.get(member_id), by[0]))
+        why, remedy = _remedy(member_id, missing.get(member_id), by[0])
+        yield Finding("member", name, "warning", found, why, remedy)
 
 
 def _namesakes(peers: list[Seen]) -> Iterator[Finding]:
