@@ -56,7 +56,7 @@ def may_compensate(handler: Callable[..., Any]) -> bool:
     the registration of its undo step still finds that. Any other does when it registers one.
     """
     functions: list[Any] = [inspect.unwrap(handler)]
-    owners: dict[type | ModuleType, None] = {}
+    attributes = _Attributes()
     for function in functions:
         if not isinstance(function, FunctionType) or len(functions) > FUNCTIONS_LIMIT:
             continue
@@ -74,13 +74,31 @@ def may_compensate(handler: Callable[..., Any]) -> bool:
             if type(each) in (dict, list, tuple)
         ]
         named += [each for table in tables for each in tuple(islice(table, FUNCTIONS_LIMIT))]
-        owners |= {
-            each if isinstance(each, type | ModuleType) else type(each): None for each in named
-        }
-        named += [vars(owner).get(name) for owner in owners for name in sorted(names)]
+        for each in named:
+            attributes.add(each if isinstance(each, type | ModuleType) else type(each))
+        named += attributes.find(names)
         found = dict.fromkeys(each for each in named if isinstance(each, FunctionType))
         functions += [each for each in found if each not in functions]
     return False
+
+
+class _Attributes:
+    """The attributes of the classes and modules that a search has met, indexed by name."""
+
+    def __init__(self) -> None:
+        self._owners: set[type | ModuleType] = set()
+        self._by_name: dict[str, list[tuple[int, str, object]]] = {}
+
+    def add(self, owner: type | ModuleType) -> None:
+        if owner not in self._owners:
+            self._owners.add(owner)
+            for name, value in vars(owner).copy().items():
+                self._by_name.setdefault(name, []).append((len(self._owners), name, value))
+
+    def find(self, names: set[str]) -> list[object]:
+        """Return the values in a fixed order, because the search stops at `FUNCTIONS_LIMIT`."""
+        found = sorted(entry for name in names for entry in self._by_name.get(name, ()))
+        return [value for _, _, value in found]
 
 
 def _registers(code: CodeType) -> bool:
