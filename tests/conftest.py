@@ -16,6 +16,8 @@ import pytest
 from hypothesis import HealthCheck, settings
 from xdist.scheduler.loadscope import LoadScopeScheduling
 
+from tests.sweeps import sample_sweeps
+
 ROOT = Path(__file__).resolve().parent.parent
 SEED_LIMIT = 2**32
 ONE_BY_ONE = ("tests/simulation/", "tests/properties/")
@@ -79,6 +81,12 @@ class _Scheduling(LoadScopeScheduling):  # type: ignore[misc]  # xdist has no ty
 def pytest_xdist_make_scheduler(config: pytest.Config, log: object) -> LoadScopeScheduling:
     """Instead of xdist's own groups, which pytest 9.2 ignores (pytest-xdist's issue 1386)."""
     return _Scheduling(config, log)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+    """Runs before pytest selects tests by their markers."""
+    sample_sweeps(items, RUN_SEED)
 
 
 def pytest_collection_finish() -> None:

@@ -88,6 +88,7 @@ def test_a_settlement_whose_commit_is_lost_is_not_given_back_twice():
 
 
 @pytest.mark.parametrize("seed", range(6))
+@pytest.mark.sweep(1)
 def test_nothing_that_an_attempt_says_breaks_its_leader(seed):
     rng, made = random.Random(seed), MeshWithBounds()
     handlers = [
@@ -124,6 +125,7 @@ def rows():
 
 
 @pytest.mark.parametrize("seed", range(20))
+@pytest.mark.sweep(4)
 def test_a_new_leader_goes_on_whatever_is_changed_in_bounds_and_accounts(seed, rows):
     rng, rows = random.Random(seed), dict(rows)
     words = [*WORDS, *NUMBERS, *leaves(list(rows.values()))]

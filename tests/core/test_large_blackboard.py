@@ -15,6 +15,7 @@ def tracked_objects() -> int:
 
 
 def test_the_collector_tracks_no_object_for_each_key(tmp_path):
+    gc.freeze()  # Otherwise each collection also walks all that earlier tests have left.
     flight = Flight(tmp_path, limit=1)
     settle(flight)
     before = tracked_objects()

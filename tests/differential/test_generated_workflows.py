@@ -6,6 +6,7 @@ printed, one on each line, and that pass now.
 
 from pathlib import Path
 
+import pytest
 from hypothesis import HealthCheck, Phase, given, settings
 
 from tests.differential import programs
@@ -13,10 +14,13 @@ from tests.differential.comparing import cases, compare, other_process
 from tests.differential.running import Conditions
 
 
-def test_generated_programs_have_the_same_results_and_effects_under_faults():
+@pytest.mark.parametrize("count", [5, pytest.param(30, marks=pytest.mark.slow)])
+def test_generated_programs_have_the_same_results_and_effects_under_faults(count):
     with other_process() as process:
         # A case takes seconds, so shrinking a failure could take hours.
-        @settings(max_examples=30, phases=[Phase.generate], suppress_health_check=list(HealthCheck))
+        @settings(
+            max_examples=count, phases=[Phase.generate], suppress_health_check=list(HealthCheck)
+        )
         @given(cases())
         def agree(case):
             compare(*case, process)

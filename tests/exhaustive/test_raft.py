@@ -26,6 +26,7 @@ from tests.exhaustive.traces import single_states
 @pytest.mark.parametrize(
     "bounds", [*QUICK, pytest.param(SPARES, marks=pytest.mark.slow)], ids=lambda bounds: bounds.name
 )
+@pytest.mark.sweep(3)
 def test_no_run_within_the_bounds_is_unsafe(bounds):
     report = check(bounds)
     assert report.has_passed, str(report)

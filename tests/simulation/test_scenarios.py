@@ -3,16 +3,13 @@
 Fresh seeds begin with the commit's first eight hexadecimal digits. To have many of
 them in little time their runs are brief: four seconds of load and faults, and fewer
 tasks; `mesh sim sweep` runs them at full length. `MESH_SIM_SEEDS` sets how many
-there are of everything-at-once. Of the scenarios of one liar each commit has half,
-and the next one perhaps the others; the slow tests have all.
+there are of everything-at-once.
 """
 
 import os
 import subprocess
 import sys
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 import msgspec
 import pytest
@@ -23,7 +20,6 @@ from simulations.outcome import prepare
 from simulations.plan import Plan, draw, save
 from simulations.run import Run
 from simulations.scenario import SCENARIOS, Scenario
-from tests.conftest import RUN_SEED
 from tests.simulation.regressions import BRIEF_SEEDS, LOADS_THEN, SEEDS
 
 FRESH_SEEDS = int(os.environ.get("MESH_SIM_SEEDS", "144"))
@@ -32,14 +28,6 @@ PARTS = 36
 BRIEF_S = 4
 BRIEF_SUBMISSIONS = 25
 BRIEF_VOTES = 12
-
-
-def fresh() -> Iterator[Any]:
-    """The scenarios; half of the liars' are slow ones at this commit."""
-    of_liars = [name for name in sorted(SCENARIOS) if name.startswith("byzantine-")]
-    later = of_liars[RUN_SEED % 2 :: 2]
-    for name in sorted(SCENARIOS):
-        yield pytest.param(name, marks=[pytest.mark.slow] if name in later else [])
 
 
 def brief(name: str, seed: int) -> Plan:
@@ -67,7 +55,8 @@ def held(plan: Plan, folder: Path) -> int:
     return report.tasks + report.coverage.get("a commit is acknowledged", 0)
 
 
-@pytest.mark.parametrize("name", list(fresh()))
+@pytest.mark.sweep(16)
+@pytest.mark.parametrize("name", sorted(SCENARIOS))
 def test_a_scenario_holds_under_a_fresh_seed(name: str, run_seed: int, tmp_path: Path) -> None:
     assert held(brief(name, run_seed), tmp_path) > 0
 

@@ -37,7 +37,7 @@ async def doomed(ctx: Context) -> None:
 @agent.workflow(strict=True, version="1")
 async def story(ctx: Context) -> list[object]:
     drawn = await ctx.step(do, f"drew {ctx.random.random()}")
-    slow = await ctx.submit("work", what="slow", seconds=100)
+    slow = await ctx.submit("work", what="slow", seconds=20)
     pair = await ctx.gather(ctx.call("work", what="a", seconds=1), ctx.step(do_slowly, "b"))
     race = await ctx.first(ctx.call("work", what="fast"), ctx.sleep(50))
     mapped = await ctx.map("work", [{"what": "x", "seconds": 1}, {"what": "y", "seconds": 2}])

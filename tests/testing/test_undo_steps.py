@@ -313,6 +313,7 @@ def test_an_acknowledged_cancel_is_undone_although_its_peer_is_lost(agent, delay
 
 @pytest.mark.parametrize("crashes", [False, True])
 @pytest.mark.parametrize("delay_ms", range(0, 24, 2))
+@pytest.mark.sweep(8)
 def test_whenever_a_cancel_comes_all_is_undone_or_nothing(agent, delay_ms, crashes) -> None:
     @agent.skill
     def reserve(thing: str) -> None:

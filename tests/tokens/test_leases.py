@@ -116,6 +116,7 @@ def strike(mesh, rng):
 
 
 @pytest.mark.parametrize("seed", range(3))
+@pytest.mark.sweep(1)
 def test_under_faults_a_revoked_token_ends_in_time_and_no_other_is_unauthorized(seed):
     rng, revoked, tried, holders = random.Random(seed), {}, set(), []
     with TokenMesh(agents=[], seed=seed) as mesh:

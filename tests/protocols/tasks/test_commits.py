@@ -180,6 +180,7 @@ def test_no_commit_is_lost_when_the_backlog_of_a_partition_is_full():
 
 
 @pytest.mark.parametrize("entries", range(8))
+@pytest.mark.sweep(2)
 def test_a_step_that_is_larger_than_one_commit_takes_effect_whole_or_not_at_all(entries):
     """The leader is lost when its followers have received so many of the step's log entries."""
     made, attempt = with_attempt()

@@ -132,6 +132,7 @@ def live(seed):
 @pytest.mark.parametrize(
     "seed", [*range(4), *[pytest.param(seed, marks=pytest.mark.slow) for seed in range(4, 18)]]
 )
+@pytest.mark.sweep(1)
 def test_what_was_accepted_ends_once_and_as_it_should(seed):
     history = live(seed)
     made = history.made

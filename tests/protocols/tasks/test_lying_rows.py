@@ -87,6 +87,7 @@ def test_rows_that_are_not_changed_are_read_whole(tables: Any) -> None:
 
 
 @pytest.mark.parametrize("seed", range(30))
+@pytest.mark.sweep(6)
 def test_a_leader_goes_on_whatever_is_changed_in_the_rows(seed: int, tables: Any) -> None:
     rng = random.Random(seed)
     rows = dict(tables[seed % 2])

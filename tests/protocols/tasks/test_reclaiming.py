@@ -203,6 +203,7 @@ def assert_no_more_auctions(made):
 
 @pytest.mark.parametrize("leaders", ["a", "az"])
 @pytest.mark.parametrize("seed", range(12))
+@pytest.mark.sweep(4)
 def test_long_tasks_all_start_if_the_mesh_has_places_for_them(leaders, seed):
     rng = random.Random(seed)
     made = workers_that_seem_fast("b", "c", "d", seed=seed)

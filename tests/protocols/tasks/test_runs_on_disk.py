@@ -150,6 +150,7 @@ def restored(life: Life, records: list[bytes], now: Now) -> Tasks:
 
 
 @pytest.mark.parametrize("seed", range(15))
+@pytest.mark.sweep(3)
 def test_a_custodian_that_is_restarted_at_any_moment_has_the_runs_that_it_had(seed: int) -> None:
     life = Life(seed)
     life.live(60)

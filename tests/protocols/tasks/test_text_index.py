@@ -137,6 +137,7 @@ def test_a_search_reads_only_the_tasks_that_match_also_at_a_new_leader(reads):
 
 @pytest.mark.parametrize("work", [0, 300, 16_384])
 @pytest.mark.parametrize("at_once", [1, 3, 400])
+@pytest.mark.sweep(2)
 def test_a_search_in_pages_misses_nothing_in_segments_that_overlap(monkeypatch, work, at_once):
     made, tasks = mesh_with(), []
     for number in range(7):
