@@ -119,6 +119,12 @@ def _drained_for_removal(entry: Any, timeout_s: float, quiet: bool, force: bool)
         told = drained(entry, ASK_S, quiet=True)
     if warning := blobs_warning(entry.name, told):
         say(warning)
+        if not force:
+            fail(
+                f"{entry.name} was drained, but it stays in the mesh folder because it may have "
+                "the only copies of those blobs; --force removes it anyway",
+                FAILED,
+            )
     return told
 
 

@@ -65,7 +65,8 @@ def test_a_blob_that_no_peer_has_room_for_stays_behind_and_backups_miss_its_peer
         mesh.cli("electors", "remove", "peer-2")
         drained = mesh.cli("drain", "peer-2", "--wait", "--timeout", "60", timeout_s=90)
         assert drained.row["blobs_left"] == 1
-        removed = mesh.cli("remove", "peer-2")
+        assert "--force" in mesh.cli("remove", "peer-2", expect=1).err
+        removed = mesh.cli("remove", "peer-2", "--force")
         assert all("keep its folder" in each.err for each in (drained, removed))
         assert Path(removed.row["folder"], "blobs", large.blob).read_bytes() == CONTENT
         with mesh.client() as client:
