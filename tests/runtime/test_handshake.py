@@ -8,6 +8,7 @@ from mesh.core.commands import LinkOpened
 from mesh.runtime.driver import SystemClock
 from mesh.runtime.installed import installed_version
 from mesh.runtime.transport import transport
+from mesh.runtime.transport.dialling import DialFailed
 from mesh.runtime.transport.handshake import (
     HELLOS_PER_KEY_LIMIT,
     Accepted,
@@ -133,6 +134,19 @@ async def test_a_newer_release_that_knows_the_old_version_is_welcome() -> None:
         answer = await newer.answer()
         assert isinstance(answer, Accepted)
         assert answer.version == 7
+
+
+async def test_a_peer_that_is_ignored_after_a_refusal_still_says_why(monkeypatch):
+    authority, contacts = Authority(), dict[bytes, Contact]()
+    anna, bert = Neighbour(authority, 2, contacts), Neighbour(authority, 3, contacts)
+    monkeypatch.setattr(
+        "mesh.runtime.transport.handshake.encode_hello",
+        lambda credential: hello(credential, oldest=8, newest=9),
+    )
+    async with anna.up(), bert.up():
+        for _ in range(3):
+            with pytest.raises(DialFailed, match="no-common-version"):
+                await bert.transport.reach(anna.id)
 
 
 async def test_a_revoked_peer_is_cut_off_and_stays_out() -> None:

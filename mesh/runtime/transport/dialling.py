@@ -207,6 +207,8 @@ class Dialler:
         self._verify = verify
         self.watch = Watch()
         self.credentials: dict[bytes, bytes] = {}
+        self._refusals: dict[bytes, str] = {}
+        """Why each member last refused a handshake."""
 
     async def dial(self, peer: bytes, *, handshakes: bool = True) -> Connection:
         """A fresh connection to a peer's data port.
@@ -269,13 +271,20 @@ class Dialler:
     async def _handshake(
         self, contact: Contact, address: Address, step: trio.CancelScope
     ) -> handshake.Accepted:
-        answer = await self._exchange(
-            contact, address, handshake.encode_hello(self.credential()), step
-        )
+        hello = handshake.encode_hello(self.credential())
+        try:
+            answer = await self._exchange(contact, address, hello, step)
+        except DialFailed as failed:
+            # For a while after a refusal, a peer rejects the key without repeating its reason.
+            if failed.failure is Failure.TURNED_AWAY and contact.peer in self._refusals:
+                raise DialFailed(failed.failure, self._refusals[contact.peer]) from None
+            raise
+        self._refusals.pop(contact.peer, None)
         if isinstance(answer, handshake.TurnedAway):
             if answer.statement:
                 self._hear(answer.statement)
-            raise DialFailed(Failure.TURNED_AWAY, f"{answer.kind}: {answer.reason}")
+            reason = self._refusals[contact.peer] = f"{answer.kind}: {answer.reason}"
+            raise DialFailed(Failure.TURNED_AWAY, reason)
         if not isinstance(answer, handshake.Accepted):
             raise DialFailed(
                 Failure.IMPOSTOR,
@@ -331,7 +340,8 @@ class Dialler:
             )
 
     def forget(self, peer: bytes) -> None:
-        """Drop the credentials that a peer has shown."""
+        """Drop the credentials that a peer has shown, and its last refusal."""
+        self._refusals.pop(peer, None)
         for curve, credential in list(self.credentials.items()):
             if decode_chain(credential)[2].subject == peer:
                 del self.credentials[curve]
