@@ -72,7 +72,8 @@ class Actor:
             function: The handler, if the decorator is used without parentheses.
             busy: What a call does if another turn has the key. With ``"queue"`` it waits, with
                 ``"reject"`` it fails, and with ``"interrupt"`` it cancels that turn. With
-                ``"steer"`` it waits, and that turn can take it with `Turn.steering`.
+                ``"steer"`` it waits, but the running turn can call `Turn.steering` to handle the
+                waiting call's input itself. Both calls then get that turn's outcome.
             **options: The options of `Agent.workflow`, except ``cache``.
 
         Raises:

@@ -49,7 +49,7 @@ def ls(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """List the actors that have memory or unfinished turns, by type and key.
+    """List the actors that have memory or unfinished turns, sorted by type and key.
 
     Partitions that did not answer are named on stderr. With --all, the exit status is then 4.
     """

@@ -1139,8 +1139,9 @@ class Calls(TopicCalls):
     ) -> dict[str, Any]:
         """Reruns a workflow from a given step as a new run, reusing the earlier steps' results.
 
-        The original is not changed. With ``options(key=…)``, each key forks a run only once,
-        whatever the place. No other option applies: the new run has those of the original.
+        The original is not changed. If you set an idempotency key with ``options(key=…)``, forking
+        the same run again with that key starts no second fork, even from a different step. No other
+        option applies: the new run has those of the original.
 
         Args:
             task: The original's task id.
@@ -1200,7 +1201,7 @@ class Calls(TopicCalls):
         return dict(self._request_patiently(ask, ERASE_BUSY_S, "Busy", is_repeatable=dry_run))
 
     def actors(self, type: str = "", *, limit: int = 100, after: str | None = None) -> ActorPage:
-        """Lists one page of the actors with stored state or unfinished calls, by type and key.
+        """Lists one page of the actors that have stored state or unfinished calls.
 
         Args:
             type: Only actors of this type.
@@ -1208,8 +1209,9 @@ class Calls(TopicCalls):
             after: The `next` of the previous page.
 
         Returns:
-            A list of dicts with the keys of ``mesh actors --json``. Unless its `next` is None,
-            more follow. Its `unanswered` names the partitions whose actors are missing.
+            An `ActorPage`, which is a list of dicts as in ``mesh actors --json``, sorted by type
+            and key. Its attribute `next` is the cursor of the next page, or None on the last page.
+            Its attribute `unanswered` names the partitions whose actors are missing.
         """
         return ActorPage(self.ask("actors.list", page_wanted(type, limit, after)))
 

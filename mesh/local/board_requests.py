@@ -97,12 +97,15 @@ class Written(msgspec.Struct, frozen=True):
 class Answer(msgspec.Struct, frozen=True):
     """The result of a SQL query with `board.sql`. Iterate over it to get each row as a dict.
 
+    A query with ``everywhere=True`` sees the 10,000 newest tasks of the whole mesh in the views
+    ``tasks`` and ``attempts``.
+
     Attributes:
         columns: The names of the columns.
         rows: The rows, each as a list of values.
         is_cut: Whether rows were left out because the query returned more than its `limit`.
         silent: With `everywhere`, the names of the peers that did not answer.
-        left: With `everywhere`, the number of older tasks that the query did not cover.
+        left: With `everywhere`, the number of older tasks that were left out of those views.
         unavailable: With `everywhere`, the partitions for which no leader answered.
     """
 

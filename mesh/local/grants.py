@@ -31,7 +31,8 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         name: What the token is for. Many tokens can share a name.
         principal: The owner of the token's runs, which is also charged for them. The default is
             `name`.
-        person: Who the history says has acted. The default is `name`.
+        person: The name under which a run's history records this token's actions. The default is
+            `name`.
         skills: The patterns of the skills that it may call.
         topics: The patterns of the topics to which it may publish.
         actors: The actors that it may address, as ``TYPE:KEY``, where both halves are patterns.
@@ -43,9 +44,9 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         rate: The limit on its requests, such as ``60/min``, or None.
         expiry: When it stops working, in seconds since 1970.
         read_only: Whether it may only read.
-        all_runs: Whether it sees and steers the runs of every principal.
-        workers: Set only for a worker token, to its hosting limit, which is empty for none. No
-            client can use such a token.
+        all_runs: Whether it may see and control the runs of every principal.
+        workers: For a worker token, the limit on what its workers may host. An empty limit allows
+            everything. It is unset for other tokens. Clients cannot use a worker token.
     """
 
     id: str = ""

@@ -133,8 +133,9 @@ def _usable(card: AgentCard, endpoint: Endpoint, transport: str) -> AgentCard:
     allowed = [each for each in offered if origin_of(each.url) in endpoint.origins]
     if not allowed:
         raise NoCard(
-            f"the card at {endpoint.name} points to another origin, {quoted(offered[0].url)}: if "
-            "that may receive your headers and inputs, name it in origins=[…]"
+            f"cannot use the card of the A2A agent at {endpoint.name}, because it directs requests "
+            f"to another origin, {quoted(offered[0].url)}: if you trust that origin with your "
+            "headers and inputs, name it in origins=[…]"
         )
     return AgentCard(
         supported_interfaces=allowed[:1], capabilities=card.capabilities, skills=card.skills

@@ -121,8 +121,8 @@ class Plan:
     def _keep(self, added: dict[Task, Redriven]) -> None:
         if shared := tuple(self._awaited):
             raise Objection(
-                f"its shared child (task {shared[0]}) must be redriven first, and could not be "
-                "reached: try again",
+                f"its child task {shared[0]}, which other runs may share, has to resume first but "
+                "could not be reached: try this redrive again",
                 shared,
             )
         self.entries |= added

@@ -226,7 +226,11 @@ class Submissions:
         if not any(actors.values()):
             return None
         if self._leaders.is_standalone:
-            raise Refused("Unavailable", "actors need partitions, and this peer runs without any")
+            raise Refused(
+                "Unavailable",
+                "this peer cannot run actors: their memory is stored in replicated partitions, "
+                "and a standalone peer has none",
+            )
         found = list(specs)
         for index, spec in enumerate(specs):
             if (actor := actors[_target_of(spec)]) is None:

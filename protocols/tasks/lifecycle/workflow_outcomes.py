@@ -114,7 +114,11 @@ class WorkflowOutcomes:
         except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
             awaited = ()
         if not awaited:
-            raise Refused("InvalidOutput", "was suspended, but is not waiting for any step")
+            raise Refused(
+                "InvalidOutput",
+                "was suspended, but its worker named no step to wait for, so it cannot resume: "
+                "report this as a bug in the worker",
+            )
         # The request to record its first step may have been lost. It then resumes at once.
         steps = task.steps = steps_of(task)
         self._store_parts(task, report, now, is_whole=True)
