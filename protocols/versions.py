@@ -13,8 +13,8 @@ FIRST_VERSION = 7
 """The first version from which upgrades can roll. This never changes."""
 OLDEST_VERSION = 7
 """The oldest version that this release can write."""
-NEWEST_VERSION = 7
-INTRODUCED: dict[str, int] = {}
+NEWEST_VERSION = 8
+INTRODUCED: dict[str, int] = {"blobs.drop-copy": 8}
 """The version that introduced each format after `FIRST_VERSION`.
 
 A message or record is named by its tag, a field as ``TAG:FIELD``, and a migration of an SQLite file

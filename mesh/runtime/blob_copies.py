@@ -7,12 +7,13 @@ Invariants:
     copy-before-acknowledgement: A peer whose disk does not last acknowledges an upload only after a
         lasting peer has synced its copy.
     copies-move-on: A peer confirms no copy once it has listed the blobs that it must hand over.
+    local-uploads-stay: No other peer can remove what was put at a lasting peer without a token.
 """
 
 import hashlib
 import secrets
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Literal
 
 import msgspec
@@ -20,10 +21,10 @@ import trio
 
 from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
-from protocols.blobs.commands import ConfirmCopy, SendCopyMessage
-from protocols.blobs.messages import CopyMessageReceived, CopyReply, TakeCopy
+from protocols.blobs.commands import ConfirmCopy, RemoveBlob, SendCopyMessage
+from protocols.blobs.messages import CopyMessageReceived, CopyReply, DropCopy, TakeCopy
 from protocols.errors import Refused
-from protocols.wire import TEXT_LIMIT
+from protocols.wire import TEXT_LIMIT, tag_of
 
 Fetcher = Callable[[bytes, bytes], Awaitable[Refused | None]]
 REPEAT_S = 1.0
@@ -45,6 +46,10 @@ MEMBER_REQUESTS_LIMIT = 32
 """The unfinished requests of one member, including those that wait for their turn."""
 UNTRUSTED_SHARE = 1 / 2
 """How far members that may not hold replicas, such as a gateway's peer, can fill a peer's quota."""
+REMOVABLE = "put/"
+"""The prefix of the holders whose uploads another peer may remove."""
+DROPS_REMEMBERED = 1024
+"""The removals that a peer remembers, so that a late repetition spares a new upload."""
 
 
 class _Sender:
@@ -80,7 +85,9 @@ class BlobCopies:
         self._driver = driver
         self._fetch = fetch
         self._spawn = spawn
+        self._is_temporary = is_temporary
         self._lasts = not is_temporary
+        self._dropped: deque[tuple[bytes, int]] = deque(maxlen=DROPS_REMEMBERED)
         self._asked: dict[tuple[bytes, int], tuple[trio.CancelScope, list[CopyReply]]] = {}
         self._senders: dict[bytes, _Sender] = {}
         self._transfers = trio.CapacityLimiter(COPIES_LIMIT)
@@ -108,6 +115,49 @@ class BlobCopies:
                 "this peer's disk is temporary or drained, and no other peer took a copy of the "
                 f"blob within {UPLOAD_S:g} s ({why}): try again later",
             )
+
+    async def remove_elsewhere(self, blob: bytes, holder: str) -> bool:
+        """Remove an upload at all other peers if this one is temporary. Return whether any had it.
+
+        All members are asked, because copies move with drains and outlive the peer of the upload.
+
+        Raises:
+            Refused: Unavailable, if a copy may remain at a peer that does not answer.
+        """
+        gossip, is_allowed = self._core.gossip, self._core.version.allows(tag_of(DropCopy))
+        if not (self._is_temporary and is_allowed and holder.startswith(REMOVABLE)):
+            return False
+        # Only keepers get the real request, so that none is still on its way after a success.
+        found = await self._ask_all(gossip.alive(), blob, holder, is_dry_run=True)
+        keepers = [peer for peer, error in found.items() if not error]
+        absent = [
+            each.peer for each in gossip.members() if found.get(each.peer, NO_ANSWER) == NO_ANSWER
+        ]
+        may_last = gossip.may_hold_replicas
+        if any(map(may_last, keepers)) or not any(map(may_last, absent)):
+            dropped = await self._ask_all(keepers, blob, holder, is_dry_run=False)
+            if NO_ANSWER not in dropped.values():
+                return bool(keepers)
+        raise Refused(
+            "Unavailable",
+            "a peer that may keep a copy of the blob does not answer: try again when it is back",
+        )
+
+    async def _ask_all(
+        self, peers: Iterable[bytes], blob: bytes, holder: str, is_dry_run: bool
+    ) -> dict[bytes, str]:
+        """Send `DropCopy` to these peers at once, and return each one's error or ""."""
+        request = DropCopy(secrets.randbits(62), blob, holder, is_dry_run)
+        errors = dict.fromkeys(peers, NO_ANSWER)
+
+        async def ask(peer: bytes) -> None:
+            errors[peer] = await self._ask(peer, request)
+
+        with trio.move_on_after(SILENCE_S):
+            async with trio.open_nursery() as nursery:
+                for peer in errors:
+                    nursery.start_soon(ask, peer)
+        return errors
 
     async def hand_over(self, is_last: Callable[[], bool]) -> bool:
         """Offer all kept blobs to lasting peers. Return False if this peer became the last first.
@@ -164,7 +214,7 @@ class BlobCopies:
             why = f"at the last peer that was asked: {refusal}"
         return why
 
-    async def _ask(self, peer: bytes, request: TakeCopy) -> str:
+    async def _ask(self, peer: bytes, request: TakeCopy | DropCopy) -> str:
         silence = trio.move_on_at(trio.current_time() + SILENCE_S)
         replies: list[CopyReply] = []
         self._asked[peer, request.id] = silence, replies
@@ -182,15 +232,27 @@ class BlobCopies:
         assert isinstance(event, CopyMessageReceived), "it hears nothing else"
         self._receive(event.peer, event.message)
 
-    def _receive(self, peer: bytes, message: TakeCopy | CopyReply) -> None:
+    def _receive(self, peer: bytes, message: TakeCopy | DropCopy | CopyReply) -> None:
         if isinstance(message, TakeCopy):
             self._answer(peer, message)
+        elif isinstance(message, DropCopy):
+            self._drop(peer, message)
         elif (asked := self._asked.get((peer, message.id))) is not None:
             silence, replies = asked
             silence.deadline = trio.current_time() + SILENCE_S
             if message.has_ended:
                 replies.append(message)
                 silence.cancel()
+
+    def _drop(self, peer: bytes, request: DropCopy) -> None:
+        blob, holder = request.blob, request.holder
+        if not (holder.startswith(REMOVABLE) and holder in self._core.blobs.holders(blob)):
+            self._refuse(peer, request, "it keeps no such copy")
+            return
+        if not request.is_dry_run and (peer, request.id) not in self._dropped:
+            self._dropped.append((peer, request.id))
+            self._driver.submit(RemoveBlob(blob, holder))
+        self._driver.submit(SendCopyMessage(peer, CopyReply(request.id, True)))
 
     def _answer(self, peer: bytes, request: TakeCopy) -> None:
         sender = self._senders.setdefault(peer, _Sender())
@@ -241,5 +303,5 @@ class BlobCopies:
             # The sender has given up, so nobody would know of this copy, or ever remove it.
             raise Refused("Unavailable", "the request was not repeated in time")
 
-    def _refuse(self, peer: bytes, request: TakeCopy, why: str) -> None:
+    def _refuse(self, peer: bytes, request: TakeCopy | DropCopy, why: str) -> None:
         self._driver.submit(SendCopyMessage(peer, CopyReply(request.id, True, why[:TEXT_LIMIT])))

@@ -29,6 +29,7 @@ from protocols.blobs.messages import (
     BlobIndex,
     CopyMessageReceived,
     CopyReply,
+    DropCopy,
     Lacks,
     TakeCopy,
     WantChunks,
@@ -195,7 +196,7 @@ class Blobs:
                 self._index_came(link, message, instant)
             case BlobChunk():
                 self._chunk_came(link, message, instant)
-            case TakeCopy() | CopyReply():
+            case TakeCopy() | DropCopy() | CopyReply():
                 self._outbox.emit(CopyMessageReceived(link, message))
             case Lacks():
                 fetch = self._fetches.get(message.blob)

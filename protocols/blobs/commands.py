@@ -2,7 +2,7 @@
 
 import msgspec
 
-from protocols.blobs.messages import CopyReply, TakeCopy
+from protocols.blobs.messages import CopyReply, DropCopy, TakeCopy
 
 
 class KeepBlob(msgspec.Struct, frozen=True, gc=False):
@@ -34,10 +34,10 @@ class HoldBlob(msgspec.Struct, frozen=True, gc=False):
 
 
 class SendCopyMessage(msgspec.Struct, frozen=True, gc=False):
-    """Ask a peer for a lasting copy, or tell it that its copy is under way or refused."""
+    """Ask a peer to take or drop a lasting copy, or reply to such a request."""
 
     peer: bytes
-    message: TakeCopy | CopyReply
+    message: TakeCopy | DropCopy | CopyReply
 
 
 class ConfirmCopy(msgspec.Struct, frozen=True, gc=False):

@@ -55,19 +55,28 @@ class TakeCopy(Message, frozen=True, array_like=True, tag="blobs.take-copy"):
     holder: HolderField
 
 
+class DropCopy(Message, frozen=True, array_like=True, tag="blobs.drop-copy"):
+    """Asks the receiver to stop keeping a blob for this holder, or in a dry run whether it does."""
+
+    id: CountField
+    blob: BlobField
+    holder: HolderField
+    is_dry_run: bool = False
+
+
 class CopyReply(Message, frozen=True, array_like=True, tag="blobs.copy-reply"):
-    """Says how far a copy is. It is durable if it has ended without an error."""
+    """Answers `TakeCopy` or `DropCopy`, which has succeeded if it has ended without an error."""
 
     id: CountField
     has_ended: bool
     error: TextField = ""
 
 
-KINDS = (WantIndex, BlobIndex, WantChunks, BlobChunk, Lacks, TakeCopy, CopyReply)
+KINDS = (WantIndex, BlobIndex, WantChunks, BlobChunk, Lacks, TakeCopy, DropCopy, CopyReply)
 
 
 class CopyMessageReceived(msgspec.Struct, frozen=True, tag="blobs.copy-message"):
     """Passes a message to `mesh.runtime.blob_copies`. Users never see this event."""
 
     peer: bytes
-    message: TakeCopy | CopyReply
+    message: TakeCopy | DropCopy | CopyReply

@@ -3,14 +3,14 @@
 import msgspec
 
 from mesh.core.admission import PLAIN_KINDS
-from protocols.blobs.messages import CopyReply, TakeCopy
+from protocols.blobs.messages import CopyReply, DropCopy, TakeCopy
 from protocols.partitions.messages import KINDS as PARTITION_KINDS
 from protocols.wire import encode_frame, tag_of
 from simulations.adversary import Adversary
 from simulations.peer import SimulatedPeer
 from simulations.world import World
 
-LEFT_OUT = (*PARTITION_KINDS, TakeCopy, CopyReply)
+LEFT_OUT = (*PARTITION_KINDS, TakeCopy, DropCopy, CopyReply)
 """Nobody would take these: scenarios with liars have no partitions and no lasting copies."""
 TAGS = tuple(sorted(tag_of(kind) for kind in PLAIN_KINDS if kind not in LEFT_OUT))
 

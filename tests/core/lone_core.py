@@ -17,6 +17,7 @@ from protocols.credentials import (
 )
 from protocols.identity import Ed25519Keyring
 from protocols.machine import SECOND_NS, Now
+from protocols.versions import FIRST_VERSION, Software
 from simulations.store import SimulatedStore
 
 WALL_S = 1_000_000
@@ -34,7 +35,8 @@ class LoneCore:
         self.rng = random.Random(seed)
         self.now = Now(SECOND_NS, WALL_S * SECOND_NS)
         self.core = PeerCore(
-            CoreSettings(),
+            # In a later version, a core sends nothing to a peer whose member record it lacks.
+            CoreSettings(software=Software(active=FIRST_VERSION)),
             self.keyring,
             self.credential,
             ROOT,

@@ -1,10 +1,13 @@
 """Blobs outlive a peer that is drained, or whose disk is temporary."""
 
 import os
+from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
 
 import pytest
 
+from mesh import Client
 from mesh.runtime.process.serve_file import ServeFile
 from tests.processes.rig import finish, local_mesh, start_serving, until
 
@@ -37,6 +40,27 @@ def test_an_acknowledged_upload_outlives_a_temporary_disk(tmp_path):
         finally:
             lasting.kill()
             finish(lasting)
+
+
+def test_a_removal_at_any_temporary_peer_removes_the_lasting_copy(tmp_path):
+    with local_mesh(tmp_path, 3) as mesh, ExitStack() as stack:
+        names = "peer-2", "peer-3"
+        for name in names:
+            mesh.cli("down", name)
+            gateway = start_serving(mesh, name, ServeFile("", temporary_disk=True).serving())
+            stack.callback(finish, gateway)
+            stack.callback(gateway.kill)
+        until(lambda: mesh.state_of("peer-2", "peer-3") == "alive", "the peers to meet")
+        lasting = stack.enter_context(mesh.client("peer-1"))
+        own = lasting.blobs.put(b"same")
+        for token in (None, lasting.tokens.create("ada").token):
+            one, other = (
+                stack.enter_context(Client(address=str(mesh.socket(name)), token=token))
+                for name in names
+            )
+            for remover, content in product((one, other), (b"same", b"new")):
+                assert remover.blobs.rm(one.blobs.put(content))
+                assert (kept(lasting), kept(one)) == ([own.blob], [])
 
 
 def test_blobs_move_on_with_each_drain_and_stay_at_the_last_peer(tmp_path):

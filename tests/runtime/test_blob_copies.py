@@ -5,16 +5,22 @@ from types import SimpleNamespace
 import pytest
 import trio
 
-from mesh.runtime.blob_copies import COPIES_LIMIT, MEMBER_REQUESTS_LIMIT, BlobCopies
+from mesh.runtime.blob_copies import (
+    COPIES_LIMIT,
+    DROPS_REMEMBERED,
+    MEMBER_REQUESTS_LIMIT,
+    BlobCopies,
+)
 from protocols.blobs.blobs import Blobs
 from protocols.blobs.commands import KeepBlob, RemoveBlob
-from protocols.blobs.messages import CopyMessageReceived, TakeCopy
+from protocols.blobs.messages import CopyMessageReceived, DropCopy, TakeCopy
 from protocols.blobs.naming import hashes_of, name_of
 from protocols.blobs.parameters import BlobParameters
 from protocols.blobs.records import HeldBlob
 from protocols.effects import Persist, Send
 from protocols.errors import Refused
 from protocols.machine import Now
+from protocols.versions import FIRST_VERSION, NEWEST_VERSION, ActiveVersion
 
 HASHES, HOLDER = hashes_of(b"abcd"), "put/ada"
 BLOB = name_of(4, HASHES)
@@ -26,10 +32,13 @@ class Peer:
     def __init__(self, peers, nursery, name, quota=8, is_temporary=False):
         self.peers, self.name, self.effects, self.is_deaf = peers, name, [], False
         self.blobs = Blobs(name, BlobParameters(quota_bytes=quota))
+        self.peer, self.state, self.version = name, "alive", ActiveVersion(NEWEST_VERSION)
         gossip = SimpleNamespace(
-            alive=lambda: set(peers) - {name}, may_hold_replicas=lambda peer: peer != b"gateway"
+            members=lambda: [each for each in peers.values() if each is not self],
+            alive=lambda: [each.peer for each in gossip.members() if each.state == "alive"],
+            may_hold_replicas=lambda peer: peer != b"gateway",
         )
-        core = SimpleNamespace(peer=name, blobs=self.blobs, gossip=gossip)
+        core = SimpleNamespace(peer=name, blobs=self.blobs, gossip=gossip, version=self.version)
         self.copies = BlobCopies(core, self, self.fetch, nursery.start_soon, is_temporary)
         peers[name] = self
 
@@ -129,3 +138,53 @@ async def test_a_hand_over_gives_up_only_when_every_peer_refuses(autojump_clock,
     await trio.sleep(100)
     assert gateway.copies.stage == ""
     assert gateway.copies.left_behind == 1
+
+
+@pytest.fixture
+def keeper(gateway, nursery):
+    peer = Peer(gateway.peers, nursery, b"a")
+    peer.submit(KeepBlob(0, BLOB, 4, HASHES, HOLDER))
+    return peer
+
+
+async def test_any_gateway_removes_an_upload_everywhere_but_no_other_upload(
+    autojump_clock, gateway, keeper, nursery
+):
+    other = Peer(gateway.peers, nursery, b"b", is_temporary=True)
+    for holder in ("put", "put/bob"):
+        keeper.submit(KeepBlob(0, BLOB, 4, HASHES, holder))
+    assert not await keeper.copies.remove_elsewhere(BLOB, HOLDER)
+    assert await other.copies.remove_elsewhere(BLOB, HOLDER)
+    assert not await other.copies.remove_elsewhere(BLOB, HOLDER)
+    keeper.copies.notify(CopyMessageReceived(other.name, DropCopy(1, BLOB, "put")))
+    assert list(keeper.blobs.holders(BLOB)) == ["put", "put/bob"]
+    assert not gateway.blobs.has(BLOB)
+
+
+@pytest.mark.parametrize("state", ["alive", "dead", "left"])
+async def test_a_removal_fails_only_while_the_copy_may_be_at_an_absent_peer(
+    autojump_clock, gateway, keeper, nursery, state
+):
+    for peer in (keeper, Peer(gateway.peers, nursery, b"b")):
+        peer.is_deaf, peer.state = True, state
+    with pytest.raises(Refused, match="try again"):
+        await gateway.copies.remove_elsewhere(BLOB, HOLDER)
+    keeper.is_deaf, keeper.state = False, "alive"
+    assert await gateway.copies.remove_elsewhere(BLOB, HOLDER)
+    assert not keeper.blobs.has(BLOB)
+
+
+async def test_a_late_repetition_of_a_removal_spares_the_next_upload(gateway, keeper):
+    def is_spared(number):
+        keeper.submit(KeepBlob(0, BLOB, 4, HASHES, HOLDER))
+        keeper.copies.notify(CopyMessageReceived(gateway.name, DropCopy(number, BLOB, HOLDER)))
+        return keeper.blobs.has(BLOB)
+
+    assert not any(map(is_spared, range(DROPS_REMEMBERED + 1)))
+    assert (is_spared(1), is_spared(0)) == (True, False)
+
+
+async def test_a_removal_stays_local_until_the_upgrade_is_finalised(gateway, keeper):
+    gateway.version.number = FIRST_VERSION
+    assert not await gateway.copies.remove_elsewhere(BLOB, HOLDER)
+    assert keeper.blobs.has(BLOB)

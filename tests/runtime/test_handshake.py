@@ -119,11 +119,11 @@ async def test_without_the_servers_key_nobody_even_reaches_the_door() -> None:
 async def test_releases_without_a_common_version_say_so() -> None:
     anna, keys = one(), new_curve_keys()
     async with anna.up(), newcomer(keys, anna) as newer:
-        newer.send(hello(anna.authority.chain(PEER, keys.public), oldest=8, newest=9))
+        newer.send(hello(anna.authority.chain(PEER, keys.public), oldest=98, newest=99))
         answer = await newer.answer()
         assert isinstance(answer, TurnedAway)
         assert answer.kind == "no-common-version"
-        assert "8 to 9" in answer.reason
+        assert "98 to 99" in answer.reason
         assert f"stigmesh {installed_version()}" in answer.reason
 
 
@@ -133,7 +133,7 @@ async def test_a_newer_release_that_knows_the_old_version_is_welcome() -> None:
         newer.send(hello(anna.authority.chain(PEER, keys.public), oldest=1, newest=9))
         answer = await newer.answer()
         assert isinstance(answer, Accepted)
-        assert answer.version == 7
+        assert answer.version == 8
 
 
 async def test_a_peer_that_is_ignored_after_a_refusal_still_says_why(monkeypatch):

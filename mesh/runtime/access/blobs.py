@@ -189,7 +189,6 @@ async def listed(request: Request) -> Any:
 async def remove(request: Request) -> Any:
     """Answer ``blob.rm``, without revealing whether others have put the same bytes."""
     caller, blob = request.caller, _blob_in(request)
-    if not _was_put_here(caller, blob):
-        raise Refused("UnknownBlob", "this token's principal has not put that blob at this peer")
+    answer = await request.pass_on(holder=_holder_of(caller))
     await _ask_leader(caller, "forget", [blob])
-    return await request.pass_on(holder=_holder_of(caller)) | {"removed": True}
+    return answer | {"removed": True}

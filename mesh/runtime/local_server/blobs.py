@@ -20,7 +20,7 @@ import msgspec
 import trio
 
 from mesh.core.peer import PeerCore
-from mesh.runtime.blob_copies import BlobCopies
+from mesh.runtime.blob_copies import REMOVABLE, BlobCopies
 from mesh.runtime.disk_space import spare_bytes
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
@@ -37,6 +37,8 @@ T = TypeVar("T")
 BATCH_LIMIT = 64
 PUT = "put"
 """Who needs a blob that was put here: whoever put it, until it is removed."""
+TEMPORARY_PUT = f"{REMOVABLE}temporary"
+"""The same at all temporary peers. It tells their copies from a lasting peer's own uploads."""
 JOBS = (jobs.OpenBlob, jobs.WriteChunk, jobs.CloseBlob, jobs.ReadChunk, jobs.DropBlob)
 PIECE_LIMIT = 4 * 1024 * 1024
 """Bytes in one request or answer."""
@@ -185,6 +187,7 @@ class BlobService:
         self._driver = driver
         self._find_peer = find_peer
         self._folder = folder
+        self._own_holder = TEMPORARY_PUT if is_temporary else PUT
         self._store = BlobStore(folder)
         self._disk_queue = DiskQueue(driver.flush)
         self._number = 0
@@ -276,7 +279,8 @@ class BlobService:
             uploading.touched_at = trio.current_time()
             if not wanted.last:
                 return {"upload": number, "offset": uploading.taken}
-            return await self._finish(number, uploading, wanted.holder)
+            holder = self._own_holder if wanted.holder == PUT else wanted.holder
+            return await self._finish(number, uploading, holder)
         except Refused:
             await self._abandon(number)
             raise
@@ -470,11 +474,20 @@ class BlobService:
         return {"blobs": rows, "used": machine.kept_bytes, "quota": machine.quota_bytes}
 
     async def remove(self, arguments: Any) -> dict[str, Any]:
-        """Answers ``blob.rm``: removes a blob from this peer's disk, its file too."""
+        """Answers ``blob.rm``: removes a blob from this peer's disk, and its lasting copies."""
         wanted = checked(arguments, _Blob)
         blob = _name(wanted.blob)
-        for command in removals(self._core, blob, wanted.holder):
-            self._driver.submit(command)
+        # The copies go first, so that a removal that fails can be repeated.
+        holders = list(self._core.blobs.holders(blob)) or [self._own_holder]
+        had_copies = False
+        for holder in [wanted.holder] if wanted.holder else holders:
+            had_copies |= await self.copies.remove_elsewhere(blob, holder)
+        try:
+            for command in removals(self._core, blob, wanted.holder):
+                self._driver.submit(command)
+        except Refused:
+            if not had_copies:
+                raise
         self._driver.flush()
         await self._disk(lambda: None)
         return {"blob": wanted.blob, "removed": not self._core.blobs.has(blob)}
@@ -511,6 +524,8 @@ def _name(text: str) -> bytes:
 
 def removals(core: PeerCore, blob: bytes, holder: str) -> list[commands.RemoveBlob]:
     """Returns the commands that remove one holder's upload of a blob, or else everybody's."""
+    if holder and holder not in core.blobs.holders(blob):
+        raise Refused("UnknownBlob", "this token's principal has not put that blob at this peer")
     uploads = [each for each in core.blobs.holders(blob) if each.partition("/")[0] == PUT]
     return [commands.RemoveBlob(blob, each) for each in ([holder] if holder else uploads or [PUT])]
 
