@@ -70,7 +70,7 @@ from protocols.partitions.store import Store
 from protocols.signals import CredentialRenewed, MemberDown, MemberForgotten, MemberUp, SkillAdvert
 from protocols.tasks.adverts import advertised
 from protocols.tasks.commands import HostSkills, StopStartingJobs
-from protocols.versions import INTRODUCED, ActiveVersion, Software
+from protocols.versions import ActiveVersion, Software
 from protocols.voting.disclosure import WITH_INPUT, may_disclose
 from protocols.wire import decode_frame, tag_of
 
@@ -483,7 +483,7 @@ class PeerCore:
     def _absorb(self, name: str, effects: tuple[Effect, ...]) -> None:
         if not effects:
             return
-        if INTRODUCED:
+        if self._barrier.has_inactive_formats:
             self._barrier.check_formats(effects)
         add = self._gate.add
         for effect in effects:

@@ -40,6 +40,7 @@ class VersionBarrier:
     Attributes:
         software: What this peer runs.
         is_raised: Members may have a lower version. Otherwise the core can skip most checks.
+        has_inactive_formats: This release knows formats that it may not use yet.
     """
 
     def __init__(self, software: Software, version: ActiveVersion, gossip: Gossip) -> None:
@@ -54,6 +55,7 @@ class VersionBarrier:
         self.software = software
         self._version.number = software.active
         self.is_raised = software.active > FIRST_VERSION
+        self.has_inactive_formats = any(map(self._version.forbids, INTRODUCED))
 
     def check_formats(self, effects: tuple[Effect, ...]) -> None:
         """Assert that a machine has asked for nothing that the previous release could not read."""
@@ -66,13 +68,15 @@ class VersionBarrier:
         """Return False for a kind that is too new, and for a peer whose release does not fit."""
         if admitted.kind is MemberRecord:
             return self.software.works_with(admitted.message.message.software)
-        if INTRODUCED and self._version.forbids(tag_of(admitted.kind)):
+        if self.has_inactive_formats and self._version.forbids(tag_of(admitted.kind)):
             return False
         record = self._gossip.record_of(link) if self.is_raised else None
         return record is None or self.software.works_with(record.software)
 
     def release(self, effects: list[Effect], now: Instant) -> list[Effect]:
         """Return the effects that may leave, after the messages that need not wait any longer."""
+        if not self._held and not (effects and self._may_have_to_wait(effects)):
+            return effects
         released: list[Effect] = []
         for peer, held in list(self._held.items()):
             while held and held[0][0] <= now:
@@ -90,6 +94,16 @@ class VersionBarrier:
                     held = self._held.setdefault(send.to, deque(maxlen=HELD_LIMIT))
                     held.append((now + HELD_NS, send))
         return released
+
+    def _may_have_to_wait(self, effects: list[Effect]) -> bool:
+        """A quick test that spares nearly every step the full one."""
+        for effect in effects:
+            if type(effect) is Send:
+                if not self._has_version(effect.to):
+                    return True
+            elif type(effect) is Broadcast:
+                return True
+        return False
 
     def _sends_of(self, effect: Send | Broadcast) -> list[Send]:
         if isinstance(effect, Send):

@@ -123,7 +123,7 @@ def local_job(number: int, run: RunJob) -> LocalJob:
         timeout_ms=run.timeout_ms,
         deadline_ms=run.deadline_ms,
         depth=run.depth,
-        traceparent=below(run.traceparent, run_span(run.task, run.attempt)),
+        traceparent=run.traceparent and below(run.traceparent, run_span(run.task, run.attempt)),
         parent=run.parent,
         space=run.space,
         principal=run.principal,
