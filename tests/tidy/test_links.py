@@ -1,6 +1,7 @@
 """Every link in the documentation leads somewhere: to a file that exists, to a heading in it."""
 
 import re
+from functools import cache
 from pathlib import Path
 
 from tests.tidy.tree import PACKAGES, ROOT, modules, name_of, tracked
@@ -15,6 +16,7 @@ def documents() -> list[Path]:
     return [path for path in tracked() if path.suffix == ".md"]
 
 
+@cache
 def anchors(path: Path) -> set[str]:
     """The anchors of a document's headings, by the rule that forges use."""
     text = FENCE.sub("", path.read_text(encoding="utf-8"))
