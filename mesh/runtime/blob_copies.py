@@ -130,9 +130,9 @@ class BlobCopies:
         # Only keepers get the real request, so that none is still on its way after a success.
         found = await self._ask_all(gossip.alive(), blob, holder, is_dry_run=True)
         keepers = [peer for peer, error in found.items() if not error]
-        absent = [
-            each.peer for each in gossip.members() if found.get(each.peer, NO_ANSWER) == NO_ANSWER
-        ]
+        records = [gossip.record_of(each.peer) for each in gossip.members()]
+        undrained = [each.peer for each in records if each is not None and not each.for_good]
+        absent = [peer for peer in undrained if found.get(peer, NO_ANSWER) == NO_ANSWER]
         may_last = gossip.may_hold_replicas
         if any(map(may_last, keepers)) or not any(map(may_last, absent)):
             dropped = await self._ask_all(keepers, blob, holder, is_dry_run=False)
@@ -246,11 +246,13 @@ class BlobCopies:
 
     def _drop(self, peer: bytes, request: DropCopy) -> None:
         blob, holder = request.blob, request.holder
+        should_remove = not request.is_dry_run and (peer, request.id) not in self._dropped
+        if should_remove:
+            self._dropped.append((peer, request.id))
         if not (holder.startswith(REMOVABLE) and holder in self._core.blobs.holders(blob)):
             self._refuse(peer, request, "it keeps no such copy")
             return
-        if not request.is_dry_run and (peer, request.id) not in self._dropped:
-            self._dropped.append((peer, request.id))
+        if should_remove:
             self._driver.submit(RemoveBlob(blob, holder))
         self._driver.submit(SendCopyMessage(peer, CopyReply(request.id, True)))
 

@@ -61,6 +61,10 @@ def test_a_removal_at_any_temporary_peer_removes_the_lasting_copy(tmp_path):
             for remover, content in product((one, other), (b"same", b"new")):
                 assert remover.blobs.rm(one.blobs.put(content))
                 assert (kept(lasting), kept(one)) == ([own.blob], [])
+        shared = one.blobs.put(b"shared")
+        with mesh.client(names[0]) as without_token:
+            without_token.blobs.rm(without_token.blobs.put(b"shared"))
+        assert shared.blob in kept(lasting), "ada's upload of the same bytes stays"
 
 
 def test_blobs_move_on_with_each_drain_and_stay_at_the_last_peer(tmp_path):

@@ -33,7 +33,9 @@ class Peer:
         self.peers, self.name, self.effects, self.is_deaf = peers, name, [], False
         self.blobs = Blobs(name, BlobParameters(quota_bytes=quota))
         self.peer, self.state, self.version = name, "alive", ActiveVersion(NEWEST_VERSION)
+        self.for_good = False
         gossip = SimpleNamespace(
+            record_of=peers.get,
             members=lambda: [each for each in peers.values() if each is not self],
             alive=lambda: [each.peer for each in gossip.members() if each.state == "alive"],
             may_hold_replicas=lambda peer: peer != b"gateway",
@@ -174,6 +176,12 @@ async def test_a_removal_fails_only_while_the_copy_may_be_at_an_absent_peer(
     assert not keeper.blobs.has(BLOB)
 
 
+async def test_a_removal_does_not_wait_for_a_drained_peer(gateway, nursery):
+    drained = Peer(gateway.peers, nursery, b"a")
+    drained.state, drained.for_good = "left", True
+    assert not await gateway.copies.remove_elsewhere(BLOB, HOLDER)
+
+
 async def test_a_late_repetition_of_a_removal_spares_the_next_upload(gateway, keeper):
     def is_spared(number):
         keeper.submit(KeepBlob(0, BLOB, 4, HASHES, HOLDER))
@@ -182,6 +190,15 @@ async def test_a_late_repetition_of_a_removal_spares_the_next_upload(gateway, ke
 
     assert not any(map(is_spared, range(DROPS_REMEMBERED + 1)))
     assert (is_spared(1), is_spared(0)) == (True, False)
+
+
+async def test_a_repetition_of_a_removal_that_found_nothing_spares_the_next_upload(gateway, keeper):
+    removal = CopyMessageReceived(gateway.name, DropCopy(1, BLOB, HOLDER))
+    keeper.submit(RemoveBlob(BLOB, HOLDER))
+    keeper.copies.notify(removal)
+    keeper.submit(KeepBlob(0, BLOB, 4, HASHES, HOLDER))
+    keeper.copies.notify(removal)
+    assert keeper.blobs.has(BLOB)
 
 
 async def test_a_removal_stays_local_until_the_upgrade_is_finalised(gateway, keeper):

@@ -478,10 +478,7 @@ class BlobService:
         wanted = checked(arguments, _Blob)
         blob = _name(wanted.blob)
         # The copies go first, so that a removal that fails can be repeated.
-        holders = list(self._core.blobs.holders(blob)) or [self._own_holder]
-        had_copies = False
-        for holder in [wanted.holder] if wanted.holder else holders:
-            had_copies |= await self.copies.remove_elsewhere(blob, holder)
+        had_copies = await self.copies.remove_elsewhere(blob, wanted.holder or self._own_holder)
         try:
             for command in removals(self._core, blob, wanted.holder):
                 self._driver.submit(command)
