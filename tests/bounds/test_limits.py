@@ -90,7 +90,7 @@ def test_a_custodian_keeps_no_more_reservations_of_an_attempt_than_it_may(mesh, 
 def test_a_handler_is_told_when_it_reserves_too_often_at_once(mesh, monkeypatch):
     assert spending.OPEN_LIMIT == bounds.HOLDS_LIMIT
     monkeypatch.setattr(spending, "OPEN_LIMIT", 2)
-    with pytest.raises(TaskFailed, match="has 2 reservations already"):
+    with pytest.raises(TaskFailed, match="has 2 open budget reservations"):
         mesh.client.options(budget={"tokens": 100}).call(hold, count=3)
 
 

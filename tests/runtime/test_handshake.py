@@ -141,7 +141,7 @@ async def test_a_peer_that_is_ignored_after_a_refusal_still_says_why(monkeypatch
     anna, bert = Neighbour(authority, 2, contacts), Neighbour(authority, 3, contacts)
     monkeypatch.setattr(
         "mesh.runtime.transport.handshake.encode_hello",
-        lambda credential: hello(credential, oldest=8, newest=9),
+        lambda credential: hello(credential, oldest=98, newest=99),
     )
     async with anna.up(), bert.up():
         for _ in range(3):

@@ -9,8 +9,14 @@ from typing import NoReturn
 import pytest
 
 from mesh.runtime.process import prefork
+from mesh.storage.authority import create_mesh
 
 pytestmark = pytest.mark.processes
+
+
+@pytest.fixture(autouse=True)
+def _mesh(tmp_path):
+    create_mesh(tmp_path, "test")
 
 
 def start_and_wait(folder: Path) -> int:
