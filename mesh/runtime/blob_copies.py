@@ -123,6 +123,7 @@ class BlobCopies:
 
         Raises:
             Refused: Unavailable, if a copy may remain at a peer that does not answer.
+                OutcomeUnknown, if a peer stops answering once the removal has begun.
         """
         gossip, is_allowed = self._core.gossip, self._core.version.allows(tag_of(DropCopy))
         if not (self._is_temporary and is_allowed and holder.startswith(REMOVABLE)):
@@ -134,14 +135,13 @@ class BlobCopies:
         undrained = [each.peer for each in records if each is not None and not each.for_good]
         absent = [peer for peer in undrained if found.get(peer, NO_ANSWER) == NO_ANSWER]
         may_last = gossip.may_hold_replicas
-        if any(map(may_last, keepers)) or not any(map(may_last, absent)):
-            dropped = await self._ask_all(keepers, blob, holder, is_dry_run=False)
-            if NO_ANSWER not in dropped.values():
-                return bool(keepers)
-        raise Refused(
-            "Unavailable",
-            "a peer that may keep a copy of the blob does not answer: try again when it is back",
-        )
+        why = "a peer that may keep a copy of the blob does not answer: try again when it is back"
+        if any(map(may_last, absent)) and not any(map(may_last, keepers)):
+            raise Refused("Unavailable", why)
+        dropped = await self._ask_all(keepers, blob, holder, is_dry_run=False)
+        if NO_ANSWER in dropped.values():
+            raise Refused("OutcomeUnknown", f"the removal has begun, but {why}")
+        return bool(keepers)
 
     async def _ask_all(
         self, peers: Iterable[bytes], blob: bytes, holder: str, is_dry_run: bool

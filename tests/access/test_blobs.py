@@ -3,6 +3,7 @@
 import msgspec
 
 from mesh.runtime.access import blobs
+from protocols.errors import Refused
 from protocols.tasks import blob_readers
 from tests.access.refusals import kind, refusal
 
@@ -37,6 +38,16 @@ def test_equal_bytes_stay_until_each_owner_or_an_operator_removes_them(mesh, ali
     assert bob.blobs.rm(bob.blobs.put(b"same"))
     assert (alice.blobs.get(put), kind(bob.blobs.get, put)) == (b"same", "NoHolder")
     assert mesh.connect("peer-2").blobs.rm(put)
+
+
+def test_a_removal_that_fails_half_way_does_not_claim_to_have_had_no_effect(alice, monkeypatch):
+    async def without_a_leader(*_):
+        raise Refused("Unavailable", "the partition has no leader")
+
+    put = alice.blobs.put(b"mine")
+    monkeypatch.setattr(blobs, "_ask_leader", without_a_leader)
+    assert refusal(alice.blobs.rm, put).outcome_unknown
+    assert alice.blobs.ls().blobs == []
 
 
 def test_callers_leave_room_for_each_other_and_for_local_users(mesh, alice, bob, monkeypatch):

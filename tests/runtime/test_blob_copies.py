@@ -176,6 +176,21 @@ async def test_a_removal_fails_only_while_the_copy_may_be_at_an_absent_peer(
     assert not keeper.blobs.has(BLOB)
 
 
+async def test_a_removal_whose_reply_is_lost_has_an_unknown_outcome(
+    autojump_clock, gateway, keeper
+):
+    submit = keeper.submit
+
+    def lose_replies_once_removed(command):
+        gateway.is_deaf |= isinstance(command, RemoveBlob)
+        submit(command)
+
+    keeper.submit = lose_replies_once_removed
+    with pytest.raises(Refused, match="OutcomeUnknown"):
+        await gateway.copies.remove_elsewhere(BLOB, HOLDER)
+    assert not keeper.blobs.has(BLOB)
+
+
 async def test_a_removal_does_not_wait_for_a_drained_peer(gateway, nursery):
     drained = Peer(gateway.peers, nursery, b"a")
     drained.state, drained.for_good = "left", True

@@ -190,5 +190,9 @@ async def remove(request: Request) -> Any:
     """Answer ``blob.rm``, without revealing whether others have put the same bytes."""
     caller, blob = request.caller, _blob_in(request)
     answer = await request.pass_on(holder=_holder_of(caller))
-    await _ask_leader(caller, "forget", [blob])
+    try:
+        await _ask_leader(caller, "forget", [blob])
+    except Refused as refused:
+        text = "the upload was removed, but this token may still be able to read other copies"
+        raise Refused("OutcomeUnknown", f"{text}: {refused.message}") from None
     return answer | {"removed": True}
