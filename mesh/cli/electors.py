@@ -177,7 +177,6 @@ def change_electors(
     from mesh.storage.electorate import present_root
     from protocols.errors import ConfigurationError
     from protocols.identity import peer_of_text
-    from protocols.quorum import quorum, tolerated
     from protocols.voting.electorate import make_bundle
 
     root = present_root(folder, root_key)
@@ -203,10 +202,7 @@ def change_electors(
         _await_epoch(entry, epoch, electors, told)
     _await_newcomers(folder, electors)
     return {
-        "epoch": epoch,
-        "electors": electors,
-        "quorum": quorum(len(electors)),
-        "tolerates": tolerated(len(electors)),
+        **_summary(epoch, electors),
         "added": coming,
         "removed": leaving,
         "by": told["quorum"],
@@ -240,7 +236,6 @@ def recover_electorate(
     from mesh.cli.recovery_clocks import MARGIN_S, clock_lag_s
     from mesh.storage.electorate import present_root
     from protocols.identity import peer_of_text
-    from protocols.quorum import quorum, tolerated
     from protocols.voting.electorate import make_recovery
 
     root = present_root(folder, root_key)
@@ -255,13 +250,21 @@ def recover_electorate(
     ask_peer(entry, "propose-electorate", {"bundle": bundle})
     _await_newcomers(folder, electors)
     return {
+        **_summary(epoch, electors),
+        "height": last["log_height"],
+        "lost": [each for each in last["electors"] if each not in left],
+        "before": len(last["electors"]),
+    }
+
+
+def _summary(epoch: int, electors: list[str]) -> dict[str, Any]:
+    from protocols.quorum import quorum, tolerated
+
+    return {
         "epoch": epoch,
         "electors": electors,
         "quorum": quorum(len(electors)),
         "tolerates": tolerated(len(electors)),
-        "height": last["log_height"],
-        "lost": [each for each in last["electors"] if each not in left],
-        "before": len(last["electors"]),
     }
 
 
