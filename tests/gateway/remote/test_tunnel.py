@@ -117,9 +117,10 @@ def test_a_wrong_request_is_explained(gateway, http, mint):
 )
 def test_a_breach_of_the_protocol_ends_the_tunnel(gateway, mint, data):
     with bare(gateway, mint()) as websocket:
+        arriving = heard(websocket)
+        assert next(arriving).grant is not None
         websocket.send(data)
-        (welcome,) = [each for each in heard(websocket) if isinstance(each, messages.Welcome)]
-        assert welcome.grant is not None
+        assert not any(isinstance(each, messages.Welcome) for each in arriving)
 
 
 def test_an_unfinished_upload_gets_signs_of_life(gateway, mint):
