@@ -1,5 +1,8 @@
 """Knowing the name of a blob is not enough to read it."""
 
+from contextlib import contextmanager
+from unittest import mock
+
 import msgspec
 
 from mesh.runtime.access import blobs
@@ -40,14 +43,40 @@ def test_equal_bytes_stay_until_each_owner_or_an_operator_removes_them(mesh, ali
     assert mesh.connect("peer-2").blobs.rm(put)
 
 
-def test_a_removal_that_fails_half_way_does_not_claim_to_have_had_no_effect(alice, monkeypatch):
-    async def without_a_leader(*_):
-        raise Refused("Unavailable", "the partition has no leader")
+@contextmanager
+def leader_lost_at(failing):
+    ask = blobs._ask_leader  # noqa: SLF001  the fault falls between two steps of one request
 
-    put = alice.blobs.put(b"mine")
-    monkeypatch.setattr(blobs, "_ask_leader", without_a_leader)
-    assert refusal(alice.blobs.rm, put).outcome_unknown
-    assert alice.blobs.ls().blobs == []
+    async def ask_or_fail(caller, action, names):
+        if action == failing:
+            raise Refused("Unavailable", "the partition has no leader")
+        return await ask(caller, action, names)
+
+    with mock.patch.object(blobs, "_ask_leader", ask_or_fail):
+        yield
+
+
+def test_an_upload_that_fails_half_way_says_so_and_can_be_repeated(alice, connect):
+    with leader_lost_at("allow"):
+        assert refusal(alice.blobs.put, b"mine").outcome_unknown
+    assert connect("alice", "peer-3").blobs.get(alice.blobs.put(b"mine")) == b"mine"
+
+
+def test_a_removal_without_a_leader_has_no_effect_and_can_be_repeated(alice, connect):
+    put, elsewhere = alice.blobs.put(b"mine"), connect("alice", "peer-3")
+    with leader_lost_at("forget"):
+        assert not refusal(alice.blobs.rm, put).outcome_unknown
+    assert elsewhere.blobs.get(put) == b"mine"
+    assert alice.blobs.rm(put)
+    assert kind(elsewhere.blobs.get, put) == "NoHolder"
+
+
+def test_a_refused_removal_leaves_access_as_it_was_or_says_otherwise(alice, connect):
+    put, elsewhere = alice.blobs.put(b"mine"), connect("alice", "peer-3")
+    assert kind(elsewhere.blobs.rm, put) == "UnknownBlob"
+    assert elsewhere.blobs.get(put) == b"mine"
+    with leader_lost_at("allow"):
+        assert refusal(elsewhere.blobs.rm, put).outcome_unknown
 
 
 def test_callers_leave_room_for_each_other_and_for_local_users(mesh, alice, bob, monkeypatch):

@@ -91,6 +91,18 @@ async def _ask_leader(caller: Caller, action: Action, blobs: Sequence[str]) -> l
     return unreadable
 
 
+async def _finish_by_allowing(caller: Caller, blobs: Sequence[str], so_far: str) -> None:
+    """Grant access at the end of a request that has had an effect, and so cannot be refused."""
+    try:
+        await _ask_leader(caller, "allow", blobs)
+    except Refused as refused:
+        raise Refused(
+            "OutcomeUnknown",
+            f"{so_far}, but this token may be unable to read it, because no leader confirmed its "
+            f"access ({refused.kind}): put the blob again, or read the result that names it",
+        ) from None
+
+
 def _holder_of(caller: Caller) -> str:
     return f"{PUT}/{hashlib.sha256(caller.grant.principal.encode()).hexdigest()[:32]}"
 
@@ -124,7 +136,7 @@ async def put(request: Request) -> Any:
         # The peer keeps an unfinished upload until it has been idle for this long.
         upload.until = upload.number and request.access.waits.time() + UPLOAD_IDLE_S + SWEEP_S
     if "blob" in answer:
-        await _ask_leader(request.caller, "allow", [answer["blob"]])
+        await _finish_by_allowing(request.caller, [answer["blob"]], "the blob was stored")
     return answer
 
 
@@ -189,10 +201,13 @@ async def listed(request: Request) -> Any:
 async def remove(request: Request) -> Any:
     """Answer ``blob.rm``, without revealing whether others have put the same bytes."""
     caller, blob = request.caller, _blob_in(request)
-    answer = await request.pass_on(holder=_holder_of(caller))
+    readable = [] if await _ask_leader(caller, "check", [blob]) else [blob]
+    # Access ends first, because a repeated removal is refused once the upload is gone.
+    await _ask_leader(caller, "forget", readable)
     try:
-        await _ask_leader(caller, "forget", [blob])
+        answer = await request.pass_on(holder=_holder_of(caller))
     except Refused as refused:
-        text = "the upload was removed, but this token may still be able to read other copies"
-        raise Refused("OutcomeUnknown", f"{text}: {refused.message}") from None
+        if refused.kind != "OutcomeUnknown":
+            await _finish_by_allowing(caller, readable, "the blob was not removed")
+        raise
     return answer | {"removed": True}
