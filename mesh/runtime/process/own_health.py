@@ -11,6 +11,7 @@ from mesh.core.peer import PeerCore
 from mesh.runtime.membership.draining import Draining
 from mesh.runtime.membership.membership import Membership
 from mesh.runtime.workers.host import WorkerHost
+from protocols.partitions.partitions import LEADER_WAIT_NS
 
 LOADED_STATES = frozenset({"ready", "asleep"})
 
@@ -27,6 +28,7 @@ class OwnHealth:
         self._workers = workers
         self._core = core
         self._has_loaded = False
+        self._started_at = time.monotonic_ns()
 
     def why_not_ready(self) -> str:
         """Return the reason, or "" if the peer is ready. Anybody may read it."""
@@ -43,9 +45,18 @@ class OwnHealth:
             if not states <= LOADED_STATES:
                 return "its agents are still loading"
             self._has_loaded = True
-        if partitions := self._core.partitions.catching_up(time.monotonic_ns()):
-            return (
-                f"its replica of partition {partitions[0]} is catching up or waiting to be "
-                "replaced: `mesh partitions` shows the progress"
-            )
-        return ""
+        return self._why_replicas_are_not_ready(time.monotonic_ns())
+
+    def _why_replicas_are_not_ready(self, now: int) -> str:
+        partitions = self._core.partitions
+        # A peer that has lost its store does not know which replicas it lacks.
+        is_unaware = not partitions.count and not partitions.lacks_right(self._core.peer)
+        if is_unaware and now < self._started_at + LEADER_WAIT_NS:
+            return "its store is empty, and it has not heard from the leader of a partition yet"
+        if not (behind := partitions.catching_up(now)):
+            return ""
+        advice = "`mesh partitions` shows the progress"
+        if partitions.space.own.level == "full":
+            advice = "its store is full, so free disk space, raise `--quota`, or add a peer"
+        replica = f"its replica of partition {behind[0]}"
+        return f"{replica} is catching up or waiting to be replaced: {advice}"
