@@ -3,13 +3,15 @@
 import asyncio
 import math
 import time
+from pathlib import Path
 
 from starlette.requests import Request
 from starlette.responses import Response
 
-from mesh.client import AsyncClient
 from mesh.gateway.problems import json_response, response_for
 from mesh.gateway.state import gateway_of
+from mesh.local.ask import NoAnswer, QuestionRefused, ask
+from mesh.local.discovery import member_sockets
 from mesh.local.errors import MeshError, Refused
 
 FRESH_S = 1.0
@@ -26,16 +28,30 @@ class Health:
         self._is_well = False
 
     async def answer(self, request: Request) -> Response:
-        """Returns 200 if a peer accepts connections, and otherwise 503."""
+        """Returns 200 if a peer answers and is not being drained, and otherwise 503."""
         async with self._checking:
             if time.monotonic() - self._checked_at >= FRESH_S:
-                folder = gateway_of(request).settings.folder
-                try:
-                    async with asyncio.timeout(CHECK_S), AsyncClient(folder):
-                        self._is_well = True
-                except (MeshError, TimeoutError):
-                    self._is_well = False
+                self._is_well = await _any_peer_serves(gateway_of(request).settings.folder)
                 self._checked_at = time.monotonic()
         if self._is_well:
             return json_response({"status": "ok"})
-        return response_for(Refused("Unavailable", "no peer on this gateway's host answers"))
+        why = "each peer on this gateway's host is drained or does not answer"
+        return response_for(Refused("Unavailable", why))
+
+
+async def _any_peer_serves(folder: Path) -> bool:
+    try:
+        peers = member_sockets(folder)
+    except MeshError:
+        return False
+    for check in asyncio.as_completed([asyncio.to_thread(_serves, path) for _, path in peers]):
+        if await check:
+            return True
+    return False
+
+
+def _serves(socket: Path) -> bool:
+    try:
+        return ask(socket, "status", timeout_s=CHECK_S)["state"] not in ("draining", "left")
+    except (NoAnswer, QuestionRefused):
+        return False

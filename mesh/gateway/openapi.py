@@ -146,7 +146,7 @@ def _health(components: Components) -> dict[str, Any]:
     return {
         "operationId": "get_health",
         "tags": ["gateway"],
-        "description": "Says whether this gateway reaches a peer.",
+        "description": "Says whether this gateway reaches a peer that is not drained.",
         "security": [],
         "responses": _responses({200: shapes.HealthStatus}, (503,), components),
     }

@@ -86,3 +86,13 @@ def test_a_refusal_is_told_apart_from_an_unknown_outcome(tmp_path, connect):
         mesh.signal("peer-1", signal.SIGCONT)
         until(lambda: charge(http, "sent").status_code == 200, "the peer to be back")
         assert [row["key"] for row in http.get("/v1/tasks").json()["tasks"]] == ["sent", "before"]
+
+
+def test_a_gateway_is_unhealthy_once_all_its_peers_are_drained(tmp_path, connect):
+    with local_mesh(tmp_path, 2, [shop.__file__]) as mesh, served(mesh.path) as gateway:
+        http = connect("unused", gateway.url)
+        mesh.cli("drain", "peer-1", "--wait")
+        assert http.get("/health").status_code == 200
+        mesh.cli("drain", "peer-2", "--wait")
+        mesh.kill("peer-1")
+        until(lambda: http.get("/health").status_code == 503, "the gateway to notice")
