@@ -102,12 +102,18 @@ class BlobCopies:
 
         Raises:
             Refused: Unavailable, if no peer has taken a copy in time.
+                OutcomeUnknown, if the upload is removed before that.
         """
         if self._lasts:
             return
         why = "the transfer has not ended"
         with trio.move_on_after(UPLOAD_S):
-            while why := await self._copy(blob, holder):  # noqa: ASYNC110  a retry, not a poll
+            while why := await self._copy(blob, holder):
+                if holder not in self._core.blobs.holders(blob):
+                    raise Refused(
+                        "OutcomeUnknown",
+                        "another request removed this blob while it was being stored: put it again",
+                    )
                 await trio.sleep(REPEAT_S)
         if why:
             raise Refused(

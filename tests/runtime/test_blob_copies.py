@@ -81,6 +81,12 @@ async def test_an_upload_without_a_copy_is_refused(autojump_clock, gateway, nurs
         await gateway.copies.secure_upload(BLOB, HOLDER)
 
 
+async def test_an_upload_that_a_removal_overtakes_says_so(autojump_clock, gateway):
+    gateway.submit(RemoveBlob(BLOB, HOLDER))
+    with pytest.raises(Refused, match="OutcomeUnknown: another request removed"):
+        await gateway.copies.secure_upload(BLOB, HOLDER)
+
+
 async def test_a_peer_that_is_drained_during_its_fetch_confirms_nothing(
     autojump_clock, gateway, nursery
 ):

@@ -522,7 +522,8 @@ def _name(text: str) -> bytes:
 def removals(core: PeerCore, blob: bytes, holder: str) -> list[commands.RemoveBlob]:
     """Returns the commands that remove one holder's upload of a blob, or else everybody's."""
     if holder and holder not in core.blobs.holders(blob):
-        raise Refused("UnknownBlob", "this token's principal has not put that blob at this peer")
+        text = "this token's principal has not put that blob at this peer, or it has been removed"
+        raise Refused("UnknownBlob", text)
     uploads = [each for each in core.blobs.holders(blob) if each.partition("/")[0] == PUT]
     return [commands.RemoveBlob(blob, each) for each in ([holder] if holder else uploads or [PUT])]
 
