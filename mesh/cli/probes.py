@@ -33,7 +33,7 @@ def ready(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Exit with status 0 if the peer has loaded its agents and takes work, and otherwise with 1."""
+    """Exit with status 0 if the peer serves, with agents loaded and replicas caught up."""
     _probe("ready", name, timeout, at, as_json)
 
 

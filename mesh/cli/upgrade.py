@@ -14,7 +14,7 @@ from mesh.cli.output import TIMED_OUT, fail, line_of, print_json, print_table
 POLL_S = 0.2
 COLUMNS = ["name", "state", "release", "supports", "mesh_version", "agents_digest"]
 SUMMARIES = {
-    "finalized": "There is nothing to finalise.",
+    "finalized": "It is final, and every live peer uses it.",
     "finalizing": "Some peers have not stored it yet.",
     "rolling": "Not every peer is ready for version {target}. Hosts can still go back.",
     "ready": "Every peer supports version {target}. Hosts can go back until you run `mesh "
@@ -58,8 +58,8 @@ def finalize(
 ) -> None:
     """Activate the formats of the new release. After this, no host can go back.
 
-    Every peer must be running the new release. The command returns once all of them have stored
-    the new mesh version, and it can be repeated.
+    Every peer must be running the new release. The command returns once every live peer has stored
+    the new mesh version, and it can be repeated. A peer that fails meanwhile does so on its return.
     """
     entry, _ = some_peer(open_folder(at))
     ask_peer(entry, "upgrade.finalize", {"without": without or []})
@@ -125,3 +125,5 @@ def _print(answer: dict[str, Any], as_json: bool) -> None:
     for row in peers:
         if row["blocks"]:
             print(line_of(f"{row['name']} {row['blocks']}"))
+        elif (row["mesh_version"] or 0) < answer["mesh_version"]:
+            print(line_of(f"{row['name']} has not confirmed it, and must run the new release"))
