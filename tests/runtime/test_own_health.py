@@ -6,7 +6,6 @@ import pytest
 
 from mesh.runtime.process import own_health
 from protocols.partitions.commands import RetireReplicas, SpaceMeasured
-from protocols.partitions.partitions import LEADER_WAIT_NS
 from tests.protocols.partitions.cluster import SMALL, Cluster
 
 
@@ -43,7 +42,7 @@ def test_a_peer_that_lost_its_store_is_not_ready_before_it_has_a_replica_again(c
 def test_a_peer_without_a_store_does_not_wait_for_a_leader_for_ever(cluster):
     why_not_ready = start_without_store(cluster)
     assert "has not heard" in why_not_ready()
-    cluster.now += LEADER_WAIT_NS
+    cluster.now += own_health.EMPTY_STORE_WAIT_NS
     assert not why_not_ready()
 
 

@@ -11,9 +11,11 @@ from mesh.core.peer import PeerCore
 from mesh.runtime.membership.draining import Draining
 from mesh.runtime.membership.membership import Membership
 from mesh.runtime.workers.host import WorkerHost
-from protocols.partitions.partitions import LEADER_WAIT_NS
+from protocols.machine import SECOND_NS
 
 LOADED_STATES = frozenset({"ready", "asleep"})
+EMPTY_STORE_WAIT_NS = 30 * SECOND_NS
+"""A leader reaches a new peer within seconds. If there is none, waiting only delays a recovery."""
 
 
 class OwnHealth:
@@ -51,7 +53,7 @@ class OwnHealth:
         partitions = self._core.partitions
         # A peer that has lost its store does not know which replicas it lacks.
         is_unaware = not partitions.count and not partitions.lacks_right(self._core.peer)
-        if is_unaware and now < self._started_at + LEADER_WAIT_NS:
+        if is_unaware and now < self._started_at + EMPTY_STORE_WAIT_NS:
             return "its store is empty, and it has not heard from the leader of a partition yet"
         if not (behind := partitions.catching_up(now)):
             return ""
