@@ -3,6 +3,7 @@
 import asyncio
 import math
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from starlette.requests import Request
@@ -44,7 +45,11 @@ async def _any_peer_serves(folder: Path) -> bool:
         peers = member_sockets(folder)
     except MeshError:
         return False
-    for check in asyncio.as_completed([asyncio.to_thread(_serves, path) for _, path in peers]):
+    # Each peer has a thread of its own, so that frozen peers delay nothing else.
+    threads = ThreadPoolExecutor(max(1, len(peers)))
+    checks = [asyncio.wrap_future(threads.submit(_serves, path)) for _, path in peers]
+    threads.shutdown(wait=False)
+    for check in asyncio.as_completed(checks):
         if await check:
             return True
     return False
