@@ -351,9 +351,18 @@ def _part_without(said: msgspec.Struct, remaining: Container[str]) -> msgspec.St
         case events.AttemptsFailed():
             failed = tuple([each for each in said.attempts if each[0] in remaining])
             return replace(said, attempts=failed) if failed else None
-        case events.TasksAccepted():
+        case events.TasksTimed():
+            timed = tuple([each for each in said.tasks if each.task in remaining])
+            return replace(said, tasks=timed) if timed else None
+        case events.TasksAccepted() | events.TasksResumed():
             return said if all(task in remaining for task in said.tasks) else None
-        case messages.StepsTold() | events.QuestionOpened() | events.StepEnded():
+        case (
+            messages.StepsTold()
+            | events.QuestionOpened()
+            | events.StepEnded()
+            | events.CacheHit()
+            | events.TaskLimited()
+        ):
             return said if said.task in remaining else None
         case events.BreakerChanged():
             return said
