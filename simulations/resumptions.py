@@ -26,6 +26,12 @@ if TYPE_CHECKING:
     from simulations.world import World
 
 
+def certainly_refused(answer: TasksRedriven) -> list[str]:
+    """Return the tasks for which a client was told that its redrive had no effect."""
+    refused = [] if answer.silent else [task for task, _ in answer.refused]
+    return [task for task in refused if task not in answer.outcome_unknown]
+
+
 class UntoldResumptions:
     """Hears every event before the checkers do."""
 
@@ -47,9 +53,7 @@ class UntoldResumptions:
             case RedriveAsked():
                 self._uncertain[event.task] += 1
             case TasksRedriven():
-                refused = [] if event.silent else [task for task, _ in event.refused]
-                certain = [task for task in refused if task not in event.outcome_unknown]
-                self._uncertain -= Counter((*event.tasks, *certain))
+                self._uncertain -= Counter((*event.tasks, *certainly_refused(event)))
             case TasksSettled():
                 for settled in event.settled:
                     if settled.state != DONE:

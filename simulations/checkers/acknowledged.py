@@ -4,7 +4,12 @@ Invariants:
     acknowledged-counts: a result that a leader acknowledged ends the task, and is not computed
         again. Only a workflow whose undo steps were due by then goes on, and ends after them.
         A result with deferred memory steps counts only if its attempt had not been given up.
+        One that comes after the task has ended without a result does not count, so a redrive
+        runs the task again. A redrive takes effect once, at any time after it was asked for,
+        unless it is refused.
 """
+
+from collections import Counter
 
 import msgspec
 
@@ -15,6 +20,7 @@ from protocols.tasks.events import (
     ChildrenSettled,
     Settled,
     TasksAccepted,
+    TasksRedriven,
     TasksResumed,
     TasksSettled,
 )
@@ -24,6 +30,7 @@ from protocols.tasks.state.task import CANCELLED, DONE
 from simulations import agents
 from simulations.observations import JobHanded, RedriveAsked, Sent
 from simulations.peer import SimulatedPeer
+from simulations.resumptions import certainly_refused
 from simulations.world import Violation, World
 
 GARBLED = msgspec.msgpack.encode(agents.GARBLED)
@@ -38,7 +45,7 @@ class AcknowledgedResultsCount:
 
     hears = (
         Results, ResultsAck, AttemptsStarted, TasksAccepted, TasksSettled, ChildrenSettled,
-        JobHanded, RedriveAsked, TasksResumed, AttemptsFailed,
+        JobHanded, RedriveAsked, TasksRedriven, TasksResumed, AttemptsFailed,
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -46,6 +53,10 @@ class AcknowledgedResultsCount:
         self._acknowledged: dict[str, tuple[int, Instant]] = {}
         """The attempt whose result was acknowledged first, and when."""
         self._settled: dict[str, str] = {}
+        self._stopped: dict[str, int] = {}
+        """The tasks that ended without a result and have not gone on, with their last attempt."""
+        self._redrives: Counter[str] = Counter()
+        """By task: the redrives that were not refused, and have yet to start an attempt."""
         self._shown: set[str] = set()
         """Ends that were there when acknowledged. A leader that fails may never tell them."""
         self._exclusive: set[str] = set()
@@ -72,10 +83,15 @@ class AcknowledgedResultsCount:
                     self._ended(world, settled)
             case ChildrenSettled():
                 for settled in event.settled:
-                    self._settled.setdefault(settled.task, settled.state)
-            case RedriveAsked() | TasksResumed():
+                    if settled.task not in self._settled:
+                        self._note_end(settled)
+            case RedriveAsked():
+                self._redrives[event.task] += 1
+            case TasksRedriven():
+                self._redrives -= Counter(certainly_refused(event))
+            case TasksResumed():
                 # A result that came after its task had ended otherwise was not taken.
-                for task in event.tasks if isinstance(event, TasksResumed) else (event.task,):
+                for task in event.tasks:
                     if self._settled.get(task, DONE) != DONE:
                         self._acknowledged.pop(task, None)
             case JobHanded() if event.token:
@@ -87,6 +103,11 @@ class AcknowledgedResultsCount:
                     self._started(world, peer, key.task, key.attempt)
 
     def _started(self, world: World, peer: SimulatedPeer, task: str, number: int) -> None:
+        if number > self._stopped.get(task, number):
+            del self._stopped[task]
+            if self._redrives[task]:
+                self._redrives[task] -= 1
+                self._acknowledged.pop(task, None)
         # A leader that was paused tells late of the attempts that it had committed before.
         attempt, at = self._acknowledged.get(task, (number, world.now))
         is_late = number > attempt and max(at, peer.paused_until) + AT_ONCE_NS < world.now
@@ -144,7 +165,14 @@ class AcknowledgedResultsCount:
         is_late = not (task in self._settled or task in self._shown) and at + AT_ONCE_NS < world.now
         if is_late and is_covered:
             raise Violation(f"acknowledged-counts: a result of {task} was thrown away")
-        self._settled[task] = state
+        self._note_end(settled)
+
+    def _note_end(self, settled: Settled) -> None:
+        self._settled[settled.task] = settled.state
+        if settled.state == DONE:
+            self._stopped.pop(settled.task, None)
+        else:
+            self._stopped[settled.task] = settled.attempts
 
     def finish(self, world: World) -> None:
         """Nothing is left to say."""

@@ -18,6 +18,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody", 35200030),
     # A redrive resumes children, and its leader is deposed before it can say so.
     ("custody", 35400024),
+    # A late result reaches a dead letter while its redrive waits for a leader.
+    ("custody", 126027003),
     # An evacuated peer restarts before gossip has noticed, and never gets replicas again.
     ("partitions-three", 6),
     # A lost replica and its successor at the same peer are counted as two copies.

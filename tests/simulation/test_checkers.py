@@ -218,6 +218,39 @@ def test_only_an_ancestors_redrive_of_unknown_outcome_explains_that_a_child_goes
         tell(AttemptsStarted(stage.two.peer, "", "work", (JobKey("t", 2),)))
 
 
+@pytest.mark.parametrize(
+    ("history", "may_run"),
+    [
+        ("dead result redrive", True),
+        ("dead redrive result", True),
+        ("dead result", False),
+        ("dead result redrive refusal", False),
+        ("dead redrive result refusal", False),
+        ("done redrive result", False),
+        ("dead redrive result done", False),
+        ("dead redrive attempt result", False),
+        ("dead redrive attempt dead result", False),
+    ],
+)
+def test_a_redrive_explains_one_new_attempt_of_a_task_without_a_result(history, may_run) -> None:
+    stage = Stage(AcknowledgedResultsCount)
+    outcome = Outcome("t", 1, "ok", msgspec.Raw(encode(RIGHT)), 1)
+    stage.checker.event(stage.world, stage.two, Sent(stage.one.peer, Results(5, (outcome,))))
+    events = {
+        "dead": settled("dead"),
+        "done": settled("done"),
+        "result": Sent(stage.two.peer, ResultsAck((5,))),
+        "redrive": RedriveAsked("t"),
+        "refusal": TasksRedriven(1, (), (("t", "no"),)),
+        "attempt": AttemptsStarted(stage.two.peer, "", "work", (JobKey("t", 2),)),
+    }
+    for name in history.split():
+        stage.checker.event(stage.world, stage.one, events[name])
+    stage.world.run(SECOND_NS)
+    with nullcontext() if may_run else pytest.raises(Violation, match="acknowledged-counts"):
+        stage.tell(AttemptsStarted(stage.two.peer, "", "work", (JobKey("t", 3),)))
+
+
 @pytest.mark.parametrize("state", ["failed", "dead", "cancelled", "expired"])
 def test_an_end_without_reason_is_caught(state: str) -> None:
     stage = Stage(lambda: EndsHaveReasons(can_fail=False))
