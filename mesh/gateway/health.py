@@ -32,7 +32,7 @@ class Health:
         """Returns 200 if a peer answers and is not being drained, and otherwise 503."""
         async with self._checking:
             if time.monotonic() - self._checked_at >= FRESH_S:
-                self._is_well = await _any_peer_serves(gateway_of(request).settings.folder)
+                self._is_well = await any_peer_serves(gateway_of(request).settings.folder)
                 self._checked_at = time.monotonic()
         if self._is_well:
             return json_response({"status": "ok"})
@@ -40,7 +40,8 @@ class Health:
         return response_for(Refused("Unavailable", why))
 
 
-async def _any_peer_serves(folder: Path) -> bool:
+async def any_peer_serves(folder: Path) -> bool:
+    """Returns whether any peer of a mesh folder answers and is not being drained."""
     try:
         peers = member_sockets(folder)
     except MeshError:

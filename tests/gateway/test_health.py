@@ -24,7 +24,7 @@ def test_a_healthy_peer_is_found_while_many_frozen_ones_are_still_being_asked(
     monkeypatch.setattr(health, "member_sockets", lambda folder: peers)
     monkeypatch.setattr(health, "ask", ask)
     try:
-        assert asyncio.run(health._any_peer_serves(tmp_path))
+        assert asyncio.run(health.any_peer_serves(tmp_path))
         assert not timed_out.is_set()
     finally:
         timed_out.set()
