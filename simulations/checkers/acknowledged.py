@@ -5,7 +5,7 @@ Invariants:
         again. Only a workflow whose undo steps were due by then goes on, and ends after them.
         A result with deferred memory steps counts only if its attempt had not been given up.
         One that comes after the task has ended without a result does not count, so a redrive
-        runs the task again. A redrive takes effect once, at any time after it was asked for,
+        runs the task again. A redrive takes effect once, between its request and its answer,
         unless it is refused.
 """
 
@@ -56,7 +56,8 @@ class AcknowledgedResultsCount:
         self._stopped: dict[str, int] = {}
         """The tasks that ended without a result and have not gone on, with their last attempt."""
         self._redrives: Counter[str] = Counter()
-        """By task: the redrives that were not refused, and have yet to start an attempt."""
+        """By task: the redrives that have no definite answer, and have started no attempt."""
+        self._newest: dict[str, int] = {}
         self._shown: set[str] = set()
         """Ends that were there when acknowledged. A leader that fails may never tell them."""
         self._exclusive: set[str] = set()
@@ -89,6 +90,8 @@ class AcknowledgedResultsCount:
                 self._redrives[event.task] += 1
             case TasksRedriven():
                 self._redrives -= Counter(certainly_refused(event))
+                for task in event.tasks:
+                    self._went_on(task)
             case TasksResumed():
                 # A result that came after its task had ended otherwise was not taken.
                 for task in event.tasks:
@@ -102,12 +105,18 @@ class AcknowledgedResultsCount:
                 for key in event.attempts:
                     self._started(world, peer, key.task, key.attempt)
 
+    def _went_on(self, task: str) -> None:
+        """Use up a redrive, and forget a result that came while the task had ended without one."""
+        if self._redrives[task]:
+            self._redrives[task] -= 1
+            if self._acknowledged.get(task, (0, 0))[0] <= self._stopped.get(task, 0):
+                self._acknowledged.pop(task, None)
+        self._stopped.pop(task, None)
+
     def _started(self, world: World, peer: SimulatedPeer, task: str, number: int) -> None:
         if number > self._stopped.get(task, number):
-            del self._stopped[task]
-            if self._redrives[task]:
-                self._redrives[task] -= 1
-                self._acknowledged.pop(task, None)
+            self._went_on(task)
+        self._newest[task] = max(number, self._newest.get(task, 0))
         # A leader that was paused tells late of the attempts that it had committed before.
         attempt, at = self._acknowledged.get(task, (number, world.now))
         is_late = number > attempt and max(at, peer.paused_until) + AT_ONCE_NS < world.now
@@ -172,7 +181,7 @@ class AcknowledgedResultsCount:
         if settled.state == DONE:
             self._stopped.pop(settled.task, None)
         else:
-            self._stopped[settled.task] = settled.attempts
+            self._stopped[settled.task] = max(settled.attempts, self._newest.get(settled.task, 0))
 
     def finish(self, world: World) -> None:
         """Nothing is left to say."""

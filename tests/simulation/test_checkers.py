@@ -223,6 +223,10 @@ def test_only_an_ancestors_redrive_of_unknown_outcome_explains_that_a_child_goes
     [
         ("dead result redrive", True),
         ("dead redrive result", True),
+        ("dead redrive result confirmation", True),
+        ("dead redrive confirmation result", False),
+        ("dead redrive confirmation dead result", False),
+        ("dead redrive newer-result", False),
         ("dead result", False),
         ("dead result redrive refusal", False),
         ("dead redrive result refusal", False),
@@ -234,12 +238,15 @@ def test_only_an_ancestors_redrive_of_unknown_outcome_explains_that_a_child_goes
 )
 def test_a_redrive_explains_one_new_attempt_of_a_task_without_a_result(history, may_run) -> None:
     stage = Stage(AcknowledgedResultsCount)
-    outcome = Outcome("t", 1, "ok", msgspec.Raw(encode(RIGHT)), 1)
-    stage.checker.event(stage.world, stage.two, Sent(stage.one.peer, Results(5, (outcome,))))
+    for attempt in (1, 2):
+        results = Results(attempt, (Outcome("t", attempt, "ok", msgspec.Raw(encode(RIGHT)), 1),))
+        stage.checker.event(stage.world, stage.two, Sent(stage.one.peer, results))
     events = {
         "dead": settled("dead"),
         "done": settled("done"),
-        "result": Sent(stage.two.peer, ResultsAck((5,))),
+        "result": Sent(stage.two.peer, ResultsAck((1,))),
+        "newer-result": Sent(stage.two.peer, ResultsAck((2,))),
+        "confirmation": TasksRedriven(1, ("t",), ()),
         "redrive": RedriveAsked("t"),
         "refusal": TasksRedriven(1, (), (("t", "no"),)),
         "attempt": AttemptsStarted(stage.two.peer, "", "work", (JobKey("t", 2),)),
