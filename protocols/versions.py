@@ -14,7 +14,11 @@ FIRST_VERSION = 7
 OLDEST_VERSION = 7
 """The oldest version that this release can write."""
 NEWEST_VERSION = 8
-INTRODUCED: dict[str, int] = {"blobs.drop-copy": 8}
+INTRODUCED: dict[str, int] = {
+    "blobs.drop-copy": 8,
+    "tasks.redrive:nonce": 8,
+    "protocols.tasks.bounds.Account:redrive_nonce": 8,
+}
 """The version that introduced each format after `FIRST_VERSION`.
 
 A message or record is named by its tag, a field as ``TAG:FIELD``, and a migration of an SQLite file

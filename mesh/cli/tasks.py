@@ -1,5 +1,6 @@
 """The commands for existing tasks: task, cancel, why, redrive."""
 
+import os
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -381,6 +382,8 @@ def redrive(
         fail("give the ids of tasks, or --skill, or --all", USAGE)
     wanted = {"tasks": task_ids or [], "skill": skill or "", "all": every}
     wanted |= {"failed": failed, "raise_budget": raise_budget}
+    if not is_remote():
+        wanted["nonce"] = os.urandom(16).hex()  # Several local peers may be asked in turn.
     answers = told_everywhere(folder, "redrive", wanted)
     redriven = [task for answer in answers for task in answer["redriven"]]
     refused: dict[str, dict[str, Any]] = {}

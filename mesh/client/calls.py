@@ -1397,8 +1397,10 @@ class Calls(TopicCalls):
             TimeoutError: The peer did not reply within 30 seconds. Only the synchronous `Client`
                 has this timeout.
         """
+        # A redrive is sent again only with a nonce, which the holder of a token cannot give.
+        if verb == "redrive" and not self._core.token and isinstance(arguments, dict):
+            arguments = {"nonce": os.urandom(16).hex(), **arguments}
         ask = Ask(request=0, verb=verb, arguments=encode_arguments(arguments))
-        # A redrive has no key. Programs without a token rely on its being sent again.
         return self._request(ask, is_repeatable=verb != "redrive" or not self._core.token)
 
     # Inside.

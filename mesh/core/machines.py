@@ -94,7 +94,7 @@ def make_machines(
     return Machines(
         gossip,
         Auction(keyring.peer, settings.auction, two, entropy, boot),
-        Tasks(keyring, boot, settings.tasks, three, compile_schema, trust, rows),
+        Tasks(keyring, boot, settings.tasks, three, compile_schema, trust, rows, version),
         Blackboard(keyring, credential, settings.board, four, trust, compile_schema),
         Ballots(keyring, root, boot),
         Log(keyring, credential, root, boot),

@@ -337,6 +337,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         called_at: The place of its parent's step, if it is stored apart (`workflows/apart.py`).
         is_orphan: Its parent was erased, and it has stayed because another run shares it.
         subscription: The number of the subscription that waits for this delivery to end, or 0.
+        redrive_nonce: The nonce of its last redrive, by which a repetition is recognised.
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -357,6 +358,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     is_orphan: bool = False
     turn: TurnState = NO_TURN
     subscription: CountField = 0
+    redrive_nonce: NameField = ""
 
     @property
     def spent(self) -> Amounts:

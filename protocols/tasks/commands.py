@@ -139,6 +139,8 @@ class RedriveTasks(msgspec.Struct, frozen=True):
     """Raise each task's budget by its original amount."""
     user: str = ""
     """The name of the system user who asks."""
+    nonce: str = ""
+    """Identifies the redrive, if its client may repeat it."""
 
 
 class AttachTasks(msgspec.Struct, frozen=True):

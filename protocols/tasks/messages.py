@@ -799,6 +799,7 @@ class RedriveWanted(Message, frozen=True, array_like=True, tag="tasks.redrive"):
         gone: Such children that have to be called anew.
         after: With `begun_ns`, asks for a further page; both are from the previous answer.
         user: The name of the system user who asks, which rests on the sender's word.
+        nonce: The same in every copy and repetition of one redrive. Empty before mesh version 8.
     """
 
     request: CountField
@@ -812,6 +813,7 @@ class RedriveWanted(Message, frozen=True, array_like=True, tag="tasks.redrive"):
     after: tuple[CountField, NameField] | None = None
     begun_ns: CountField = 0
     user: NameField = ""
+    nonce: NameField = ""
 
 
 class RedriveTold(Message, frozen=True, array_like=True, tag="tasks.redriven"):

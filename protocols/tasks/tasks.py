@@ -70,6 +70,7 @@ from protocols.tasks.worker.step_client import STOPPED, StepClient
 from protocols.tasks.worker.streams import Streams
 from protocols.tasks.worker.worker import Worker
 from protocols.trust import Trust
+from protocols.versions import NEWEST_VERSION, ActiveVersion
 
 OF_PARTITIONS = frozenset((PartitionLed, PartitionLost, PartitionRouted, RowsCommitted))
 FOR_THE_WORKER = frozenset(
@@ -90,6 +91,7 @@ class Tasks:
         compile_schema: Compile,
         trust: Trust,
         rows: RowsOf | None = None,
+        version: ActiveVersion | None = None,
     ) -> None:
         """Create the machine of one peer.
 
@@ -103,6 +105,7 @@ class Tasks:
             trust: who may vouch for peers that answer questions, and who has been revoked.
             rows: reads the partitions that this peer leads. Without it there are no partitions,
                 and all tasks stay in the local store.
+            version: the mesh version, by default the newest.
         """
         self._me = me = keyring.peer
         self._outbox = outbox = TaskOutbox(boot)
@@ -130,7 +133,8 @@ class Tasks:
         )  # fmt: skip
         self._lookups = Lookups(keyring, parameters, catalogue, leaders, store, outbox)
         self._requests = LeaderRequests(parameters, leaders, outbox)
-        self._surveys = Surveys(me, parameters, catalogue, leaders, self._lookups, outbox)
+        version = version or ActiveVersion(NEWEST_VERSION)
+        self._surveys = Surveys(me, parameters, catalogue, leaders, self._lookups, outbox, version)
         self._streams = Streams(me, catalogue, self._worker, store, custodian.partitions, outbox)
         self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)
         self._has_told_drained = False

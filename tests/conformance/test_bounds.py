@@ -57,9 +57,9 @@ FROZEN = [
     ),
     (
         AccountsRecorded((("t", ACCOUNT),)),
-        "92ae7461736b732e6163636f756e74739192a174dc00129192a17394010203049405060708019501940102"
+        "92ae7461736b732e6163636f756e74739192a174dc00139192a17394010203049405060708019501940102"
         "030402940506070881039401020304c3c4106b6b6b6b6b6b6b6b6b6b6b6b6b6b6b6b0203c20405c0c2a0a0c2"
-        "de000000",
+        "de000000a0",
     ),
     (
         ScheduleState(True, b"\x80", (QueuedRun(1, "t"),), 2, "l", ("r",)),
@@ -119,8 +119,9 @@ def test_records_without_their_newest_field_are_read() -> None:
     budgets = [msgspec.structs.astuple(each)[:4] for each in BOUNDS.budgets]
     bounds = encode((BOUNDS.skill, 3, budgets, 4, "r", 5))
     assert msgspec.msgpack.decode(bounds, type=Bounds) == BOUNDS
-    account = encode(msgspec.structs.astuple(ACCOUNT)[:11])
-    assert msgspec.msgpack.decode(account, type=Account) == ACCOUNT
+    for length in (11, 18):
+        account = encode(msgspec.structs.astuple(ACCOUNT)[:length])
+        assert msgspec.msgpack.decode(account, type=Account) == ACCOUNT
     schedule = Schedule(name="n", cron="@daily", skill="s", input=SEVEN)
     fields = msgspec.structs.asdict(schedule)
     del fields["overlap"], fields["tags"]

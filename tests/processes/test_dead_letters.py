@@ -6,8 +6,10 @@ from pathlib import Path
 
 import pytest
 
+from mesh.cli.tasks import redrive
 from mesh.client import TaskFailed
-from tests.processes.rig import AGENTS, LocalMesh, local_mesh, until_done
+from mesh.local.ask import NoAnswer, ask
+from tests.processes.rig import AGENTS, LocalMesh, local_mesh, until, until_done
 
 
 @pytest.fixture(scope="module")
@@ -44,6 +46,39 @@ def test_a_dead_letter_outlives_its_custodian_and_is_redriven_under_its_id(
         assert client.options(key="k").call("needs", path=str(file)) == "here"
     again = fragile.cli("redrive", task, expect=1)
     assert "done, and not a dead letter" in again.err
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("caller", ["client", "command"])
+def test_a_redrive_that_is_sent_again_takes_effect_once(fragile, tmp_path, monkeypatch, caller):
+    with fragile.client() as client, fragile.client() as observer:
+        with pytest.raises(TaskFailed) as caught:
+            client.options(key=caller).call("needs", path=str(tmp_path / "missing"))
+        task, times, request = caught.value.task, [], client._request  # noqa: SLF001
+
+        def note(answer):
+            assert answer["redriven"] == [task]
+            until(lambda: observer.task(task)["state"] == "dead", "the task to fail again")
+            times.append(observer.task(task)["redriven"])
+            return answer
+
+        def send_twice(message, **options):
+            note(request(message, **options))
+            return note(request(message, **options))
+
+        def lose_first_answer(*arguments, **options):
+            answer = note(ask(*arguments, **options))
+            if len(times) == 1:
+                raise NoAnswer("the connection broke", refused=True)
+            return answer
+
+        if caller == "client":
+            monkeypatch.setattr(client, "_request", send_twice)
+            client.redrive(task)
+        else:
+            monkeypatch.setattr("mesh.local.ask.ask", lose_first_answer)
+            redrive([task], folder=fragile.path)
+        assert times[0] == times[1]
 
 
 @pytest.mark.slow

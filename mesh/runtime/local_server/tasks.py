@@ -67,7 +67,7 @@ from protocols.tasks.messages import PartsWanted, Selection, Step, StepTold, Tas
 from protocols.tasks.options import converter
 from protocols.tasks.requests.submissions import UNCONFIRMED
 from protocols.trace_context import carried, continued
-from protocols.wire import CountField
+from protocols.wire import CountField, NameField
 
 UNANSWERED_LIMIT = 4096
 """Requests of one connection that may wait for an answer."""
@@ -119,6 +119,7 @@ class _Redrive(msgspec.Struct):
     failed: bool = False
     """With a skill or all: also workflows that ended ``failed``."""
     raise_budget: bool = False
+    nonce: NameField = ""
 
 
 class _Parts(msgspec.Struct):
@@ -390,6 +391,7 @@ class TaskService:
             wanted.skill,
             with_failed=wanted.failed,
             raise_budget=wanted.raise_budget,
+            nonce=wanted.nonce,
             user=self._user_of(connection),
         )
         self._command(connection, request, number, command)

@@ -3,6 +3,9 @@
 A redriven task keeps its id, so whoever has its idempotency key finds the task and not its
 tombstone. Its retry count is reset, but attempt numbers keep rising, because they fence effects.
 `redrive_plan.py` decides what becomes of a workflow's steps and children.
+
+A task stores the nonce of its last redrive. So a request that reaches two successive leaders, or
+that a client repeats at another peer, takes effect once.
 """
 
 from collections.abc import Iterable
@@ -89,12 +92,18 @@ class Redrives:
             told = self._redrive(link, wanted, message, now)
         except Refused as error:
             here = [*wanted, *filter(self._store.tasks.__contains__, message.shared)]
-            return RedriveTold(message.request, (), tuple([(task, error.message) for task in here]))
+            repeated = dict.fromkeys(task for task in wanted if self._is_repeated(task, message))
+            refused = tuple([(task, error.message) for task in here if task not in repeated])
+            return RedriveTold(message.request, tuple(repeated), refused)
         if told.tasks or told.resumed:
             self._done[asked] = mono + REMEMBERED_NS
             if len(self._done) > LOOKUPS_LIMIT:
                 del self._done[next(iter(self._done))]
         return replace(told, searched_to=searched_to, begun_ns=message.begun_ns or now.wall_ns)
+
+    def _is_repeated(self, task_id: str, request: RedriveWanted) -> bool:
+        task = self._store.tasks.get(task_id) if request.nonce else None
+        return task is not None and task.account.redrive_nonce == request.nonce
 
     def _wanted(self, request: RedriveWanted, now: Now) -> tuple[list[str], Position | None]:
         """Return the tasks to redrive, and how far the paged-out ones go if there are more."""
@@ -134,11 +143,15 @@ class Redrives:
         resumed: list[Task] = []
         refused: list[tuple[str, str]] = []
         waiting: list[tuple[str, str]] = []
+        repeated: list[str] = []
         shared = dict.fromkeys(request.shared)
         for task_id in dict.fromkeys((*wanted, *shared)):
             task = self._store.tasks.get(task_id)
             if task is None:
                 refused += [] if task_id in shared else [(task_id, UNKNOWN_HERE)]
+                continue
+            if self._is_repeated(task_id, request):
+                repeated.append(task_id)
                 continue
             try:
                 if task_id not in shared:
@@ -151,7 +164,9 @@ class Redrives:
                 if len(waiting) + len(objection.shared) <= REDRIVEN_LIMIT:
                     waiting += [(task_id, child) for child in objection.shared]
         entries = plan.entries
-        if not self._store.has_room(len(entries), sum(len(task.input) for task in entries)):
+        if entries and not self._store.has_room(
+            len(entries), sum(len(task.input) for task in entries)
+        ):
             raise Refused(
                 "Busy",
                 "the queue here has no room for the redriven tasks; try again shortly",
@@ -159,7 +174,9 @@ class Redrives:
             )
         self._reopen(entries, now)
         for task in entries:
-            self._gate.note(task, redriven_by=f"{text_id(link)} {request.user}")
+            self._gate.note(
+                task, redriven_by=f"{text_id(link)} {request.user}", redrive_nonce=request.nonce
+            )
         for task in resumed:
             if task.state in UNDECIDED:
                 # Its caller is not redriven yet, so the client keeps it from being stopped.
@@ -171,10 +188,13 @@ class Redrives:
             self._outbox.emit(TasksResumed(children))
         return RedriveTold(
             request.request,
-            tuple([task.id for task in chosen]),
+            (*[task.id for task in chosen], *[task for task in repeated if task not in shared]),
             tuple(refused),
             waiting=tuple(waiting),
-            resumed=tuple([task.id for task in resumed]),
+            resumed=(
+                *[task.id for task in resumed],
+                *[task for task in repeated if task in shared],
+            ),
         )
 
     def _reopen(self, entries: dict[Task, Redriven], now: Now) -> None:

@@ -4,8 +4,8 @@ Each member answers for its local store and for the partitions that it leads, an
 survey waits for an election that may be under way, and asks again while a partition is missing. It
 ends when all members and partitions have answered, or when its time is up, and names those that
 have not. A partition also counts as missing in a round in which a member is sending tasks to it. A
-redrive cannot be repeated safely, so it is asked for again only if all members have answered, and
-only for the tasks that it names and that none of them had.
+redrive is asked for again only if all members have answered, and only for the tasks that it names
+and that none of them had. If an answer is missing, no refusal of a redrive is certain.
 """
 
 import heapq
@@ -52,6 +52,7 @@ from protocols.tasks.requests.lookups import (
 )
 from protocols.tasks.requests.redrive_rounds import RedriveRounds
 from protocols.tasks.state.task import SETTLED, UNDECIDED
+from protocols.versions import ActiveVersion
 from protocols.wire import NAME_LIMIT, encode
 
 ELECTION_NS = 5 * SECOND_NS
@@ -80,7 +81,7 @@ class _Survey:
         has_unknown_keeper: The question's id named an unknown peer when this round began.
         covered: The partitions whose leaders have answered.
         importing: The partitions that members were sending tasks to in this round.
-        has_lost_member: A member went down without an answer, and may have done what was asked.
+        unheard: The members that left a round unanswered, and may have done what was asked.
         left: How many more tasks or questions each member has than it has told.
         searched_to: How far each member has searched, if it has older tasks.
         own_page: The next request to this peer itself, which is sent at `own_page_at`.
@@ -97,7 +98,7 @@ class _Survey:
         self.has_unknown_keeper = False
         self.covered: set[int] = set()
         self.importing: set[int] = set()
-        self.has_lost_member = False
+        self.unheard: dict[bytes, None] = {}
         self.again_at, self.round_ends = 0, NEVER
         self.views: dict[str, TaskView] = {}
         self.questions: dict[str, QuestionView] = {}
@@ -119,6 +120,7 @@ class Surveys:
         leaders: Leaders,
         lookups: Lookups,
         outbox: TaskOutbox,
+        version: ActiveVersion,
     ) -> None:
         self._me = me
         self._parameters = parameters
@@ -126,6 +128,7 @@ class Surveys:
         self._leaders = leaders
         self._lookups = lookups
         self._outbox = outbox
+        self._version = version
         self._surveys: dict[int, _Survey] = {}
 
     # From clients.
@@ -145,6 +148,9 @@ class Surveys:
             )
         survey = _Survey(command, _message_for(command), now.monotonic_ns)
         self._renumber(survey)
+        if isinstance(command, RedriveTasks) and self._version.allows("tasks.redrive:nonce"):
+            nonce = command.nonce or f"{self._me[:8].hex()}/{survey.message.request}"
+            survey.message = replace(survey.message, nonce=nonce)
         if _may_match(command):
             self._look_at(survey, now.monotonic_ns)
         else:
@@ -176,6 +182,7 @@ class Surveys:
                 survey.has_unknown_keeper = self._leaders.has_unknown_keeper(question)
             survey.round_ends = now + self._parameters.lookup_ns
         elif not survey.waiting or survey.round_ends <= now:
+            survey.unheard |= dict.fromkeys(survey.waiting)
             survey.covered -= survey.importing
             survey.importing.clear()
             may_change = is_electing or (is_patient and self._leaders.are_all_reachable(now))
@@ -329,7 +336,7 @@ class Surveys:
     def member_down(self, peer: bytes, now: int) -> None:
         """Stop waiting for a member that is gone."""
         for survey in [each for each in self._surveys.values() if peer in each.waiting]:
-            survey.has_lost_member = True
+            survey.unheard[peer] = None
             self._answered(peer, survey, None, now)
 
     # The end.
@@ -345,22 +352,13 @@ class Surveys:
                 left += len(survey.views) - len(newest)
                 event = TasksListed(command.request, newest, silent, left, missing, unsearched)
             case RedriveTasks():
-                unsure = self._why_unsure(survey)
-                reasons = dict(survey.redrive.refused())
-                unknown = tuple([t for t, why in reasons.items() if unsure and why == UNKNOWN_HERE])
-                reasons |= dict.fromkeys(
-                    unknown,
-                    f"it may or may not have been redriven, because {unsure}; check its state "
-                    "before you submit it again",
-                )
-                for task in [task for task, why in reasons.items() if why == UNKNOWN_HERE]:
-                    reasons[task] = self._lookups.why_out_of_reach(task) or UNKNOWN_HERE
+                reasons, unknown = self._refusals(survey)
                 redriven, refused = tuple(survey.redrive.redriven), tuple(reasons.items())
                 event = TasksRedriven(
                     command.request,
                     redriven,
                     refused,
-                    silent,
+                    tuple(survey.unheard),
                     missing,
                     unknown,
                     survey.redrive.has_more,
@@ -381,6 +379,24 @@ class Surveys:
                     command.request, "Unreachable" if unsure else "UnknownQuestion", text
                 )
         self._outbox.emit(event)
+
+    def _refusals(self, survey: _Survey) -> tuple[dict[str, str], tuple[str, ...]]:
+        """Return why tasks were not redriven, and those of them for which that is not certain."""
+        unheard = ", ".join(map(self._catalogue.name_of, survey.unheard))
+        unheard = unheard and f"{unheard} did not answer"
+        unsure = self._why_unsure(survey) or unheard
+        reasons, unknown = dict(survey.redrive.refused()), []
+        for task, reason in reasons.items():
+            is_found = reason != UNKNOWN_HERE
+            if doubt := (unheard if is_found else unsure):
+                unknown.append(task)
+                reasons[task] = (
+                    f"it may or may not have been redriven, because {doubt}; check its state "
+                    "before you submit it again"
+                ) + (f". Another answer was: {reason}" if is_found else "")
+            elif not is_found:
+                reasons[task] = self._lookups.why_out_of_reach(task) or UNKNOWN_HERE
+        return reasons, tuple(unknown)
 
     def _silent(self, survey: _Survey) -> tuple[bytes, ...]:
         """Return the peers whose answers are missing, and absent ones that may have a question."""
@@ -477,8 +493,7 @@ def _rest_of(survey: _Survey) -> AboutAll | None:
     """Return what can safely be asked again after a round that has missed a partition."""
     if not isinstance(survey.message, messages.RedriveWanted):
         return survey.message
-    is_in_doubt = survey.has_lost_member or bool(survey.waiting)
-    return None if is_in_doubt else survey.redrive.rest_of(survey.message)
+    return None if survey.unheard else survey.redrive.rest_of(survey.message)
 
 
 def _question_of(command: Command) -> str:

@@ -414,16 +414,16 @@ class Mesh:
         self.sent.append((sender.name, to.name, message))
         data = msgspec.msgpack.encode(message)
         if sender is to:
-            self.after(0, lambda: self._deliver(sender, to, data))
+            self.after(0, lambda: self.deliver(sender, to, data))
             return
         if self.drop(sender, to, message) or self.rng.random() < self.loss:
             return
         copies = 2 if self.rng.random() < self.duplication else 1
         for _ in range(copies):
             delay = int(self.delay_ns * (0.5 + self.rng.random()))
-            self.after(delay, lambda: self._deliver(sender, to, data))
+            self.after(delay, lambda: self.deliver(sender, to, data))
 
-    def _deliver(self, sender: Peer, to: Peer, data: bytes) -> None:
+    def deliver(self, sender: Peer, to: Peer, data: bytes) -> None:
         if to.machine is not None:
             message = CODEC.decode(data, 16 * 1024 * 1024)
             self.absorb(to, to.machine.receive(sender.id, sender.id, message, self.clock()))

@@ -376,11 +376,11 @@ class MeshWithPartitions(MeshWithLog):
             data = encode(message)
             self.after(self.delay_ns, lambda: self._deliver_to_partitions(sender, to, data))
 
-    def _deliver(self, sender: Peer, to: PeerWithStore, data: bytes) -> None:
+    def deliver(self, sender: Peer, to: PeerWithStore, data: bytes) -> None:
         if to.postponed is not None:
-            to.postponed.append(lambda: self._deliver(sender, to, data))
+            to.postponed.append(lambda: self.deliver(sender, to, data))
         else:
-            super()._deliver(sender, to, data)
+            super().deliver(sender, to, data)
 
     def _deliver_to_partitions(self, sender: Peer, to: PeerWithStore, data: bytes) -> None:
         if to.postponed is not None:
