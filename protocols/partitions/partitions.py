@@ -357,7 +357,7 @@ class Partitions:
                 self.require_right()
                 self._evacuations.start(command.peer, self._known().founding.partitions, now)
             case commands.RetireReplicas():
-                self._retire_all("its store may be an older copy")
+                self._retire_all("its store may be an older copy, or has lost synced writes")
             case commands.SurveyReplicas():
                 self.require_right()
                 self._outbox.broadcast(messages.SurveyWanted(command.request))

@@ -53,7 +53,12 @@ def without_threads(path: Path) -> Iterator[tuple[StoreWriter, StoreReader]]:
 
 def test_the_files_are_for_their_owner_alone(store: OpenedStore, path: Path) -> None:
     modes = {file.name: file.stat().st_mode & 0o777 for file in path.parent.iterdir()}
-    assert modes == {"partitions.db": 0o600, "partitions.db-wal": 0o600, "journal.stamp": 0o600}
+    assert modes == {
+        "partitions.db": 0o600,
+        "partitions.db-wal": 0o600,
+        "partitions.db-syncs": 0o600,
+        "journal.stamp": 0o600,
+    }
 
 
 def test_the_store_of_another_peer_or_a_newer_release_is_refused(path: Path) -> None:

@@ -37,7 +37,9 @@ def query(path, sql):
 
 
 def test_only_long_values_that_get_shorter_are_compressed(path):
-    stored = query(path, "SELECT substr(key, 9), length(value) FROM rows ORDER BY key")
+    stored = query(
+        path, "SELECT substr(key, 9), length(value) FROM rows WHERE length(key) > 8 ORDER BY key"
+    )
     assert [key for key, size in stored if size != len(ROWS[key])] == [b"text", b"text too"]
     with contextlib.closing(OpenedStore(path)) as store:
         assert rows_of(store, 1) == ROWS

@@ -8,7 +8,8 @@ several times for each one, and while the event loop is busy, getting it back ta
 than the statement does.
 
 A store notices that it is a copy by its stamp file (`stamp.py`). It keeps that finding
-in ``meta`` until its replicas are retired, because the stamp is renewed before that.
+in ``meta`` until its replicas are retired, because the stamp is renewed before that. A store that
+has lost synced writes (`sync_count.py`) counts as an older copy of itself.
 """
 
 import contextlib
@@ -27,6 +28,7 @@ from mesh.storage.database import Database
 from mesh.storage.files import sync_file, sync_folder
 from mesh.storage.schema import PUT_META, count_in, migrate, read_meta
 from mesh.storage.stamp import Stamp
+from mesh.storage.store.sync_count import SyncCount
 from mesh.storage.store.tables import STORE, crc_of, long_row, prefix_of, space_of
 from mesh.storage.watchdog import Watchdog
 from protocols.partitions.store import KEY_LIMIT, ChangeRows, DeleteRows, DropSpace, Write
@@ -123,6 +125,9 @@ class StoreWriter:
                 # SQLite holds no locks on its log, so a second descriptor does no harm.
                 self._log = os.open(f"{path.resolve()}-wal", os.O_RDWR | os.O_CLOEXEC)
                 opened.callback(os.close, self._log)
+                self._syncs = SyncCount(path, self._database)
+                opened.callback(self._syncs.close)
+                self._store_sync_count()
                 self._compare_stamp(mesh, peer)
                 # A killed process may have left writes that were never synced, or whose sync
                 # failed. The checkpoint writes them again and syncs them.
@@ -139,6 +144,11 @@ class StoreWriter:
         self._database.secure_delete("ON")
         if page_limit is not None:
             execute(f"PRAGMA max_page_count={page_limit:d}").fetchall()
+
+    def _store_sync_count(self) -> None:
+        if not self._syncs.is_stored:
+            finding = [(PUT_META, ("is_copy", 1))] if self._syncs.has_lost_writes else []
+            self._commit([*finding, (_upsert(1), self._syncs.next_row())], sync=True)
 
     def _compare_stamp(self, mesh: bytes, peer: bytes) -> None:
         meta = read_meta(self._database, mesh, peer)
@@ -172,7 +182,7 @@ class StoreWriter:
             completes_retirement: The replicas that were found in a copy are all retired once this
                 write is there, so the same transaction clears `is_copy`.
         """
-        statements = _statements(write)
+        statements = _statements(write, self._syncs.next_row() if write.sync else [])
         if completes_retirement:
             statements = chain(statements, [(PUT_META, ("is_copy", 0))])
         if write.keeps_copy:
@@ -252,6 +262,7 @@ class StoreWriter:
             began = time.monotonic()
             try:
                 _sync_file(self._log)
+                self._syncs.note_synced()
             finally:
                 database.unwatch()
             self.latest_syncs_s = [*self.latest_syncs_s[1:], time.monotonic() - began]
@@ -268,11 +279,11 @@ class StoreWriter:
             raise self._database.judge(action, error) from error
 
 
-def _statements(write: Write) -> Iterator[Statement]:
+def _statements(write: Write, columns: list[object]) -> Iterator[Statement]:
     """Yield statements that have the effect of a write's operations.
 
     Ranges are deleted first, and the changes follow together: the last one of each key, unless a
-    later range covers it.
+    later range covers it. `columns` has those of further rows to set.
     """
     changes: dict[int, dict[bytes, bytes | None]] = {}
     dropped: list[int] = []
@@ -291,19 +302,20 @@ def _statements(write: Write) -> Iterator[Statement]:
             dropped.append(space)
     for changed in changes.values():
         assert max(map(len, changed), default=0) <= KEY_LIMIT, "a key is longer than the limit"
-    yield from _change_statements(changes)
+    yield from _change_statements(changes, columns)
     for space in dropped:
         start = prefix_of(space)
         yield _DROP, (start, crc_of(start, b""), start, prefix_of(space + 1))
 
 
-def _change_statements(changes: dict[int, dict[bytes, bytes | None]]) -> Iterator[Statement]:
+def _change_statements(
+    changes: dict[int, dict[bytes, bytes | None]], columns: list[object]
+) -> Iterator[Statement]:
     """Yield the statements for rows by space. They bind `bytearray`, which is much faster.
 
     For each `bytes`, the `sqlite3` module first looks for an adapter, and fails to find one twice.
     """
     deleted: list[object] = []
-    columns: list[object] = []
     for space, changed in changes.items():
         prefix = bytearray(prefix_of(space))
         for key, value in changed.items():
