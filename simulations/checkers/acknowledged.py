@@ -58,6 +58,8 @@ class AcknowledgedResultsCount:
         self._redrives: Counter[str] = Counter()
         """By task: the redrives that have no definite answer, and have started no attempt."""
         self._newest: dict[str, int] = {}
+        self._too_late: set[str] = set()
+        """Tasks that had ended when their first result was acknowledged."""
         self._shown: set[str] = set()
         """Ends that were there when acknowledged. A leader that fails may never tell them."""
         self._exclusive: set[str] = set()
@@ -91,7 +93,7 @@ class AcknowledgedResultsCount:
             case TasksRedriven():
                 self._redrives -= Counter(certainly_refused(event))
                 for task in event.tasks:
-                    self._went_on(task)
+                    self._use_redrive(task)
             case TasksResumed():
                 # A result that came after its task had ended otherwise was not taken.
                 for task in event.tasks:
@@ -105,17 +107,17 @@ class AcknowledgedResultsCount:
                 for key in event.attempts:
                     self._started(world, peer, key.task, key.attempt)
 
-    def _went_on(self, task: str) -> None:
+    def _use_redrive(self, task: str) -> None:
         """Use up a redrive, and forget a result that came while the task had ended without one."""
         if self._redrives[task]:
             self._redrives[task] -= 1
-            if self._acknowledged.get(task, (0, 0))[0] <= self._stopped.get(task, 0):
+            if self._stopped.pop(task, None) is not None and task in self._too_late:
                 self._acknowledged.pop(task, None)
-        self._stopped.pop(task, None)
 
     def _started(self, world: World, peer: SimulatedPeer, task: str, number: int) -> None:
         if number > self._stopped.get(task, number):
-            self._went_on(task)
+            self._use_redrive(task)
+            self._stopped.pop(task, None)
         self._newest[task] = max(number, self._newest.get(task, 0))
         # A leader that was paused tells late of the attempts that it had committed before.
         attempt, at = self._acknowledged.get(task, (number, world.now))
@@ -159,9 +161,13 @@ class AcknowledgedResultsCount:
                     world.coverage["a result comes when undo steps are due"] += 1
                     self._undoing.add(task)
                     continue
-                self._acknowledged.setdefault(task, (attempt, world.now))
-                if world.shows_end(task):
+                if is_shown := world.shows_end(task):
                     self._shown.add(task)
+                if task not in self._acknowledged:
+                    self._acknowledged[task] = (attempt, world.now)
+                    self._too_late.discard(task)
+                    if is_shown or attempt <= self._stopped.get(task, 0):
+                        self._too_late.add(task)
 
     def _ended(self, world: World, settled: Settled) -> None:
         task, state = settled.task, settled.state
