@@ -744,7 +744,9 @@ class Tasks:
         ),
         **dict.fromkeys(
             (messages.TaskFound, messages.RunAnswer, messages.GivenTaken),
-            lambda self, link, message, now: self._lookups.answered(link, message),
+            lambda self, link, message, now: self._lookups.answered(
+                link, message, now.monotonic_ns
+            ),
         ),
         messages.Redirect: _on_redirect,
         messages.LeaderAnswer: lambda self, link, message, now: self._requests.answered(

@@ -11,7 +11,9 @@ This peer may never have met a keeper. A local id shows by itself that one is mi
 with such an id is unavailable until its keeper has answered, or was drained or revoked. The tags of
 other ids do not show that, so each peer that lacks the task names the keepers that it knows.
 
-Messages may be lost, so each is sent again. All of these requests can be repeated safely.
+Messages may be lost, so each is sent again. All of these requests can be repeated safely. But
+one copy of a change may be refused and another carried out, so a refusal waits for the answers to
+the other copies. If one stays unanswered, the outcome is unknown.
 """
 
 import hashlib
@@ -31,6 +33,7 @@ from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import ANSWER_LIMIT, NOT_HERE, PENDING, UNKNOWN, AboutOne, Redirect
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import LOOKUPS_LIMIT, MEMBERS_LIMIT, NEVER, TaskParameters
+from protocols.tasks.requests.submissions import OTHER_ANSWERS_NS
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED
 from protocols.tasks.workflows.answers import ANSWERED
@@ -46,6 +49,8 @@ ID_LIMIT = 64
 HERE, LEADER, KEEPERS, OTHERS, LEADER_AGAIN = range(5)
 """Who is being asked."""
 LOCAL_STORES = (KEEPERS, OTHERS)
+FINAL_REFUSALS = ("Ended", "KeyConflict")
+"""These refusals of a message show that no other copy of it is delivered."""
 UNKNOWN_KEEPER = (
     "it began in the local store of a peer that is not known here; either that peer is away and "
     "still has it, or that peer was drained long ago and the task has been forgotten"
@@ -76,11 +81,14 @@ class _Lookup:
         reported: The keepers that the asked peers have named.
         silent: The peers that have not said yet whether their local stores have the task.
         was_drained: The keeper was known to have been drained when this phase began.
+        unanswered: How many copies of the request have no answer.
+        refusal: A refusal that waits for these answers, and its reason.
     """
 
     __slots__ = (
         "absent", "again_at", "asked", "claimed_by", "command", "due", "leader", "message",
-        "numbers", "phase", "phase_ends", "reported", "searched", "silent", "task", "was_drained",
+        "numbers", "phase", "phase_ends", "refusal", "reported", "searched", "silent", "task",
+        "unanswered", "was_drained",
     )  # fmt: skip
 
     def __init__(self, command: Command, task: str, message: AboutOne, due: int) -> None:
@@ -98,6 +106,8 @@ class _Lookup:
         self.reported: set[bytes] = set()
         self.silent: dict[bytes, None] = {}
         self.was_drained = False
+        self.unanswered = 0
+        self.refusal: tuple[msgspec.Struct, str] | None = None
         self.again_at, self.phase_ends = 0, NEVER
 
 
@@ -251,6 +261,7 @@ class Lookups:
         message = replace(lookup.message, request=lookup.numbers[-1], partition=partition)
         for peer in peers:
             lookup.asked[peer] = None
+            lookup.unanswered += 1
             self._outbox.send(peer, message)
 
     # What peers say.
@@ -258,7 +269,10 @@ class Lookups:
     def redirected(self, link: bytes, message: Redirect, now: int) -> None:
         """Take a peer's word that it does not have the task."""
         lookup = self._by_number.get(message.request)
-        if lookup is None or message.request != lookup.numbers[-1] or link not in lookup.asked:
+        if lookup is None or link not in lookup.asked:
+            return
+        self._count_answer(lookup)
+        if lookup.refusal is not None or message.request != lookup.numbers[-1]:
             return
         verdict = message.partition
         if len(lookup.reported) < MEMBERS_LIMIT:
@@ -317,14 +331,26 @@ class Lookups:
         names = " or ".join(map(self._catalogue.name_of, dict.fromkeys(missing)))
         return f"it may be in the local store of {names}, which does not answer"
 
-    def answered(self, link: bytes, message: Answer) -> None:
+    def answered(self, link: bytes, message: Answer, now: int) -> None:
         """Take the answer of the peer that has the task."""
         lookup = self._by_number.get(message.request)
         if lookup is None or link not in lookup.asked:
             return
         event = self._event(link, lookup, message)
-        if event is not None:
+        if event is None:
+            return
+        if isinstance(message, messages.TaskFound) or _is_final(lookup.message, message.refusal):
             self._end(lookup, event)
+            return
+        lookup.refusal = (event, message.message)
+        lookup.due = min(lookup.due, now + OTHER_ANSWERS_NS)
+        lookup.again_at = lookup.phase_ends = NEVER
+        self._count_answer(lookup)
+
+    def _count_answer(self, lookup: _Lookup) -> None:
+        lookup.unanswered -= 1
+        if lookup.refusal is not None and lookup.unanswered <= 0:
+            self._end(lookup, lookup.refusal[0])
 
     def _event(self, link: bytes, lookup: _Lookup, answer: Answer) -> msgspec.Struct | None:
         command, request = lookup.command, lookup.command.request
@@ -383,13 +409,16 @@ class Lookups:
     def leaders_changed(self) -> None:
         """Ask again at once, because another peer may have the answers now."""
         for lookup in self._lookups:
-            if lookup.phase not in LOCAL_STORES:
+            if lookup.phase not in LOCAL_STORES and lookup.refusal is None:
                 lookup.again_at = 0
 
     def wake(self, now: int) -> None:
         """Ask again, and give up what was not answered in time."""
         for lookup in tuple(self._lookups):
-            if lookup.due <= now:
+            if lookup.due <= now and lookup.refusal is not None:
+                why = f"one try got no answer, and another was refused: {lookup.refusal[1]}"
+                self._fail(lookup, why)
+            elif lookup.due <= now:
                 self._fail(lookup, self._leaders.why_unavailable(self._partition(lookup)))
             elif lookup.phase_ends <= now:
                 lookup.silent = dict.fromkeys(filter(self._catalogue.is_here, lookup.silent))
@@ -402,6 +431,16 @@ class Lookups:
         if not self._lookups:
             return NEVER
         return min(min(each.due, each.again_at, each.phase_ends) for each in self._lookups)
+
+
+def _is_final(asked: AboutOne, refusal: str) -> bool:
+    """Return whether an answer holds whatever becomes of the other copies of its request."""
+    match asked:
+        case messages.MessageGiven():
+            return not refusal or refusal in FINAL_REFUSALS
+        case messages.MoveWanted() | messages.ForkWanted() | messages.EraseWanted():
+            return not refusal or asked.is_dry_run
+    return True
 
 
 def decoded_view(
