@@ -191,10 +191,16 @@ def merged_tasks(told: list[Any]) -> list[dict[str, Any]]:
     return sorted(rows.values(), key=lambda row: row["accepted"] or 0, reverse=True)
 
 
-def told_everywhere(folder: Path | None, verb: str, arguments: dict[str, Any]) -> list[Any]:
+def told_everywhere(
+    folder: Path | None,
+    verb: str,
+    arguments: dict[str, Any],
+    after_lost_answer: Callable[[Any], Any] = lambda told: told,
+) -> list[Any]:
     """What a local peer says that has asked all others, and what those say that were silent.
 
     Peers of earlier releases ask nobody, and do not answer other peers: each is asked here.
+    Once a peer has been asked and has not answered, `after_lost_answer` amends what others say.
 
     Raises:
         NoPeer: no local peer answers.
@@ -218,7 +224,7 @@ def told_everywhere(folder: Path | None, verb: str, arguments: dict[str, Any]) -
         except NoAnswer as error:
             problems.append((name, error.in_short))
     answers: list[Any] = []
-    refusal = ""
+    refusal, is_answer_lost = "", False
     heard: dict[str, Any] | None = None
     # Who has left the mesh hears of no other peer.
     for name, (_, address) in sorted(found.items(), key=lambda each: each[1][0]):
@@ -229,11 +235,12 @@ def told_everywhere(folder: Path | None, verb: str, arguments: dict[str, Any]) -
             told = ask(address, verb, wanted, timeout_s=ASK_S)
         except NoAnswer as error:
             problems.append((name, error.in_short))
+            is_answer_lost = True
             continue
         except QuestionRefused as error:
             refusal = refusal or f"{name} refuses: {error}"
             continue
-        answers.append(told)
+        answers.append(after_lost_answer(told) if is_answer_lost else told)
         if heard is not None:
             heard["silent"].remove(name)
         elif isinstance(told, dict) and "silent" in told:

@@ -1,6 +1,5 @@
 """The commands for existing tasks: task, cancel, why, redrive."""
 
-import os
 import time
 from collections.abc import Callable
 from pathlib import Path
@@ -378,13 +377,15 @@ def redrive(
 
     Exits with status 1, and prints the reason, if a task was not redriven.
     """
+    from mesh.local.redrives import after_lost_answer, with_nonce
+
     if bool(task_ids) + bool(skill) + every != 1:
         fail("give the ids of tasks, or --skill, or --all", USAGE)
     wanted = {"tasks": task_ids or [], "skill": skill or "", "all": every}
     wanted |= {"failed": failed, "raise_budget": raise_budget}
     if not is_remote():
-        wanted["nonce"] = os.urandom(16).hex()  # Several local peers may be asked in turn.
-    answers = told_everywhere(folder, "redrive", wanted)
+        wanted = with_nonce(wanted)  # Several local peers may be asked in turn.
+    answers = told_everywhere(folder, "redrive", wanted, after_lost_answer)
     redriven = [task for answer in answers for task in answer["redriven"]]
     refused: dict[str, dict[str, Any]] = {}
     for refusal in (one for answer in answers for one in answer["refused"]):

@@ -55,6 +55,7 @@ from mesh.local.escalating import (
 from mesh.local.grants import Grant
 from mesh.local.messages import Ask, Cancel, LocalMessage, Ping, SettledTask
 from mesh.local.options import Backoff, Options, SkillLike, skill_named, typed
+from mesh.local.redrives import after_lost_answer, with_nonce
 from mesh.local.replication import unheard
 from mesh.local.resumed_streams import ResumingReader, StreamEvent
 from mesh.local.schedules import LISTED, SCHEDULE, schedule_changes, schedule_input, schedule_row
@@ -88,6 +89,8 @@ ERASE_BUSY_S = 90.0
 REPLAY_PATIENCE_S = 120.0
 """How long the home peer may take over one request of a move, which includes a replay."""
 COMPENSATING = "compensating"
+NEVER_RESENT = ("actors.delete", "erase", "redrive")
+"""Commands that could take effect twice if `ask` sent them again after a broken connection."""
 DELIVERIES = 3
 """How often a message is sent to a task whose leader does not answer."""
 UNCONFIRMED_LIMIT = 256
@@ -933,9 +936,13 @@ class AsyncCalls(AsyncTopicCalls):
             text = f"{peers} runs a release that cannot {action} a schedule: restart it"
             raise Refused("OlderPeer", text)
         await self._deliver(found["task"], action, changes)
-        task = await self.task(found["task"])
-        if not task["schedule"]:
-            raise Refused("UnknownSchedule", f"the schedule {name!r} has just been removed")
+        try:
+            task = await self.task(found["task"])
+            if not task["schedule"]:
+                raise Refused("UnknownSchedule", "it has just been removed")
+        except Refused as error:
+            text = f"the {action} took effect, but the schedule {name!r} cannot be shown"
+            raise with_unknown_outcome(error, f"{text}: {error.message}") from None
         return schedule_row(task)
 
     async def _existing(self, name: str) -> list[dict[str, Any]]:
@@ -983,7 +990,10 @@ class AsyncCalls(AsyncTopicCalls):
         Raises:
             Refused: ``NoQuorum``, or ``OutcomeUnknown`` if a reset got no answer.
         """
-        return dict(await self.ask("budget", {"principal": principal, "reset": reset}))
+        wanted = encode_arguments({"principal": principal, "reset": reset})
+        ask = Ask(request=0, verb="budget", arguments=wanted)
+        # A second reset would wipe out what was spent since the first.
+        return dict(await self._request(ask, is_repeatable=not reset))
 
     async def task(self, task: str) -> dict[str, Any]:
         """Returns the details of the task with this id.
@@ -1410,9 +1420,21 @@ class AsyncCalls(AsyncTopicCalls):
         """
         # A redrive is sent again only with a nonce, which the holder of a token cannot give.
         if verb == "redrive" and not self._core.token and isinstance(arguments, dict):
-            arguments = {"nonce": os.urandom(16).hex(), **arguments}
+            return await self._redrive(with_nonce(arguments))
         ask = Ask(request=0, verb=verb, arguments=encode_arguments(arguments))
-        return await self._request(ask, is_repeatable=verb != "redrive" or not self._core.token)
+        return await self._request(ask, is_repeatable=verb not in NEVER_RESENT)
+
+    async def _redrive(self, arguments: dict[str, Any]) -> Any:
+        ask = Ask(request=0, verb="redrive", arguments=encode_arguments(arguments))
+        try:
+            return await self._request(ask, is_repeatable=False)
+        except Refused as error:
+            if error.kind != OUTCOME_UNKNOWN:
+                raise
+        try:
+            return after_lost_answer(await self._request(ask))
+        except Refused as error:
+            raise with_unknown_outcome(error) from None
 
     # Inside.
 

@@ -70,8 +70,8 @@ UNKNOWN = (
     "the connection broke before the answer came, so the request may or may not have taken "
     "effect; check the current state before you repeat it"
 )
-KEYED_WRITES = ("answer", "fork", "send")
-"""Commands that change something, and are sent again under their key after a broken connection."""
+RESENT_WRITES = ("answer", "fork", "move", "send")
+"""Commands that change something, and are safely sent again after a broken connection."""
 DRAINING = "Draining"
 """Why a peer that is being replaced refuses tasks: another one takes them."""
 DRAINING_RETRY_S = 0.5
@@ -260,7 +260,7 @@ class Question:
     def refuse(self, error: Refused) -> None:
         """Takes a refusal. A temporary one says nothing about an earlier try of a write."""
         is_write = isinstance(self.message, Cancel) or (
-            isinstance(self.message, Ask) and self.message.verb in KEYED_WRITES
+            isinstance(self.message, Ask) and self.message.verb in RESENT_WRITES
         )
         is_temporary = error.retry_after is not None or error.kind in (BUSY, UNAVAILABLE)
         if self.was_resent and is_write and is_temporary:

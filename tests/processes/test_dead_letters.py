@@ -2,12 +2,13 @@
 
 import json
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from mesh.cli.tasks import redrive
-from mesh.client import TaskFailed
+from mesh.client import Refused, TaskFailed
 from mesh.local.ask import NoAnswer, ask
 from tests.processes.rig import AGENTS, LocalMesh, local_mesh, until, until_done
 
@@ -50,34 +51,34 @@ def test_a_dead_letter_outlives_its_custodian_and_is_redriven_under_its_id(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("caller", ["client", "command"])
-def test_a_redrive_that_is_sent_again_takes_effect_once(fragile, tmp_path, monkeypatch, caller):
+def test_a_redrive_that_is_sent_again_takes_effect_once(
+    fragile, tmp_path, monkeypatch, capsys, caller
+):
     with fragile.client() as client, fragile.client() as observer:
         with pytest.raises(TaskFailed) as caught:
             client.options(key=caller).call("needs", path=str(tmp_path / "missing"))
         task, times, request = caught.value.task, [], client._request  # noqa: SLF001
 
-        def note(answer):
-            assert answer["redriven"] == [task]
+        def lose_first_answer(send, error, *arguments, **options):
+            answer = send(*arguments, **options)
             until(lambda: observer.task(task)["state"] == "dead", "the task to fail again")
             times.append(observer.task(task)["redriven"])
-            return answer
-
-        def send_twice(message, **options):
-            note(request(message, **options))
-            return note(request(message, **options))
-
-        def lose_first_answer(*arguments, **options):
-            answer = note(ask(*arguments, **options))
             if len(times) == 1:
-                raise NoAnswer("the connection broke", refused=True)
+                raise error
             return answer
 
         if caller == "client":
-            monkeypatch.setattr(client, "_request", send_twice)
-            client.redrive(task)
+            error = Refused("OutcomeUnknown", "the connection broke")
+            monkeypatch.setattr(client, "_request", partial(lose_first_answer, request, error))
+            answer = client.redrive(task, "unknown")
         else:
-            monkeypatch.setattr("mesh.local.ask.ask", lose_first_answer)
-            redrive([task], folder=fragile.path)
+            error = NoAnswer("the connection broke", refused=True)
+            monkeypatch.setattr("mesh.local.ask.ask", partial(lose_first_answer, ask, error))
+            with pytest.raises(SystemExit):
+                redrive([task, "unknown"], folder=fragile.path, as_json=True)
+            answer = json.loads(capsys.readouterr().out)
+        assert answer["redriven"] == [task]
+        assert [each["outcome_unknown"] for each in answer["refused"]] == [True]
         assert times[0] == times[1]
 
 

@@ -131,3 +131,24 @@ def test_a_redrive_that_no_leader_confirms_has_an_unknown_outcome(agent) -> None
         (refusal,) = mesh.client.redrive(run.id)["refused"]
         assert refusal["outcome_unknown"]
         assert "may or may not have been redriven" in refusal["reason"]
+
+
+def test_a_trigger_that_has_fired_is_not_plainly_refused(agent, monkeypatch) -> None:
+    def unavailable(task):
+        raise Refused("Unavailable", "no leader")
+
+    with local_mesh(agent) as mesh:
+        mesh.client.schedule("@yearly", "inbox", name="mail")
+        monkeypatch.setattr(mesh.client, "task", unavailable)
+        with pytest.raises(Refused, match="the trigger took effect") as caught:
+            mesh.client.trigger_schedule("mail")
+        assert caught.value.outcome_unknown
+        assert [each["fired"] for each in mesh.client.schedules()] == [1]
+
+
+def test_only_what_is_harmless_is_sent_again_after_a_broken_connection(agent, monkeypatch) -> None:
+    with local_mesh(agent) as mesh, monkeypatch.context() as patch:
+        patch.setattr(mesh.client, "_request", lambda ask, **options: options)
+        assert mesh.client.budget("ann")["is_repeatable"]
+        assert not mesh.client.budget("ann", reset=True)["is_repeatable"]
+        assert not mesh.client.ask("erase", {"task": "t"})["is_repeatable"]
