@@ -147,6 +147,8 @@ class StoreWriter:
 
     def _store_sync_count(self) -> None:
         if not self._syncs.is_stored:
+            # Emptying the log first makes room on a full disk.
+            self._database.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
             finding = [(PUT_META, ("is_copy", 1))] if self._syncs.has_lost_writes else []
             self._commit([*finding, (_upsert(1), self._syncs.next_row())], sync=True)
 
