@@ -1,12 +1,14 @@
 """A message, an answer or a redrive that may have arrived is never reported as a plain refusal."""
 
 import pickle
+from unittest.mock import Mock
 
 import pytest
 
 from mesh import Context, Refused
 from mesh.runtime.local_server.questions import QuestionService
 from protocols.errors import Refused as ProtocolRefused
+from protocols.tasks.limits import schedule_control
 from tests.testing.workflow_rig import local_mesh, result, until_suspended
 
 OTHERS = ("peer-2", "peer-3")
@@ -144,6 +146,18 @@ def test_a_trigger_that_has_fired_is_not_plainly_refused(agent, monkeypatch) -> 
             mesh.client.trigger_schedule("mail")
         assert caught.value.outcome_unknown
         assert [each["fired"] for each in mesh.client.schedules()] == [1]
+
+
+def test_a_refusal_is_certain_if_the_leader_had_only_put_the_request_off(
+    agent, monkeypatch
+) -> None:
+    verdicts = [schedule_control._NotYet, ProtocolRefused("Overlap", "it still runs")]  # noqa: SLF001
+    monkeypatch.setattr(schedule_control.ScheduleControl, "_apply", Mock(side_effect=verdicts))
+    with local_mesh(agent) as mesh:
+        mesh.client.schedule("@yearly", "inbox", name="mail")
+        with pytest.raises(Refused) as caught:
+            mesh.client.trigger_schedule("mail")
+        assert (caught.value.kind, caught.value.outcome_unknown) == ("Overlap", False)
 
 
 def test_only_what_is_harmless_is_sent_again_after_a_broken_connection(agent, monkeypatch) -> None:

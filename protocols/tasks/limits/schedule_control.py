@@ -24,7 +24,7 @@ from protocols.tasks.commands import SubmitTasks
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.submission import Checks
 from protocols.tasks.limits.schedule_firing import ScheduleFiring
-from protocols.tasks.messages import ANSWER_LIMIT, GivenTaken, MessageGiven
+from protocols.tasks.messages import ANSWER_LIMIT, PENDING, GivenTaken, MessageGiven, Redirect
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.schedule import Schedule, current_schedule, edited, schedule_of, state_of
@@ -33,7 +33,7 @@ from protocols.wire import encode
 
 
 class _NotYet(Exception):
-    """A request cannot be decided yet. It gets no answer, so its sender repeats it."""
+    """A request cannot be decided yet, so its sender is told to repeat it."""
 
 
 class ScheduleControl:
@@ -61,6 +61,7 @@ class ScheduleControl:
         try:
             self._apply(task, message, now)
         except _NotYet:
+            self._outbox.send(link, Redirect(message.request, PENDING), prompt=True)
             return
         except ValueError as error:
             taken = GivenTaken(message.request, "InvalidInput", str(error)[:1000])
