@@ -72,7 +72,7 @@ from protocols.wire import encode
 NEW, KNOWN, CONTRADICTED, WRONG = "new", "known", "contradicted", "wrong"
 """What an answer is to who hears it."""
 RETRY_NS = SECOND_NS
-"""So often a voter says its answer again, and an opener asks those that are silent."""
+"""The first pause before a voter resends its answer, or an opener its question."""
 SLACK_NS = 400 * MILLISECOND_NS
 """Δ + ε: what was first seen so long before the close, every honest leader has by then."""
 LENIENT_AFTER = 3
@@ -166,6 +166,7 @@ class Ballot:
         self._text_bytes = 0
         self.callers: list[int] = []
         self._resend: Instant = now.monotonic_ns + RETRY_NS
+        self._pause = RETRY_NS
         self._has_begun = False
         """Whether its Simplex instance runs against the clock."""
         self._has_called = False
@@ -189,6 +190,11 @@ class Ballot:
     def is_drawn(self) -> bool:
         """Whether it is known who votes."""
         return bool(self.voters)
+
+    @property
+    def is_settling(self) -> bool:
+        """Whether it has its answers, and the timers of its Simplex instance are running."""
+        return self._has_begun
 
     @property
     def liars(self) -> int:
@@ -376,15 +382,19 @@ class Ballot:
         """The question goes to all electors."""
         self._to_electors(self.asked, ())
 
-    def wake(self, now: Now) -> None:
-        """Answers at the close if it has not, passes on what others may lack, says again."""
+    def wake(self, now: Now, slowdown: int) -> None:
+        """Abstain at the close, pass on answers that others may lack, and resend.
+
+        The pause between two resends doubles, up to `slowdown` times `RETRY_NS`.
+        """
         if now.monotonic_ns >= self.closes and self.may_vote and not self.own:
             self._answer(NO_CHOICE, b"", UNSTATED, "no answer before voting closed", now)
         if self._passing_on is not None:
             for voter, answer, has_it in self._passing_on.take(now):
                 self._tell_answer(voter, answer, has_it)
         if now.monotonic_ns >= self._resend:
-            self._resend = now.monotonic_ns + RETRY_NS
+            self._pause = min(2 * self._pause, slowdown * RETRY_NS)
+            self._resend = now.monotonic_ns + self._pause
             self._say_again()
         self.go_on(now)
 

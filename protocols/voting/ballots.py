@@ -67,6 +67,9 @@ from protocols.voting.votes import is_vote
 
 OPEN_LIMIT, PER_OPENER_LIMIT = 256, 64
 """Ballots open here at one time, and of them those of one opener."""
+FULL_RATE_BALLOTS = 8
+"""The timers of more ballots than this are slowed down in proportion. Otherwise electors that have
+fallen behind would get resends and new views faster than they can read them, and never catch up."""
 BUSY_RETRY_NS = SECOND_NS // 4
 SETTLING_NS = 100 * MILLISECOND_NS
 """So long after a ballot is settled here its other electors are taken to be about to settle it."""
@@ -217,6 +220,7 @@ class Ballots:
 
     def wake(self, now: Now) -> tuple[Effect, ...]:
         """Does all that is due."""
+        slowdown = max(1, len(self._open) // FULL_RATE_BALLOTS)
         for ballot in list(self._open.values()):
             if ballot.due() > now.monotonic_ns:
                 continue
@@ -225,9 +229,12 @@ class Ballots:
                 ballot.tell_end(ballot.ending)
                 self._forget(ballot, b"")
             else:
-                ballot.wake(now)
+                ballot.wake(now, slowdown)
+        settling = sum(ballot.is_settling for ballot in self._open.values())
+        slowdown = max(1, settling // FULL_RATE_BALLOTS)
         for ballot in self._open.values():
             if ballot.instance is not None:
+                ballot.instance.simplex.slow_down(slowdown)
                 ballot.instance.wake(now)
         for peer, untold in self._untold.items():
             if now.monotonic_ns >= untold.at:

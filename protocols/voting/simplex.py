@@ -18,8 +18,9 @@ Deviations: one decision and no chain, so a payload is proposed again rather tha
 where it is not finalised soon, and a finalisation of any view names its digest. A proposal is not
 signed and leaves before its leader's vote is on disk; electors keep to the first of a view. The
 view of a leader that led badly before is nullified at once, and so is that of one that counts as
-dead here while a quorum counts as alive. Timeouts grow with nullified views; none runs before the
-application is ready (a ballot waits for its voters).
+dead here while a quorum counts as alive. Timeouts grow with nullified views, and with the number
+of instances that run at once; none runs before the application is ready (a ballot waits for its
+voters).
 What was signed is on disk before it is sent, and said again until a set is settled. Who may not
 sign (`readmission.py`) follows only.
 
@@ -315,6 +316,10 @@ class Simplex:
             return None
         return self._clock.due(self._has_begun, self._may_end_view(self.view))
 
+    def slow_down(self, slowdown: int) -> None:
+        """Multiply the running timers, because other instances keep the electors busy too."""
+        self._clock.stretch(slowdown)
+
     def wake(self, now: Now) -> None:
         """Nullifies a view that takes too long; says again what it has said."""
         if self.is_settled:
@@ -534,12 +539,23 @@ class ViewClock:
         self.resend: Instant = 0
         self.patient_until: Instant = 0
         self._pause = RESEND_NS
+        self._timeout = TIMEOUT_NS
+        self._started_at: Instant = 0
+        self._sent_at: Instant = 0
 
     def start(self, nullified: int, now: Now) -> None:
         """A view begins, after so many that were nullified: each doubles its time."""
-        self.ends = now.monotonic_ns + min(TIMEOUT_NS << min(nullified, 8), TIMEOUT_MOST_NS)
+        self._started_at = self._sent_at = now.monotonic_ns
+        self._timeout = min(TIMEOUT_NS << min(nullified, 8), TIMEOUT_MOST_NS)
+        self.ends = now.monotonic_ns + self._timeout
         self._pause = RESEND_NS
         self.resend = now.monotonic_ns + RESEND_NS
+
+    def stretch(self, slowdown: int) -> None:
+        """Set the timeout and the pause before a resend to a multiple of their usual lengths."""
+        if self.ends:
+            self.ends = self._started_at + min(slowdown * self._timeout, TIMEOUT_MOST_NS)
+            self.resend = self._sent_at + slowdown * self._pause
 
     def await_finalisation(self, is_notarised: bool, now: Now) -> None:
         """The view before has ended; what it notarised, if anything, may soon be finalised."""
@@ -570,6 +586,7 @@ class ViewClock:
         if now.monotonic_ns < self.resend:
             return False
         self._pause = min(2 * self._pause, RESEND_MOST_NS)
+        self._sent_at = now.monotonic_ns
         self.resend = now.monotonic_ns + self._pause
         return True
 

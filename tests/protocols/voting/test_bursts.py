@@ -1,0 +1,56 @@
+"""Many ballots at once, at electors that are slow, silent or cut off."""
+
+from collections import Counter
+
+from protocols.machine import SECOND_NS
+from protocols.voting.ballots import PER_OPENER_LIMIT
+from tests.protocols.voting.machines import BallotMesh
+
+BATCH_NS = SECOND_NS // 10
+MESSAGES_PER_SECOND = 250
+
+
+class SlowMesh(BallotMesh):
+    """Each elector reads its messages in order, at a limited rate."""
+
+    def __init__(self, n):
+        self.busy_until = Counter()
+        super().__init__(n)
+
+    def send(self, sender, to, message):
+        starts = max(self.busy_until[to], self.now_ns)
+        self.busy_until[to] = starts + SECOND_NS // MESSAGES_PER_SECOND
+        self._put((starts // BATCH_NS + 1) * BATCH_NS, sender, self.by_peer[to], message)
+
+
+def open_burst(mesh, **options):
+    for _ in range(PER_OPENER_LIMIT):
+        mesh.open(**options)
+
+
+def assert_all_are_decided(mesh):
+    opener = mesh.peers[0]
+    mesh.run(until=lambda: not opener.ballots)
+    assert [each.status for each in opener.decided] == ["certified"] * PER_OPENER_LIMIT
+
+
+def test_resends_do_not_keep_slow_electors_from_deciding():
+    mesh = SlowMesh(4)
+    open_burst(mesh, deadline_ms=30_000)
+    assert_all_are_decided(mesh)
+
+
+def test_a_silent_leader_does_not_make_a_burst_miss_a_short_deadline():
+    mesh = BallotMesh(4)
+    mesh.down(3, is_known=False)
+    open_burst(mesh, close_ms=1_000, deadline_ms=6_000)
+    assert_all_are_decided(mesh)
+
+
+def test_a_burst_is_decided_after_all_its_messages_were_lost_for_a_while():
+    mesh = BallotMesh(4)
+    mesh.passes = lambda *_: False
+    open_burst(mesh, close_ms=30_000, deadline_ms=31_000)
+    mesh.run(20)
+    mesh.passes = lambda *_: True
+    assert_all_are_decided(mesh)
