@@ -65,7 +65,7 @@ from protocols.voting.readmission import BallotReadmission
 from protocols.voting.records import BallotRecord, CastRecord
 from protocols.voting.requests import Request, ballot_id
 from protocols.voting.rules import NO_CHOICE, Rule, Tally, is_lost, parse_rule
-from protocols.voting.simplex import Leaders
+from protocols.voting.simplex import RESEND_MOST_NS, Leaders
 from protocols.voting.votes import Proof
 from protocols.wire import encode
 
@@ -385,7 +385,8 @@ class Ballot:
     def wake(self, now: Now, slowdown: int) -> None:
         """Abstain at the close, pass on answers that others may lack, and resend.
 
-        The pause between two resends doubles, up to `slowdown` times `RETRY_NS`.
+        The pause between two resends doubles, up to `slowdown` times `RETRY_NS`. It shrinks again
+        as the close or the deadline comes near.
         """
         if now.monotonic_ns >= self.closes and self.may_vote and not self.own:
             self._answer(NO_CHOICE, b"", UNSTATED, "no answer before voting closed", now)
@@ -393,10 +394,18 @@ class Ballot:
             for voter, answer, has_it in self._passing_on.take(now):
                 self._tell_answer(voter, answer, has_it)
         if now.monotonic_ns >= self._resend:
-            self._pause = min(2 * self._pause, slowdown * RETRY_NS)
+            needed_by = self.closes if now.monotonic_ns < self.closes else self.ends
+            longest = min(slowdown * RETRY_NS, (needed_by - now.monotonic_ns) // 2)
+            self._pause = max(RETRY_NS, min(2 * self._pause, longest))
             self._resend = now.monotonic_ns + self._pause
             self._say_again()
         self.go_on(now)
+
+    def slow_down(self, slowdown: int, now: Now) -> None:
+        """Stretch the timers of the instance, but leave time for a resend before the deadline."""
+        assert self.instance is not None, "only a ballot with an instance is settling"
+        affordable = (self.ends - now.monotonic_ns) // (2 * RESEND_MOST_NS)
+        self.instance.simplex.slow_down(max(1, min(slowdown, affordable)))
 
     def _say_again(self) -> None:
         """What is this peer's own to say: the question to those that are silent, its answer."""

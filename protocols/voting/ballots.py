@@ -230,11 +230,9 @@ class Ballots:
                 self._forget(ballot, b"")
             else:
                 ballot.wake(now, slowdown)
-        settling = sum(ballot.is_settling for ballot in self._open.values())
-        slowdown = max(1, settling // FULL_RATE_BALLOTS)
+        self._pace_instances(now)
         for ballot in self._open.values():
             if ballot.instance is not None:
-                ballot.instance.simplex.slow_down(slowdown)
                 ballot.instance.wake(now)
         for peer, untold in self._untold.items():
             if now.monotonic_ns >= untold.at:
@@ -434,6 +432,13 @@ class Ballots:
         if ballot.seat is not None and opener not in ballot.roll.electors:
             self._replies.show_certificate(opener, ballot.id, file, now)
         self._forget(ballot, file)
+        self._pace_instances(now)
+
+    def _pace_instances(self, now: Now) -> None:
+        """Fit the timers of the Simplex instances to how many of them are running."""
+        settling = [ballot for ballot in self._open.values() if ballot.is_settling]
+        for ballot in settling:
+            ballot.slow_down(len(settling) // FULL_RATE_BALLOTS, now)
 
     def _forget(self, ballot: Ballot, certificate: bytes) -> None:
         del self._open[ballot.id]

@@ -2,6 +2,8 @@
 
 from collections import Counter
 
+import pytest
+
 from protocols.machine import SECOND_NS
 from protocols.voting.ballots import PER_OPENER_LIMIT
 from tests.protocols.voting.machines import BallotMesh
@@ -40,17 +42,29 @@ def test_resends_do_not_keep_slow_electors_from_deciding():
     assert_all_are_decided(mesh)
 
 
-def test_a_silent_leader_does_not_make_a_burst_miss_a_short_deadline():
+@pytest.mark.parametrize("deadline_ms", [10_000, 60_000])
+def test_the_rest_of_a_burst_does_not_wait_long_for_a_silent_leader(deadline_ms):
     mesh = BallotMesh(4)
     mesh.down(3, is_known=False)
-    open_burst(mesh, close_ms=1_000, deadline_ms=6_000)
+    open_burst(mesh, close_ms=8_000, deadline_ms=deadline_ms)
+    assert_all_are_decided(mesh)
+    assert mesh.now_ns < 11 * SECOND_NS
+
+
+def test_lost_votes_are_resent_before_the_deadline():
+    mesh = BallotMesh(4)
+    open_burst(mesh, close_ms=60_000, deadline_ms=90_000)
+    mesh.run(0.015)  # The answers are on their way.
+    mesh.passes = lambda *_: False
+    mesh.run(77)
+    mesh.passes = lambda *_: True
     assert_all_are_decided(mesh)
 
 
-def test_a_burst_is_decided_after_all_its_messages_were_lost_for_a_while():
+def test_a_voter_that_was_cut_off_is_asked_again_before_the_close():
     mesh = BallotMesh(4)
-    mesh.passes = lambda *_: False
-    open_burst(mesh, close_ms=30_000, deadline_ms=31_000)
-    mesh.run(20)
+    mesh.passes = lambda *ends: mesh.peers[3] not in ends
+    open_burst(mesh, rule="unanimous", close_ms=14_000)
+    mesh.run(7.5)
     mesh.passes = lambda *_: True
     assert_all_are_decided(mesh)
