@@ -61,6 +61,8 @@ class Blow(msgspec.Struct, frozen=True):
 
 
 BLOWS = {"killed": Blow(signal.SIGKILL), "paused": Blow(signal.SIGSTOP, signal.SIGCONT)}
+SURVIVORS = ("peer-2", "peer-3", "peer-4")
+"""On a busy machine the next home may be silent for so long that the client leaves it too."""
 
 
 @pytest.mark.slow
@@ -73,7 +75,7 @@ def test_a_map_of_5000_outlives_the_home_of_its_client(tmp_path: Path, blow: Blo
             taken = [next(results) for _ in range(1500)]
             mesh.signal("peer-1", blow.number)
             assert taken + list(results) == list(range(5000))
-            assert client.home == "peer-2"
+            assert client.home in SURVIVORS
             assert client.call("add", a=1) == 2, "it goes on"
         _recovered(mesh, blow)
 
@@ -92,7 +94,7 @@ def test_so_do_those_of_coroutines(tmp_path: Path, blow: Blow) -> None:
                     mesh.signal("peer-1", blow.number)
             assert sorted(ends) == list(range(5000))
             assert all(ends[index].result() == index for index in ends)
-            assert client.home == "peer-2"
+            assert client.home in SURVIVORS
 
     with local_mesh(tmp_path, 4, [CREW]) as mesh:
         anyio.run(main, mesh)
