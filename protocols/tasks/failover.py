@@ -216,4 +216,5 @@ class Failover:
         ]
         moved = dict.fromkeys((*tasks, *paged_out))
         custodian.followers.moved([task for task in moved if task not in store.frozen])
-        return [task for task in untold if task not in tasks or tasks[task].is_watched]
+        # `is_watched` cannot narrow these down, because an ended task loses it in paging.
+        return untold

@@ -191,6 +191,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("single", 31000214),
     # A message is sent to a task that only the local store of a revoked peer has.
     ("custody", 9300118),
+    # An awaited call ends and is paged out and in, and its leader is deposed before the commit.
+    ("one-partition", 131083028),
 )
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.
