@@ -68,8 +68,8 @@ from protocols.voting.votes import is_vote
 OPEN_LIMIT, PER_OPENER_LIMIT = 256, 64
 """Ballots open here at one time, and of them those of one opener."""
 FULL_RATE_BALLOTS = 8
-"""The timers of more ballots than this are slowed down in proportion. Otherwise electors that have
-fallen behind would get resends and new views faster than they can read them, and never catch up."""
+"""Timers are multiplied by the number of ballots divided by this, rounded down. Otherwise electors
+that have fallen behind would get resends faster than they can read them, and never catch up."""
 BUSY_RETRY_NS = SECOND_NS // 4
 SETTLING_NS = 100 * MILLISECOND_NS
 """So long after a ballot is settled here its other electors are taken to be about to settle it."""
