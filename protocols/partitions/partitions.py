@@ -178,6 +178,18 @@ class Partitions:
         """
         return self._serving(partition)[1].rows
 
+    def standby_lacks(self, partition: int, keys: AbstractSet[bytes]) -> bool:
+        """Return whether this peer's replica shows a single voter, and none of these rows.
+
+        Its log then has everything that was committed before the partition shrank to that voter.
+        """
+        running = None if self._replicas is None else self._replicas.running.get(partition)
+        if running is None:
+            return False
+        configuration = running.stored.configuration
+        has_one_voter = len(configuration.voters) == 1 and not configuration.is_joint
+        return has_one_voter and running.stored.lacks_rows(keys)
+
     def status(self) -> list[ReplicaStatus]:
         """Describe the replicas at this peer."""
         if self._replicas is None:

@@ -5,6 +5,8 @@ the same write as the entries and rows that it describes, so they always agree.
 """
 
 import contextlib
+from collections.abc import Iterator
+from collections.abc import Set as AbstractSet
 
 import msgspec
 
@@ -16,6 +18,8 @@ from protocols.partitions.layout import (
     REPLICA_PREFIX,
     LogRecord,
     ReplicaRecord,
+    RowChanges,
+    entry_decoder,
     new_space,
 )
 from protocols.partitions.recovery import Condition
@@ -122,6 +126,23 @@ class StoredReplica:
             and record.replica not in route.replicas
         )
 
+    def lacks_rows(self, keys: AbstractSet[bytes]) -> bool:
+        """Return whether these keys are known to be in neither its rows nor its unapplied entries.
+
+        That is not known during a write, because the store does not show the write yet.
+        """
+        store, space = self._surroundings.store, self.record.rows_space
+        if self._last_write > self._writes.written:
+            return False
+        if any(store.get(space, key) is not None for key in keys):
+            return False
+        contents = (entry_decoder.decode(each.data) for each in self._unapplied() if each.data)
+        commits = (each for each in contents if isinstance(each, RowChanges))
+        try:
+            return keys.isdisjoint(change.key for each in commits for change in each.changes)
+        except msgspec.MsgspecError:
+            return False
+
     def inspect(self, max_bytes: float) -> int:
         """Check about this much more of it for damage, and return how much was read."""
         if self.inspection is None:
@@ -208,13 +229,14 @@ class StoredReplica:
         self._save(encode(self.record))
 
     def _read_configurations(self) -> list[Entry]:
-        found = []
+        return [each for each in self._unapplied() if each.configuration is not None]
+
+    def _unapplied(self) -> Iterator[Entry]:
         index, end = self.record.applied.index + 1, self.log.last_index() + 1
         while index < end:
             entries = self.log.entries(index, end, PAGE_BYTES)
-            found += [each for each in entries if each.configuration is not None]
+            yield from entries
             index = entries[-1].index + 1
-        return found
 
     def _save(self, value: bytes | None) -> None:
         self.is_changed = False

@@ -55,7 +55,7 @@ from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.records import LabelsRecorded, SpecRecorded
 from protocols.tasks.recovery import Recovery, kept_records
-from protocols.tasks.replication.rows import RowsOf
+from protocols.tasks.replication.rows import RowsOf, StandbyLacks
 from protocols.tasks.requests.leader_requests import LeaderRequests
 from protocols.tasks.requests.lookups import Lookups
 from protocols.tasks.requests.submissions import ClientSubmissions
@@ -92,6 +92,7 @@ class Tasks:
         trust: Trust,
         rows: RowsOf | None = None,
         version: ActiveVersion | None = None,
+        standby_lacks: StandbyLacks = lambda partition, keys: False,
     ) -> None:
         """Create the machine of one peer.
 
@@ -106,6 +107,7 @@ class Tasks:
             rows: reads the partitions that this peer leads. Without it there are no partitions,
                 and all tasks stay in the local store.
             version: the mesh version, by default the newest.
+            standby_lacks: reads the replicas of partitions whose only voter is away.
         """
         self._me = me = keyring.peer
         self._outbox = outbox = TaskOutbox(boot)
@@ -129,7 +131,7 @@ class Tasks:
         )  # fmt: skip
         self._submissions = ClientSubmissions(
             me, parameters, catalogue, leaders, store, custodian.submissions, following, outbox,
-            self._may_submit,
+            self._may_submit, standby_lacks,
         )  # fmt: skip
         self._lookups = Lookups(keyring, parameters, catalogue, leaders, store, outbox)
         self._requests = LeaderRequests(parameters, leaders, outbox)

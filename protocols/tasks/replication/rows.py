@@ -10,6 +10,7 @@ yet reached the state machine of the partitions.
 
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Set as AbstractSet
 from itertools import count
 from typing import Protocol
 
@@ -54,6 +55,8 @@ class Rows(Protocol):
 
 RowsOf = Callable[[int], Rows]
 """Returns the rows of a partition, or raises `Refused` if this peer does not lead it."""
+StandbyLacks = Callable[[int, AbstractSet[bytes]], bool]
+"""Returns whether this peer's replica of a partition shows one voter, and none of these rows."""
 
 
 class PartitionRows:

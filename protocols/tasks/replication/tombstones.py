@@ -36,7 +36,7 @@ class Tombstones:
 
     def has(self, task: str) -> bool:
         """Return whether the run with this id has a tombstone."""
-        return self.may_exist and self._rows.get(BY_HASH + _hash_of(task).encode()) is not None
+        return self.may_exist and self._rows.get(tombstone_key(task)) is not None
 
     def add(self, task: str, until_wall: int) -> None:
         """Add a tombstone, unless the run has one."""
@@ -57,6 +57,11 @@ class Tombstones:
             until, name = parsed(key)
             if until <= wall:
                 self._rows.changes[key] = self._rows.changes[BY_HASH + name.encode()] = None
+
+
+def tombstone_key(task: str) -> bytes:
+    """Return the key of the row which shows that a run was erased."""
+    return BY_HASH + _hash_of(task).encode()
 
 
 def _hash_of(task: str) -> str:

@@ -33,6 +33,9 @@ from protocols.tasks.lifecycle.submission import Group, Submissions, refusal_of
 from protocols.tasks.messages import BATCH_LIMIT, NOT_HERE, Redirect, SubmitAnswer, SubmitBatch
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, PARKED_SUBMISSIONS_LIMIT, TaskParameters
+from protocols.tasks.replication.rows import StandbyLacks
+from protocols.tasks.replication.tables import HEAD, prefix_of
+from protocols.tasks.replication.tombstones import tombstone_key
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import FAILED
 from protocols.wire import encode
@@ -140,6 +143,7 @@ class ClientSubmissions:
         following: Following,
         outbox: TaskOutbox,
         may_submit: Callable[[str], bool],
+        standby_lacks: StandbyLacks,
     ) -> None:
         """`may_submit(parent)` is False for what a draining peer refuses."""
         self._me = me
@@ -151,6 +155,7 @@ class ClientSubmissions:
         self._following = following
         self._outbox = outbox
         self._may_submit = may_submit
+        self._standby_lacks = standby_lacks
         self._orders: dict[_Order, None] = {}
         self._by_number: dict[tuple[bytes, int], _Order] = {}
         self._bytes = 0
@@ -589,9 +594,11 @@ class ClientSubmissions:
         return not all(part.copies or self._leader_of(part, now) for part in order.parts)
 
     def _accept_without_voter(self, order: _Order, now: Now) -> bool:
-        """Accept calls here whose partition's only voter is away: it never replicates them."""
+        """Accept calls here whose partition's only voter is away, unless it has recorded them."""
         is_lone = all(self._leaders.has_one_voter(part.partition) for part in order.parts)
         if not (order.is_fast and is_lone) or self._may_be_electing(now.monotonic_ns):
+            return False
+        if any(self._may_be_recorded(order, part) for part in order.parts):
             return False
         groups = self._submissions.checks.plan(order.command, now)
         if isinstance(groups, bytes) or any(group.envelope.is_workflow for group in groups):
@@ -600,6 +607,12 @@ class ClientSubmissions:
         self._submissions.accept_locally(order.command, groups, hint, now)
         self._end(order)
         return True
+
+    def _may_be_recorded(self, order: _Order, part: _Part) -> bool:
+        """Return whether this peer's replica has one of these calls, or cannot tell."""
+        ids = [order.ids[index] for index in part.indexes]
+        keys = {*[prefix_of(task) + HEAD for task in ids], *map(tombstone_key, ids)}
+        return not self._standby_lacks(part.partition, keys)
 
     def _give_up(self, order: _Order) -> None:
         if not order.parts:
