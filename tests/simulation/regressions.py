@@ -13,13 +13,7 @@ LOADS_THEN: dict[str, dict[str, Any]] = {
     "everything-at-once": {"load": Load(), "board": BoardLoad(writes=80)},
 }
 """What a scenario asked of its mesh when its seeds failed, where that is not what it asks now."""
-SEEDS: tuple[tuple[str, int], ...] = (
-    # A deposed leader sends an attempt that had waited behind another partition's commit.
-    ("custody", 35200030),
-    # A redrive resumes children, and its leader is deposed before it can say so.
-    ("custody", 35400024),
-    # A late result reaches a dead letter while its redrive waits for a leader.
-    ("custody", 126027003),
+SEEDS_WITHOUT_PAGING: tuple[tuple[str, int], ...] = (
     # An evacuated peer restarts before gossip has noticed, and never gets replicas again.
     ("partitions-three", 6),
     # A lost replica and its successor at the same peer are counted as two copies.
@@ -191,9 +185,21 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("single", 31000214),
     # A message is sent to a task that only the local store of a revoked peer has.
     ("custody", 9300118),
+)
+"""These failed while leaders kept all tasks in memory, so they run without the paging they draw."""
+SEEDS: tuple[tuple[str, int], ...] = (
+    # A deposed leader sends an attempt that had waited behind another partition's commit.
+    ("custody", 35200030),
+    # A redrive resumes children, and its leader is deposed before it can say so.
+    ("custody", 35400024),
+    # A late result reaches a dead letter while its redrive waits for a leader.
+    ("custody", 126027003),
     # An awaited call ends and is paged out and in, and its leader is deposed before the commit.
     ("one-partition", 131083028),
+    # A recorded call is submitted again after its partition has shrunk to one voter, which is away.
+    ("custody", 131109000),
 )
+"""These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     # An awaited exclusive call waits in the local store for a key whose holder was lost.
     ("exclusive", 888267345),

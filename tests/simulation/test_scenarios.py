@@ -20,7 +20,7 @@ from simulations.outcome import prepare
 from simulations.plan import Plan, draw, save
 from simulations.run import Run
 from simulations.scenario import SCENARIOS, Scenario
-from tests.simulation.regressions import BRIEF_SEEDS, LOADS_THEN, SEEDS
+from tests.simulation.regressions import BRIEF_SEEDS, LOADS_THEN, SEEDS, SEEDS_WITHOUT_PAGING
 
 FRESH_SEEDS = int(os.environ.get("MESH_SIM_SEEDS", "144"))
 PARTS = 36
@@ -73,7 +73,13 @@ def test_everything_at_once_holds_under_fresh_seeds(
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("name", "seed"), SEEDS)
-def test_a_seed_that_once_failed_holds(name: str, seed: int) -> None:
+def test_a_seed_that_once_failed_holds(name: str, seed: int, tmp_path: Path) -> None:
+    assert held(draw(SCENARIOS[name], seed), tmp_path) > 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("name", "seed"), SEEDS_WITHOUT_PAGING)
+def test_a_seed_that_once_failed_without_paging_holds(name: str, seed: int) -> None:
     scenario = msgspec.structs.replace(SCENARIOS[name], **LOADS_THEN.get(name, {}))
     plan = msgspec.structs.replace(draw(scenario, seed), resident_tasks=0)
     assert prepare(plan).execute().seed == seed

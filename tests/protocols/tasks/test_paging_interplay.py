@@ -238,3 +238,21 @@ def test_a_repeated_result_is_not_acknowledged_before_the_paged_out_end_is_commi
     assert not any(isinstance(each, ResultsAck) for each in sent)
     made.release_disks()
     assert [made.result(task) for task in tasks] == [("done", 1)] * 3
+
+
+def test_an_awaited_call_ends_for_its_client_if_it_is_paged_before_its_leader_is_deposed():
+    made = founded(echo(SECOND_NS), parameters=little_memory())
+    (task,) = made.submit("a", spec(key=made.drawn_key("a")), is_awaited=True)
+    made.run(SECOND_NS // 2)
+    made.stall_disks()
+    made.run_until(lambda: not in_memory(made))
+    made.isolate("a")
+    while made["a"].leads:
+        if not in_memory(made):
+            made.send("a", commands.CancelTasks, task)  # This only pages it in, as it has ended.
+        made.run(MILLISECOND_NS)
+    assert task not in made["a"].settled
+    made.release_disks()
+    made.heal()
+    made.run(20 * SECOND_NS)
+    assert made["a"].settled[task].state == "done"
