@@ -1,5 +1,7 @@
 """The command that restarts partitions that have permanently lost their majority."""
 
+import shlex
+from pathlib import Path
 from typing import Annotated, Any
 
 import typer
@@ -47,6 +49,7 @@ def recover(
             "recent revocations, and then run `mesh token resume --all`"
         )
         print("if the folders are older copies, repeat any `mesh revoke` that is newer than them")
+    _warn_of_absent([row for row in rows if row["state"] == "recovered"], at)
     if separate := _separate(rows):
         say(
             f"the mesh is split: the partitions at {separate} were founded separately, so their "
@@ -55,6 +58,20 @@ def recover(
     lost = [row for row in rows if row["state"] == "lost"]
     if lost and not dry_run:
         fail(_why_not(lost, allow_empty), FAILED)
+
+
+def _warn_of_absent(recovered: list[dict[str, Any]], at: Path | None) -> None:
+    absent = sorted({name for row in recovered for name in row.get("absent", ())})
+    if not absent:
+        return
+    say(
+        f"warning: the recovery has not removed {', '.join(absent)} from the mesh. A lost peer "
+        "that starts from another mesh folder may run finished tasks again, so first move its "
+        "partitions.db* files away. Revoke each peer that is gone for good:"
+    )
+    for name in absent:
+        say("  " + shlex.join(["mesh", "revoke", name, *(["--dir", str(at)] if at else [])]))
+    say("for an issuer whose disk was destroyed, not stolen, add --member-only")
 
 
 def _losses(rows: list[dict[str, Any]]) -> list[str]:

@@ -16,7 +16,7 @@
     before-partitions/   the journals as that release left them
     lock                 held while mesh.json changes
     peers/<name>/        peer.key credential journal.db lock pid peer.log events.jsonl recording/
-                         blobs/ revoked partitions.db known-peers
+                         blobs/ revoked partitions.db known-peers missed-recovery
 
 Sockets live in a short folder per user and mesh, outside: their paths are limited. Where
 nothing else can be written they are in ``run/``.
@@ -80,6 +80,8 @@ class PeerFolder:
         self.journal = path / "journal.db"
         self.store = path / "partitions.db"
         """The peer's replicas of partitions."""
+        self.missed_recovery = path / "missed-recovery"
+        """The generations that `mesh recover` started while the peer was away."""
         self.set_aside = path / "set-aside"
         """What the journal held and nobody could take back."""
         self.lock = path / LOCK_FILE

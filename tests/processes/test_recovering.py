@@ -13,7 +13,7 @@ from mesh.storage.copied_folder import recover_copied_folder
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.tables import prefix_of
 from protocols.partitions.layout import read_replicas
-from tests.processes.keepers import lose, until_ended
+from tests.processes.keepers import KEPT, lose, marks, until_ended
 from tests.processes.rig import PATIENCE_S, LocalMesh, local_mesh, start_serving, until
 
 pytestmark = pytest.mark.slow
@@ -91,10 +91,44 @@ def test_the_survivor_of_three_recovers_and_says_what_may_be_lost(tmp_path: Path
         planned = mesh.cli("recover", "--dry-run").row
         assert planned["recovered"] == []
         assert {row["source"] for row in planned["partitions"]} == {"peer-3"}
-        done = mesh.cli("recover").row
+        ran = mesh.cli("recover")
+        done = ran.row
         assert done["recovered"] == ALL
         assert "only at peer-1, peer-2" in done["may_be_lost"][0]
+        for name in ("peer-1", "peer-2"):
+            assert f"mesh revoke {name}" in ran.err
+            mesh.cli("revoke", name)
         assert_kept(mesh, tasks)
+
+
+@pytest.mark.parametrize("is_survivor_late", [False, True])
+def test_a_lost_majority_that_starts_after_a_recovery_runs_nothing_again(
+    tmp_path: Path, is_survivor_late: bool
+) -> None:
+    ran, gate, lost = tmp_path / "ran", tmp_path / "gate", ["peer-1", "peer-2"]
+    with local_mesh(tmp_path, 3, [KEPT]) as mesh:
+        with mesh.client("peer-3") as client:
+            given = {"path": str(ran), "gate": str(gate)}
+            tasks = [
+                client.options(key=f"key-{n}").submit("numbered", number=n, **given).id
+                for n in range(200)
+            ]
+        until_caught_up(mesh)
+        for name in lost:
+            mesh.kill(name)
+        until(lambda: mesh.status("peer-3")["alive"] == 1, "their deaths to be known")
+        assert mesh.cli("recover").row["recovered"] == ALL
+        gate.touch()
+        results = [until_ended(mesh.client, task) for task in tasks]
+        before = len(marks(ran))
+        if is_survivor_late:
+            mesh.kill("peer-3")
+            launcher.start(mesh.folder, lost)
+            mesh.converge(lost)
+            assert not any(row["leader"] for row in mesh.cli("partitions", expect=None).rows)
+        mesh.up()
+        assert [until_ended(mesh.client, task) for task in tasks] == results
+        assert len(marks(ran)) == before
 
 
 def test_the_learner_of_two_is_promoted_and_the_old_voter_comes_back_as_its_copy(
@@ -135,6 +169,7 @@ def test_a_damaged_retired_replica_is_named_and_its_peer_stays_up(tmp_path: Path
         pid = mesh.pid("peer-1")
         planned = mesh.cli("recover", "--dry-run").row
         assert [row["partition"] for row in planned["partitions"] if row["damaged"]] == [3]
+        assert not any("peer-1" in row["absent"] for row in planned["partitions"])
         assert "partitions 3 that only peer-1 had" in planned["may_be_lost"][1]
         assert "an undamaged replica of the partitions 3" in mesh.cli("recover", expect=FAILED).err
         assert mesh.cli("recover", "--allow-empty").row["recovered"] == [3]

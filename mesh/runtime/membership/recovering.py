@@ -15,12 +15,22 @@ import trio
 from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
+from mesh.storage.folder import MeshFolder
+from mesh.storage.missed_recovery import Recovery, note_recovery
 from protocols.errors import Refused
 from protocols.partitions.commands import Recover, SurveyReplicas
 from protocols.partitions.events import ReplicasSurveyed
+from protocols.partitions.layout import read_founding
 from protocols.partitions.parameters import DEFAULT_PARTITIONS
-from protocols.partitions.recovery import Condition, LostPartition, lost_partitions
-from protocols.partitions.routes import peer_of
+from protocols.partitions.recovery import (
+    Condition,
+    LostPartition,
+    best_of,
+    by_partition,
+    lost_partitions,
+)
+from protocols.partitions.routes import FIRST_GENERATION, peer_of
+from protocols.partitions.store import Store
 
 SURVEY_S = 5.0
 """How long a survey waits for the members that are up."""
@@ -42,12 +52,19 @@ class Recovering:
     hears = (ReplicasSurveyed,)
 
     def __init__(
-        self, driver: CommandSink, core: PeerCore, name_of: Callable[[bytes], str]
+        self,
+        driver: CommandSink,
+        core: PeerCore,
+        name_of: Callable[[bytes], str],
+        folder: MeshFolder,
+        store: Store,
     ) -> None:
-        """Take the driver, the core, which is only read, and a way to name peers."""
+        """Take the parts of the peer. The core and the store are only read."""
         self._driver = driver
         self._core = core
         self._name_of = name_of
+        self._folder = folder
+        self._store = store
         self._one_at_a_time = trio.Lock()
         self._requests = itertools.count(1)
         self._request = 0
@@ -74,9 +91,14 @@ class Recovering:
             lost = await self._survey()
             seen = {each.partition: each for each in lost}
             ends = trio.current_time() + RECOVER_S
-            while not wanted.dry_run and trio.current_time() < ends:
+            noted = None
+            while not wanted.dry_run:
+                # This is done after each survey, because the next one may fail.
+                if (recovery := self._recovery()) and recovery != noted:
+                    present, noted = set(self._answers), recovery
+                    await trio.to_thread.run_sync(note_recovery, self._folder, recovery, present)
                 due = [each for each in lost if each.best is not None or wanted.allow_empty]
-                if not due:
+                if not due or trio.current_time() >= ends:
                     break
                 for each in due:
                     self._ask(each)
@@ -126,6 +148,14 @@ class Recovering:
         asked = {peer for peer in partitions.members_up if not partitions.lacks_right(peer)}
         return {self._core.peer, *asked} - self._answers.keys()
 
+    def _recovery(self) -> Recovery | None:
+        """Return the generations in the last survey, if any partition has ever been recovered."""
+        held = by_partition(each for answer in self._answers.values() for each in answer.replicas)
+        best = map(best_of, held.values())
+        later = {e.partition: e.generation for e in best if e.generation > FIRST_GENERATION}
+        founding = read_founding(self._store)
+        return Recovery(founding, later) if founding and later else None
+
     def _ask(self, lost: LostPartition) -> None:
         if lost.best is not None:
             peer = peer_of(lost.best.replica)
@@ -144,12 +174,15 @@ class Recovering:
 
     def _described(self, lost: LostPartition, state: str) -> dict[str, Any]:
         best = lost.best
+        up, revoked = self._core.partitions.members_up, self._core.trust.outcasts
+        absent = [e for e in lost.missing if not (e in self._answers or e in up or e in revoked)]
         return {
             "partition": lost.partition,
             "state": state,
             "source": best and self._name_of(peer_of(best.replica)),
             "last_index": best and best.last_index,
             "missing": sorted(map(self._name_of, lost.missing)),
+            "absent": sorted(map(self._name_of, absent)),
             "damaged": sorted(map(self._name_of, lost.damaged)),
             "separate": sorted(map(self._name_of, self._core.partitions.separate_members)),
         }

@@ -115,6 +115,7 @@ from mesh.storage.files import write_atomically
 from mesh.storage.folder import MeshFolder
 from mesh.storage.journal import Journal
 from mesh.storage.lock import FolderLock
+from mesh.storage.missed_recovery import retire_superseded
 from mesh.storage.recorder import Recorder
 from mesh.storage.set_aside import keep_aside
 from mesh.storage.version_file import read_version
@@ -255,6 +256,7 @@ class PeerProcess:
         self._watchdog.start()
         prepare_stores(folder)
         self._software = software_at(self._place.path)
+        retire_superseded(self._place, self._material.root, self._keyring.peer)
         self._store = PeerStore(
             self._place.store, self._material.root, self._keyring.peer, self._watchdog
         )
@@ -423,7 +425,9 @@ class PeerProcess:
             tell, self._core.tasks, self._driver, self._questions.shown, self._show
         )
         self._departures = Departures(self._driver, self._core, self._views.name_of)
-        self._recovering = Recovering(self._driver, self._core, self._views.name_of)
+        self._recovering = Recovering(
+            self._driver, self._core, self._views.name_of, self._folder, self._store.reader
+        )
         self._draining = Draining(self._driver, self._core, self._departures, self._blobs.copies)
         self._health = OwnHealth(self._draining, self._membership, self._workers, self._core)
         self._versions = VersionService(
