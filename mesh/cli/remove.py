@@ -97,6 +97,8 @@ def remove(
                 "partitions` shows the replicas; try again, or raise --timeout",
                 TIMED_OUT,
             )
+        if entry is entries[-1] and not why and (notice := _few_peers_warning(asked, entries)):
+            say(notice)
         if entry.name in runs:
             launcher.stop(folder, [entry.name])
         folder.remove_peer(entry.name)
@@ -107,6 +109,26 @@ def remove(
             print(
                 f"{entry.name} was removed; its keys, and any data that only it had, are in {place}"
             )
+
+
+def _few_peers_warning(asked: Any, leaving: list[Any]) -> str:
+    from mesh.local.leaving import few_peers_warning
+
+    return few_peers_warning(asked, leaving, _voters(asked), ASK_S)
+
+
+def _voters(asked: Any) -> set[str]:
+    """Return the ids of the voters in a local peer's routes, which it keeps after it has left."""
+    from mesh.local.ask import NoAnswer, QuestionRefused
+    from mesh.runtime.replication import ask_replication
+    from protocols.identity import text_id
+    from protocols.partitions.routes import peer_of
+
+    try:
+        routes = ask_replication(Path(asked.socket), ASK_S).routes
+    except (NoAnswer, QuestionRefused):
+        return set()
+    return {text_id(peer_of(voter)) for route in routes for voter in route.voters}
 
 
 def _drained_for_removal(entry: Any, timeout_s: float, quiet: bool, force: bool) -> dict[str, Any]:
@@ -229,7 +251,7 @@ def drain(
 
     Afterwards, stop it with `mesh down PEER`.
     """
-    from mesh.local.leaving import drain_notice, quorum_warning, single_copy_warning
+    from mesh.local.leaving import drain_notice, quorum_warning
 
     entry = open_folder(at).peer(peer)
     warning = quorum_warning(entry, ASK_S)
@@ -243,7 +265,7 @@ def drain(
         print(f"{peer} drains: {_left_to_do(told)}")
     if notice := drain_notice(peer, told, warning):
         say(notice)
-    if not told.get("blocked") and (notice := single_copy_warning(entry, ASK_S)):
+    if not told.get("blocked") and (notice := _few_peers_warning(entry, [entry])):
         say(notice)
     if wait:
         refuse_undrained(peer, told, timeout)

@@ -1,5 +1,6 @@
 """What the command line and the page say when a peer that will be missed is drained."""
 
+from collections.abc import Collection, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -47,21 +48,44 @@ def blobs_warning(name: str, told: dict[str, Any]) -> str:
     )
 
 
-def single_copy_warning(entry: Any, timeout_s: float) -> str:
-    """Return a warning if only one peer can hold replicas without a local peer, or else ""."""
+def few_peers_warning(
+    asked: Any, leaving: Sequence[Any], voters: Collection[str], timeout_s: float
+) -> str:
+    """Return a warning if only one or two peers can hold replicas without some others, or "".
+
+    Args:
+        asked: The local peer that is asked for the members.
+        leaving: The local peers that are drained or removed.
+        voters: The ids of the peers that vote in any partition.
+        timeout_s: How long to wait for the answer.
+    """
     try:
-        members = ask(Path(entry.socket), "peers", timeout_s=timeout_s)
+        members = ask(Path(asked.socket), "peers", timeout_s=timeout_s)
     except (NoAnswer, QuestionRefused):
         return ""
-    others = [row for row in members if row["id"] != entry.id and may_hold_replicas(row)]
-    staying = [row["name"] for row in others if row["state"] in THERE]
-    if len(staying) != 1:
-        return ""
-    down = ", ".join(sorted(row["name"] for row in others if row["state"] == "dead"))
-    remedy = f"start {down} again, or add a peer" if down else "add a peer"
+    gone = {entry.id for entry in leaving}
+    others = [row for row in members if row["id"] not in gone and may_hold_replicas(row)]
+    staying = {row["id"]: row["name"] for row in others if row["state"] in THERE}
+    down = {row["id"]: row["name"] for row in others if row["state"] == "dead"}
+    names = " and ".join(sorted(staying.values()))
+    start = f"warning: without {', '.join(entry.name for entry in leaving)}"
+    remedy = "add a peer"
+    if down:
+        remedy = f"start {', '.join(sorted(down.values()))} again, or {remedy}"
+    if len(staying) == 1:
+        return (
+            f"{start}, tasks and schedules have a single copy, on the disk of {names}. For a "
+            f"second copy, {remedy}"
+        )
+    if len(staying) != 2 or not down.keys().isdisjoint(voters):
+        return ""  # A dead voter keeps its place, so its partitions still have three.
+    if len(voters) == 1 and (voter := staying.get(min(voters))):
+        who = f"{voter} is the only voter"
+    else:
+        who = "each partition will have only one voter, which `mesh partitions` shows as its leader"
     return (
-        f"warning: without {entry.name}, tasks and schedules have a single copy, on the disk of "
-        f"{staying[0]}. For a second copy, {remedy}"
+        f"{start}, {names} are left, and {who}. Tasks with an idempotency key wait while the "
+        f"voter is down. For automatic failover, {remedy}"
     )
 
 

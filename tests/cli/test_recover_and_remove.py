@@ -7,6 +7,7 @@ from unittest.mock import Mock
 import pytest
 import typer
 
+from mesh.local.leaving import few_peers_warning
 from mesh.runtime.process import launcher
 from tests.cli.test_output import HARMLESS, HOSTILE
 
@@ -70,12 +71,24 @@ def test_a_drain_says_when_it_leaves_a_single_copy(states, blocked, remedy, monk
     monkeypatch.setattr(remove, "open_folder", lambda _: folder)
     monkeypatch.setattr(remove, "ask_peer", lambda *_, **__: told)
     monkeypatch.setattr("mesh.local.leaving.ask", lambda _, verb, **__: answers[verb])
+    monkeypatch.setattr(remove, "_voters", lambda _: set(states))
     remove.drain("b")
     said = capsys.readouterr().err
     if remedy is None:
         assert said == ""
     else:
         assert f"a single copy, on the disk of a. For a second copy, {remedy}" in said
+
+
+@pytest.mark.parametrize(
+    ("voters", "said"),
+    [("c", "c is the only voter"), *[(each, "will have only one") for each in ("abc", "b", "")]],
+)
+def test_the_voter_of_two_is_named_only_once_it_is_known(voters, said, monkeypatch):
+    entry = SimpleNamespace(name="b", id="b", socket="b.sock")
+    members = [{"id": name, "name": name, "state": "alive"} for name in "abc"]
+    monkeypatch.setattr("mesh.local.leaving.ask", lambda *_, **__: members)
+    assert said in few_peers_warning(entry, [entry], set(voters), 1.0)
 
 
 def test_the_refusal_of_another_peer_drives_no_terminal_and_forges_no_line(monkeypatch, capsys):

@@ -218,3 +218,16 @@ def test_a_local_id_is_unknown_if_its_keeper_has_been_removed_since_it_was_made(
                 with pytest.raises(Refused) as refused:
                     newcomer.task(task)
                 assert refused.value.kind == kind
+
+
+@pytest.mark.parametrize("words", [("drain", "--wait"), ("remove",)])
+def test_a_shrinking_mesh_names_its_only_voter_and_then_its_single_copy(
+    tmp_path: Path, words: tuple[str, ...]
+) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        mesh.cli("electors", "remove", "peer-1", "peer-2")
+        said = mesh.cli(*words, "peer-1").err
+        with mesh.client("peer-3") as client:
+            (voter,) = {name for row in client.ask("partitions") for name in row["voters"]}
+        assert f"peer-2 and peer-3 are left, and {voter} is the only voter" in said
+        assert "a single copy, on the disk of peer-3" in mesh.cli(*words, "peer-2").err
