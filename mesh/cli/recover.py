@@ -8,7 +8,7 @@ import typer
 
 from mesh.cli.local_peers import ask_peer, open_folder, some_peer
 from mesh.cli.options import DirOption, JsonOption
-from mesh.cli.output import FAILED, fail, print_json, print_table, say
+from mesh.cli.output import FAILED, dir_words, fail, print_json, print_table, say
 
 ANSWER_S = 90.0
 
@@ -70,7 +70,7 @@ def _warn_of_absent(recovered: list[dict[str, Any]], at: Path | None) -> None:
         "partitions.db* files away. Revoke each peer that is gone for good:"
     )
     for name in absent:
-        say("  " + shlex.join(["mesh", "revoke", name, *(["--dir", str(at)] if at else [])]))
+        say(f"  mesh revoke {shlex.quote(name)}{dir_words(at) if at else ''}")
     say("for an issuer whose disk was destroyed, not stolen, add --member-only")
 
 
