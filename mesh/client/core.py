@@ -70,6 +70,7 @@ UNKNOWN = (
     "the connection broke before the answer came, so the request may or may not have taken "
     "effect; check the current state before you repeat it"
 )
+MAYBE_ACCEPTED = "the outcome is unknown, because the task may have been accepted"
 RESENT_WRITES = ("answer", "fork", "move", "send")
 """Commands that change something, and are safely sent again after a broken connection."""
 DRAINING = "Draining"
@@ -946,7 +947,9 @@ class ClientCore:
         """
         is_ruled_out = is_its_own and error.kind == KEY_CONFLICT
         if (entry.is_sent or entry.is_elsewhere) and not is_ruled_out:
-            error = Refused(OUTCOME_UNKNOWN, f"{advice_for(entry)} ({error})", error.index)
+            # The error that ends a batch already has the advice for one of its tasks.
+            cause = str(error).partition(f"\n{MAYBE_ACCEPTED}")[0]
+            error = Refused(OUTCOME_UNKNOWN, f"{advice_for(entry)} ({cause})", error.index)
         self._end(entry, error)
 
     def _end(self, entry: ClientTask, outcome: SettledTask | Refused) -> None:
@@ -1114,10 +1117,9 @@ def _is_unbound(entry: ClientTask) -> bool:
 
 def advice_for(entry: ClientTask) -> str:
     """What the caller of a task that may have been accepted can do."""
-    unknown = "the outcome is unknown, because the task may have been accepted"
     if entry.local_at is not None:
         return (
-            f"{unknown} in the local store of peer {entry.local_at}; once that peer has reached "
-            f"the others, a retry with the key {entry.key!r} is safe"
+            f"{MAYBE_ACCEPTED} in the local store of peer {entry.local_at}; once that peer has "
+            f"reached the others, a retry with the key {entry.key!r} is safe"
         )
-    return f"{unknown}; a retry with the key {entry.key!r} is safe"
+    return f"{MAYBE_ACCEPTED}; a retry with the key {entry.key!r} is safe"

@@ -5,7 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from mesh.client.core import FOLLOWED_LIMIT, GRACE_S, ClientCore, ClientTask
+from mesh.client.core import FOLLOWED_LIMIT, GRACE_S, ClientCore, ClientTask, advice_for
 from mesh.client.outcome import error_of
 from mesh.limits import DRAWN_MARK, NUMBER_MARK
 from mesh.local.codec import encode_value, for_peer
@@ -234,6 +234,14 @@ def test_what_may_have_been_accepted_does_not_end_as_unavailable(how: str) -> No
     error = talk.expire(entry)
     assert error.kind == "OutcomeUnknown"
     assert "a retry with the key 'order-7' is safe" in error.message
+
+
+def test_each_task_of_an_abandoned_batch_gets_its_own_advice_once() -> None:
+    talk = Talk()
+    entries = [talk.submit(key=key) for key in ("order-7", "order-8")]
+    talk.core.abandon(entries, Refused("NoPeer", f"no peer answers\n{advice_for(entries[0])}"))
+    for entry in entries:
+        assert str(entry.outcome).endswith(f"{advice_for(entry)} (NoPeer: no peer answers)")
 
 
 @pytest.mark.parametrize(
