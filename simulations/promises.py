@@ -26,8 +26,15 @@ from mesh.limits import DRAWN_MARK
 from protocols.machine import SECOND_NS, Instant
 from protocols.partitions.events import LeadershipEnded, LeadershipStarted
 from protocols.tasks.commands import SubmitTasks, TaskSpec
-from protocols.tasks.events import AttemptsStarted, ChildrenAccepted, TasksAccepted
+from protocols.tasks.events import (
+    AttemptsStarted,
+    CancelAnswered,
+    ChildrenAccepted,
+    TasksAccepted,
+    TasksSettled,
+)
 from protocols.tasks.ids import keyed_id, partition_of
+from protocols.tasks.state.task import CANCELLED
 from simulations.observations import (
     ChildTold,
     DiskForgot,
@@ -66,7 +73,8 @@ class Promises:
 
     hears = (
         TasksAccepted, ChildrenAccepted, AttemptsStarted, ChildTold, LeadershipStarted,
-        LeadershipEnded, PeerStarted, PeerStopped, DiskForgot, EraseAsked,
+        LeadershipEnded, PeerStarted, PeerStopped, DiskForgot, EraseAsked, TasksSettled,
+        CancelAnswered,
     )  # fmt: skip
 
     def __init__(self, partitions: int) -> None:
@@ -87,6 +95,9 @@ class Promises:
         self._parents: dict[str, dict[str, None]] = {}
         self._repeatable: set[str] = set()
         self._losable: set[str] = set()
+        self._cancelled: dict[str, bool] = {}
+        """The keyed children that ended as cancelled, and whether their key was used since."""
+        self._cancelled_by_users: set[str] = set()
         self.erasable: set[str] = set()
         """The runs that were asked to be erased, and the tasks that had no other callers then."""
 
@@ -95,6 +106,13 @@ class Promises:
     def may_repeat(self, task: str) -> bool:
         """Return whether a task may run twice from the start, and so end in two ways."""
         return bool(self._repeatable) and not self._repeatable.isdisjoint(self.lineage(task))
+
+    def was_asked_for_again(self, task: str) -> bool:
+        """Return whether a handler has used the key of a child after it was stopped as unwanted.
+
+        That starts a new task, whose leader may crash between its commit and its acknowledgement.
+        """
+        return self._cancelled.get(task, False) and task not in self._cancelled_by_users
 
     def may_be_lost(self, task: str) -> bool:
         """Return whether a task may have ceased to exist, although it was acknowledged."""
@@ -167,7 +185,10 @@ class Promises:
             if world.turns.address_of(spec) is not None:
                 continue  # It starts in its actor's partition, and its key is never freed.
             if spec.parent and spec.key:
-                self.shared[keyed_id(spec.space, spec.key)] = None
+                child = keyed_id(spec.space, spec.key)
+                self.shared[child] = None
+                if child in self._cancelled:
+                    self._cancelled[child] = True
             if not is_drawn(spec):
                 continue
             task = keyed_id(spec.space, spec.key)
@@ -198,6 +219,12 @@ class Promises:
                 for attempt in event.attempts:
                     if attempt.task not in self._replicated and attempt.task not in self._alone:
                         self._alone[attempt.task] = {peer: world.now}
+            case TasksSettled():
+                for settled in event.settled:
+                    if settled.state == CANCELLED and settled.task in self.shared:
+                        self._cancelled.setdefault(settled.task, False)
+            case CancelAnswered():
+                self._cancelled_by_users.add(event.task)
             case ChildTold():
                 self._parents.setdefault(event.child, {})[event.task] = None
             case LeadershipStarted():

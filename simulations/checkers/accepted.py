@@ -151,6 +151,8 @@ class AcceptedTasksEnd:
             return True
         if state == DONE:
             return False
+        if state == CANCELLED and world.promises.was_asked_for_again(task):
+            return True
         # A leader may crash before it says which children a redrive has resumed.
         _, *above = world.promises.lineage(task, across_actors=True)
         reopenings = self._resumptions[task] + sum(self._redrives[each] for each in above)

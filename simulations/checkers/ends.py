@@ -291,7 +291,8 @@ class CancelledStaysCancelled:
                 for settled in event.settled:
                     ends = self._ends.setdefault(settled.task, [])
                     if settled.state not in ends:
-                        if CANCELLED in ends:
+                        is_new = world.promises.was_asked_for_again(settled.task)
+                        if CANCELLED in ends and not is_new:
                             self._check(world, settled.task, settled.state)
                         ends.append(settled.state)
             case TasksAccepted():

@@ -9,6 +9,7 @@ from mesh.limits import DRAWN_MARK
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import (
+    CancelAnswered,
     ChildrenAccepted,
     ChildrenSettled,
     Settled,
@@ -223,3 +224,28 @@ def test_a_child_may_be_unknown_only_if_it_was_cancelled_and_an_open_call_names_
     world.run(1)
     with nullcontext() if is_excused else pytest.raises(Violation, match="shown-anywhere"):
         queries.event(world, one, TaskLookedUp(NUMBERS + 1, None))
+
+
+@pytest.mark.parametrize("is_asked_again", [False, True])
+@pytest.mark.parametrize("by_user", [False, True])
+def test_a_stopped_child_may_end_again_only_if_it_was_unwanted_and_is_asked_for(
+    is_asked_again, by_user
+):
+    world, checker = mesh(), AcceptedTasksEnd()
+    peer, child = world.peers[0], keyed_id("default", "key")
+    call = SubmitTasks(0, (TaskSpec("work", encoded({}), key="key", parent=TASK),))
+
+    def end(state):
+        event = TasksSettled((msgspec.structs.replace(settled(state).settled[0], task=child),))
+        world.promises.event(world, peer, event)
+        checker.event(world, peer, event)
+
+    world.promises.asked(world, peer, call)
+    if by_user:
+        world.promises.event(world, peer, CancelAnswered(0, child, "cancelled"))
+    end("cancelled")
+    if is_asked_again:
+        world.promises.asked(world, peer, call)
+    is_allowed = is_asked_again and not by_user
+    with nullcontext() if is_allowed else pytest.raises(Violation, match="one-end"):
+        end("done")
