@@ -5,7 +5,8 @@ disk turns out to be a copy or to have lost entries, or when its partition has a
 A recovery takes over the data of a running or retired replica under a new id.
 
 A replica is deleted when a route proves its removal, or when it was never added and no leader
-has spoken to it for a long time.
+has spoken to it for a long time. One that has a snapshot may be the last copy of its partition, so
+it is deleted only when a route shows that the partition has a leader.
 
 Invariants:
     replica-id-used-once: a replica runs only if its record has been in the store ever since its id
@@ -125,7 +126,7 @@ class LocalReplicas:
         replica.heard_at = now
         return replica.raft.id
 
-    def follow(self, route: Route) -> None:
+    def follow(self, route: Route, now: Instant) -> None:
         """Retire and delete the replicas that a route has made obsolete."""
         for stored in self._of(route.partition):
             if stored.record.generation < route.generation:
@@ -134,8 +135,22 @@ class LocalReplicas:
                 successor = self.running.get(route.partition)
                 if len(route.voters) > 1 or (successor and successor.stored.is_complete):
                     self._delete(stored)
-            elif stored.is_removed_by(route):
+            elif stored.is_removed_by(route) or (
+                stored.record.generation == route.generation
+                and stored.record.replica not in route.replicas
+                and self._is_abandoned(stored, now)
+            ):
                 self._delete(stored)
+
+    def _is_abandoned(self, stored: StoredReplica, now: Instant) -> bool:
+        """Return whether a replica has not seen itself added, and no longer expects to."""
+        if stored.is_listed:
+            return False
+        if stored.record.is_retired:
+            return True
+        replica = self.running.get(stored.record.partition)
+        replace_ns = self._surroundings.parameters.replace_ns
+        return replica is not None and now - replica.heard_at >= replace_ns
 
     def retire(self, stored: StoredReplica, reason: str) -> None:
         """Stop a replica for good. Its rows stay, in case the partition has to be recovered."""
@@ -144,7 +159,7 @@ class LocalReplicas:
         self._stop(stored)
         stored.retire()
         self._surroundings.outbox.emit(ReplicaRetired(stored.record.partition, reason))
-        if not stored.is_listed:
+        if not (stored.is_listed or stored.is_complete):
             self._delete(stored)
 
     def inspect(self, now: Instant) -> None:
@@ -188,11 +203,10 @@ class LocalReplicas:
 
     def tick(self, now: Instant, is_stopping: bool) -> None:
         """Do what is done with every heartbeat."""
-        replace_ns = self._surroundings.parameters.replace_ns
         for replica in list(self.running.values()):
             if replica.leadership is not None:
                 self._touched[replica.partition] = None
-            if not replica.stored.is_listed and now - replica.heard_at >= replace_ns:
+            if not replica.stored.is_complete and self._is_abandoned(replica.stored, now):
                 self._delete(replica.stored)
             else:
                 replica.tick(now, is_stopping)

@@ -537,7 +537,7 @@ class Partitions:
         for route in routes:
             self._learn(route)
             self._led_until[route.partition] = self._overdue_at(now)
-            self._known().follow(route)
+            self._known().follow(route, now)
         return True
 
     def _follows(self, founding: Founding, now: Instant) -> bool:
@@ -690,7 +690,7 @@ class Partitions:
             routes = replicas.process(now, should_propose)
             changed = tuple([route for route in routes if self._learn(route)])
             for route in changed:
-                replicas.follow(route)
+                replicas.follow(route, now)
             if changed:
                 self._outbox.broadcast(messages.Announcement(replicas.founding, changed))
             replicas.write(now)

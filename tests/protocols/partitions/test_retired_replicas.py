@@ -10,6 +10,7 @@ from protocols.partitions.events import PartitionRecovered
 from protocols.partitions.layout import PEER_SPACE, REPLICA_PREFIX, log_key, read_replicas
 from protocols.partitions.recovery import Condition
 from protocols.partitions.store import Change, ChangeRows, Write
+from protocols.raft.messages import Append
 from tests.protocols.partitions.cluster import Cluster, id_of, name_of
 from tests.protocols.partitions.test_surveys import survey
 
@@ -158,3 +159,47 @@ def test_a_replica_is_not_checked_before_its_last_write_has_ended():
     cluster.release_writes("a")
     cluster.run(0.1)
     assert survey(cluster, "a")[0].best.condition is Condition.SOUND
+
+
+def with_a_learner_that_has_only_its_snapshot(is_retired):
+    """Return a mesh whose voter is down, and whose learner lacks the entry that added it."""
+    cluster = Cluster("a")
+    cluster.commit({b"key": b"value"})
+    cluster.run(1)
+    cluster.start("b")
+
+    def is_complete():
+        return any(each.is_complete for each in cluster["b"].machine.status())
+
+    cluster.drops = lambda sender, receiver, message: (
+        is_complete()
+        and any(isinstance(each.message, Append) for each in getattr(message, "envelopes", ()))
+    )
+    cluster.until(is_complete)
+    cluster.kill("a")
+    cluster.run(1)
+    (record,) = read_replicas(cluster["b"].store)
+    assert record.listed_at == (0, 0)
+    if is_retired:
+        cluster.submit("b", RetireReplicas())
+    cluster.heal()
+    cluster.run(120)
+    return cluster
+
+
+@pytest.mark.parametrize("is_retired", [False, True])
+def test_the_last_copy_is_kept_even_if_it_never_learned_that_it_was_added(is_retired):
+    cluster = with_a_learner_that_has_only_its_snapshot(is_retired)
+    cluster.submit("b", Recover(0))
+    cluster.until(cluster.leader)
+    assert cluster["b"].rows() == {b"key": b"value"}
+
+
+@pytest.mark.parametrize("is_retired", [False, True])
+def test_such_a_copy_is_used_or_replaced_when_the_voter_returns(is_retired):
+    cluster = with_a_learner_that_has_only_its_snapshot(is_retired)
+    cluster.start("a")
+    cluster.run(120)
+    (record,) = read_replicas(cluster["b"].store)
+    assert record.replica in cluster.route().learners
+    assert not record.is_retired
