@@ -466,7 +466,9 @@ class ClientSubmissions:
 
     def _refused(self, order: _Order, part: _Part, answer: SubmitAnswer, now: int) -> None:
         is_passing = answer.retry_ms >= 0
-        is_lagging = answer.refusal in LAGGING and now < order.begun + self._parameters.describe_ns
+        # After the deadline, the refusal counts. Waiting on would end as `Unconfirmed` every time.
+        lag_ends = min(order.begun + self._parameters.describe_ns, order.answer_by - OVERTIME_NS)
+        is_lagging = answer.refusal in LAGGING and now < lag_ends
         has_sent_others = len(order.parts) > 1 and not order.is_dry_run
         if (is_lagging and not order.lacks_host) or (is_passing and order.is_in_doubt):
             part.due, part.pause = now + max(RETRY_NS, answer.retry_ms * MILLISECOND_NS), 0

@@ -100,3 +100,10 @@ def test_a_healthy_partition_accepts_a_task_with_the_shortest_deadline_and_expir
     made = founded(hanging)
     (task,) = made.submit("w", spec(key="k", deadline_ms=1))
     assert made.result(task)[0] == "expired"
+
+
+def test_a_repeated_call_with_a_short_deadline_gets_the_refusal_and_not_an_unknown_outcome():
+    made = founded()
+    made.crash("w")
+    given = spec(key="key", strategy="direct", to=made["w"].id, deadline_ms=200)
+    assert made.answer("b", made.offer("b", given, again=True)).kind == "UnknownPeer"
