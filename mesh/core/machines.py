@@ -91,11 +91,11 @@ def make_machines(
         keyring.peer, settings.partitions, store, five, trust.outcasts, gossip.may_hold_replicas
     )
     rows = partitions.rows if settings.tasks_on_partitions else None
-    lacks = partitions.standby_lacks
+    standby = partitions.standby_has
     return Machines(
         gossip,
         Auction(keyring.peer, settings.auction, two, entropy, boot),
-        Tasks(keyring, boot, settings.tasks, three, compile_schema, trust, rows, version, lacks),
+        Tasks(keyring, boot, settings.tasks, three, compile_schema, trust, rows, version, standby),
         Blackboard(keyring, credential, settings.board, four, trust, compile_schema),
         Ballots(keyring, root, boot),
         Log(keyring, credential, root, boot),

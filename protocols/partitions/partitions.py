@@ -178,17 +178,18 @@ class Partitions:
         """
         return self._serving(partition)[1].rows
 
-    def standby_lacks(self, partition: int, keys: AbstractSet[bytes]) -> bool:
-        """Return whether this peer's replica shows a single voter, and none of these rows.
+    def standby_has(self, partition: int, keys: AbstractSet[bytes]) -> bool | None:
+        """Return whether this peer's replica has one of these rows, or None if it cannot tell.
 
-        Its log then has everything that was committed before the partition shrank to that voter.
+        It can tell only if it shows a single voter. Its log then has everything that was committed
+        before the partition shrank to that voter.
         """
         running = None if self._replicas is None else self._replicas.running.get(partition)
         if running is None:
-            return False
+            return None
         configuration = running.stored.configuration
         has_one_voter = len(configuration.voters) == 1 and not configuration.is_joint
-        return has_one_voter and running.stored.lacks_rows(keys)
+        return running.stored.has_rows(keys) if has_one_voter else None
 
     def status(self) -> list[ReplicaStatus]:
         """Describe the replicas at this peer."""

@@ -49,6 +49,8 @@ class StoredReplica:
         self.inspection: Inspection | None = None
         self._last_write = 0
         """The number of the last write that changes its log or rows."""
+        self._unapplied_keys: set[bytes] | None = None
+        """The keys that its unapplied entries change, if they were read since the last change."""
         self._configurations: list[Entry] = []
         """The unapplied entries that change the configuration. They are kept in memory, because
         the store lacks the entries of a write that has not ended."""
@@ -126,22 +128,24 @@ class StoredReplica:
             and record.replica not in route.replicas
         )
 
-    def lacks_rows(self, keys: AbstractSet[bytes]) -> bool:
-        """Return whether these keys are known to be in neither its rows nor its unapplied entries.
+    def has_rows(self, keys: AbstractSet[bytes]) -> bool | None:
+        """Return whether one of these keys is in its rows or its unapplied entries, if known.
 
-        That is not known during a write, because the store does not show the write yet.
+        Their absence is not known during a write, because the store does not show the write yet.
         """
         store, space = self._surroundings.store, self.record.rows_space
-        if self._last_write > self._writes.written:
-            return False
         if any(store.get(space, key) is not None for key in keys):
-            return False
-        contents = (entry_decoder.decode(each.data) for each in self._unapplied() if each.data)
-        commits = (each for each in contents if isinstance(each, RowChanges))
-        try:
-            return keys.isdisjoint(change.key for each in commits for change in each.changes)
-        except msgspec.MsgspecError:
-            return False
+            return True
+        if self._last_write > self._writes.written:
+            return None
+        if self._unapplied_keys is None:
+            contents = (entry_decoder.decode(each.data) for each in self._unapplied() if each.data)
+            commits = (each for each in contents if isinstance(each, RowChanges))
+            try:
+                self._unapplied_keys = {change.key for each in commits for change in each.changes}
+            except msgspec.MsgspecError:
+                return None
+        return not self._unapplied_keys.isdisjoint(keys)
 
     def inspect(self, max_bytes: float) -> int:
         """Check about this much more of it for damage, and return how much was read."""
@@ -159,7 +163,7 @@ class StoredReplica:
         self.log.reset(snapshot.index, snapshot.term, new_space(self._surroundings.rng))
         self._configurations.clear()
         self._note(snapshot.configuration, snapshot.term, snapshot.index)
-        self._outdate_inspection()
+        self._note_change()
         self._sync()
 
     def append(self, hard_state: HardState | None, entries: tuple[Entry, ...]) -> None:
@@ -168,7 +172,7 @@ class StoredReplica:
             self.record.hard_state = hard_state
         if entries:
             self.log.append(entries)
-            self._outdate_inspection()
+            self._note_change()
             while self._configurations and self._configurations[-1].index >= entries[0].index:
                 self._configurations.pop()
         for entry in entries:
@@ -188,13 +192,13 @@ class StoredReplica:
         self.log.compact(record.applied.index, needed)
         record.applied = last
         self._configurations = [each for each in self._configurations if each.index > last.index]
-        self._outdate_inspection()
+        self._note_change()
         self.is_changed = True
 
     def expire_log(self, index: int) -> None:
         """Delete some of the applied entries up to an index that the log still has."""
         self.log.expire(index)
-        self._outdate_inspection()
+        self._note_change()
         self.is_changed = True
 
     # The end of its life.
@@ -243,8 +247,9 @@ class StoredReplica:
         change = Change(REPLICA_PREFIX + self.record.replica, value)
         self._writes.add(ChangeRows(PEER_SPACE, (change,)))
 
-    def _outdate_inspection(self) -> None:
+    def _note_change(self) -> None:
         self.inspection, self._last_write = None, self._writes.collecting
+        self._unapplied_keys = None
 
     def _sync(self) -> None:
         self.is_changed = True

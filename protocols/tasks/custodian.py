@@ -30,7 +30,7 @@ from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.events import BreakerChanged
 from protocols.tasks.following import Following
 from protocols.tasks.forwarded import Forwarded
-from protocols.tasks.ids import Ids, was_drawn_for_local_store
+from protocols.tasks.ids import Ids, drawn_hint, was_drawn_for_local_store
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.direct import DirectTasks
@@ -71,8 +71,10 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.replication.channels import Channels
+from protocols.tasks.replication.interrupted import InterruptedCalls
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
+from protocols.tasks.replication.rows import StandbyHas
 from protocols.tasks.skills import Compile
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.questions import Questions
@@ -126,6 +128,7 @@ class Custodian:
         rng: random.Random,
         may_submit: Callable[[str], bool],
         outbox: CustodianOutbox,
+        standby_has: StandbyHas,
     ) -> None:
         """`may_submit` says whether tasks are accepted from a handler, or from a client ("")."""
         self.peer = me = keyring.peer
@@ -151,11 +154,16 @@ class Custodian:
         self.breakers = breakers = Breakers()
         self.pools = pools = Pools(me, parameters, outbox, breakers, catalogue, rng)
         self.exclusion = exclusion = Exclusion(me, boot, drawn, pools.dirty, outbox, store)
-        self.gate = gate = Gate(exclusion, self.backlog, pools.dirty, outbox, leaders.partition_of)
+        self.gate = gate = Gate(
+            exclusion, self.backlog, pools.dirty, outbox, leaders.partition_of, store.interrupted
+        )
         self.outcomes = outcomes = Outcomes(
             parameters, store, exclusion, gate, catalogue, breakers, timers, outbox, rng
         )
-        self.promotion = promotion = Promotion(leaders, store, partitions, self.questions, outbox)
+        self.promotion = promotion = Promotion(
+            leaders, store, partitions, self.questions, outbox, standby_has
+        )
+        self.interrupted = InterruptedCalls(me, leaders, store, gate, promotion)
         self._direct = DirectTasks(parameters, catalogue, store, pools, self.backlog, outcomes)
         self.versions = Versions(catalogue, pools, gate, outbox)
         self.mailboxes = Mailboxes(catalogue, self)
@@ -282,7 +290,8 @@ class Custodian:
         for task in tasks:
             if task.current is not None:
                 flights.setdefault(task.current.peer, []).append(task)
-            is_wanted = task.state in UNDECIDED or was_drawn_for_local_store(task.id)
+            began_here = was_drawn_for_local_store(task.id) or drawn_hint(task.key)
+            is_wanted = task.state in UNDECIDED or began_here
             if task.state == DEAD or (is_wanted and not task.is_awaited):
                 self.promotion.want_later(task)
             elif task.state in UNDECIDED:
@@ -385,6 +394,7 @@ class Custodian:
     def end_step(self, now: Now) -> bool:
         """Close a step and commit its changes. Return whether imports or probes may be due."""
         mono, has_frozen, probed = now.monotonic_ns, False, self.promotion.to_probe
+        self.interrupted.end_step(mono)
         is_paging = self.pager.is_due(now)
         if is_paging:
             self.pager.page_in(now)
@@ -497,7 +507,7 @@ class Custodian:
             self.open_steps.deadline(), self.stopping.deadline(), self.step_requests.deadline(),
             self.promotion.deadline(), self.register_rows.due, self.channels.due,
             self.mailboxes.deadline(), self.cleaning.deadline(),
-            self._outbox.due,
+            self._outbox.due, self.interrupted.due,
             self.deliveries.deadline(), self.retention.due, self.token_expiry.due,
             0 if self.gate.touched or self.settlements.ready else self.gatekeeper.due,
         )  # fmt: skip

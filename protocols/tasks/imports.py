@@ -22,6 +22,7 @@ from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import SETTLED
 from protocols.wire import encode
 
 AGAIN_NS = SECOND_NS
@@ -182,6 +183,9 @@ class Imports:
             has_it = there is not None and (
                 there.partition != LOCAL or each.task.accepted.is_awaited
             )
+            if there is not None and there.state in SETTLED and each.task.end is None:
+                self._promotion.want(there)  # An end that may have been seen is not undone.
+                has_it = True
             is_foreign = self._leaders.partition_of(task) != partition or led.forward(task)
             parent = each.task.envelope.parent
             is_erased = not parent and led.tombstones.has(task)

@@ -55,7 +55,7 @@ from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.records import LabelsRecorded, SpecRecorded
 from protocols.tasks.recovery import Recovery, kept_records
-from protocols.tasks.replication.rows import RowsOf, StandbyLacks
+from protocols.tasks.replication.rows import RowsOf, StandbyHas
 from protocols.tasks.requests.leader_requests import LeaderRequests
 from protocols.tasks.requests.lookups import Lookups
 from protocols.tasks.requests.submissions import ClientSubmissions
@@ -92,7 +92,7 @@ class Tasks:
         trust: Trust,
         rows: RowsOf | None = None,
         version: ActiveVersion | None = None,
-        standby_lacks: StandbyLacks = lambda partition, keys: False,
+        standby_has: StandbyHas = lambda partition, keys: None,
     ) -> None:
         """Create the machine of one peer.
 
@@ -107,7 +107,7 @@ class Tasks:
             rows: reads the partitions that this peer leads. Without it there are no partitions,
                 and all tasks stay in the local store.
             version: the mesh version, by default the newest.
-            standby_lacks: reads the replicas of partitions whose only voter is away.
+            standby_has: reads the replicas of partitions whose only voter is another peer.
         """
         self._me = me = keyring.peer
         self._outbox = outbox = TaskOutbox(boot)
@@ -120,6 +120,7 @@ class Tasks:
         self._custodian = custodian = Custodian(
             keyring, trust, boot, parameters, catalogue, leaders, following, self._cache,
             compile_schema, rng, self._may_submit, CustodianOutbox(boot, outbox.forsaken),
+            standby_has,
         )  # fmt: skip
         self._store = store = custodian.store
         self._answering = Answering(keyring, leaders, custodian)
@@ -131,7 +132,7 @@ class Tasks:
         )  # fmt: skip
         self._submissions = ClientSubmissions(
             me, parameters, catalogue, leaders, store, custodian.submissions, following, outbox,
-            self._may_submit, standby_lacks,
+            self._may_submit, standby_has,
         )  # fmt: skip
         self._lookups = Lookups(keyring, parameters, catalogue, leaders, store, outbox)
         self._requests = LeaderRequests(parameters, leaders, outbox)
@@ -228,6 +229,7 @@ class Tasks:
                 self._catalogue.keep_labels(record.labels)
             else:
                 recovery.apply(record)
+        self._custodian.interrupted.hold()
         recovery.finish()
         self._leaders.changed(now.monotonic_ns)
         self._leaders_changed(now)

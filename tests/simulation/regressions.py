@@ -198,6 +198,12 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("one-partition", 131083028),
     # A recorded call is submitted again after its partition has shrunk to one voter, which is away.
     ("custody", 131109000),
+    # A learner has its snapshot but not the entry that adds it, and then the voter is lost.
+    ("partitions-pair", 135012170),
+    # A repeated call with a short deadline names a peer that has been revoked.
+    ("custody", 135029003),
+    # A stopped child's key is used again, and a blackout comes before the acknowledgement.
+    ("custody", 135009001),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (

@@ -67,7 +67,7 @@ from protocols.tasks.records import (
     TasksRecorded,
 )
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.promotion import Promotion
+from protocols.tasks.replication.promotion import Promotion, group_of
 from protocols.tasks.skills import KnownSkill, fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.people import KNOWN, PEOPLE, VERSION, question_of
@@ -378,6 +378,8 @@ class Submissions:
         if task.state in SETTLED:
             self._outcomes.tell_again(task)
             return None
+        if task in self._store.interrupted:
+            self._gate.release(group_of(task, self._store))
         if spec.place or (task.id not in self._store.askers and not task.envelope.parent):
             return None
         is_new = self._store.ask(task.id, (spec.parent, ""))

@@ -27,6 +27,7 @@ from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.placement.pause import WAITS_FOR
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
+from protocols.tasks.replication import interrupted
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.tasks.state.steps import request_of
 from protocols.tasks.state.store import TaskStore
@@ -161,6 +162,9 @@ class Gatekeeper:
 
     def _admits(self, task: Task, now: Now) -> bool:
         bounds, envelope = task.bounds, task.envelope
+        if task in self._store.interrupted:
+            task.waits_for = interrupted.WAITS_FOR
+            return False
         if envelope.skill == SCHEDULE:
             # A new schedule has to claim its name in time, even during a pause.
             if task.account.fired_wall_ns and self._waits_for_resume(task):

@@ -8,7 +8,7 @@ Invariants:
     held-aside: a task at the gate is in the state accepted, and is in no queue.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -47,10 +47,12 @@ class Gate:
         dirty: dict[Pool, None],
         outbox: CustodianOutbox,
         partition_of: Callable[[str], int],
+        interrupted: dict[Task, None],
     ) -> None:
         self.backlog = backlog
         self._partition_of = partition_of
         self.paused: set[int] = set()
+        self._interrupted = interrupted
         self._exclusion = exclusion
         self._dirty = dirty
         self._outbox = outbox
@@ -64,7 +66,7 @@ class Gate:
         envelope = task.envelope
         may_move = envelope.is_version_open and not task.is_resuming
         is_checked = envelope.bounds is not None or may_move or self.is_paused(task)
-        if not is_checked and not self.backlog.turns_away(task):
+        if not (is_checked or task in self._interrupted or self.backlog.turns_away(task)):
             self._exclusion.enter(task, is_first)
             return
         task.is_aside = True
@@ -84,6 +86,13 @@ class Gate:
             paused = [task for task in self.held if self.is_paused(task)]
             self.paused.remove(partition)
             self.touched |= {task: None for task in paused if not self.is_paused(task)}
+
+    def release(self, tasks: Iterable[Task]) -> None:
+        """Stop holding calls that a restart has interrupted."""
+        for task in tasks:
+            self._interrupted.pop(task, None)
+            if task in self.held:
+                self.touched[task] = None
 
     def touch(self, task: Task) -> None:
         """Have a task checked, because it or its attempt has started, paused or ended."""

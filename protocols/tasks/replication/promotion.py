@@ -29,7 +29,9 @@ from protocols.tasks.leaders import Leaders
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.records import Frozen, TasksCopiedRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.replication.rows import StandbyHas
 from protocols.tasks.replication.snapshots import kept_bytes, kept_of
+from protocols.tasks.replication.tombstones import keys_of_recorded
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.store import TaskStore
@@ -66,12 +68,14 @@ class Promotion:
         partitions: LedPartitions,
         questions: Questions,
         outbox: CustodianOutbox,
+        standby_has: StandbyHas,
     ) -> None:
         self._partitions = partitions
         self._leaders = leaders
         self._store = store
         self._questions = questions
         self._outbox = outbox
+        self._standby_has = standby_has
         self._out: deque[tuple[int, list[Task]]] = deque()
         """Attempts at local tasks, and when they are looked at."""
         self._slow: deque[tuple[int, Task]] = deque()
@@ -122,15 +126,16 @@ class Promotion:
         """Move a task in its turn, because nobody awaits it who could submit it again."""
         if task.partition == LOCAL and not self._leaders.is_standalone:
             task.is_awaited = False
-            self._put_off(task)
+            self.put_off(task)
 
     def want_all(self) -> None:
         """Move every local task in its turn."""
         for task in () if self._leaders.is_standalone else self._store.tasks.values():
             if task.partition == LOCAL:
-                self._put_off(task)
+                self.put_off(task)
 
-    def _put_off(self, task: Task) -> None:
+    def put_off(self, task: Task) -> None:
+        """Move a local task in its turn."""
         tasks = self._store.tasks
         backlog = self._backlog.setdefault(task.id[-HINT_LENGTH:], {})
         # While a partition is away, tasks end and are forgotten without ever moving.
@@ -147,6 +152,8 @@ class Promotion:
         is_led = self._leaders.partition_of(task.id) in self._leaders.terms
         if not is_led or self.is_held_back(task) or self._outbox.is_full:
             return False
+        if task in self._store.interrupted and task.state in UNDECIDED:
+            return False  # Once it is recorded, its twin could not replace it.
         return self._partitions.paged_out(task.id, LOCAL) is None  # It would give way to its twin.
 
     def is_held_back(self, task: Task) -> bool:
@@ -198,7 +205,7 @@ class Promotion:
             if self._can_move_at_once(task):
                 ready.setdefault(self._leaders.partition_of(task.id), []).append(task)
             else:
-                self._put_off(task)
+                self.put_off(task)
         self._choose_probes(now)
         for ending in tuple(self._backlog):
             partition = self._leaders.partition_of(ending)
@@ -210,14 +217,13 @@ class Promotion:
         return frozen
 
     def _move_if_open(self, ids: list[str], now: int) -> None:
-        leaders = self._leaders
         for task in map(self._store.tasks.get, ids):
             if task is None or task.partition != LOCAL or task.state not in UNDECIDED:
                 continue
-            if leaders.has_one_voter(leaders.partition_of(task.id)):
+            if self._gains_nothing(task):
                 self.awaited((task.id,), now)  # The mesh may grow.
             else:
-                self._put_off(task)
+                self.put_off(task)
 
     def _look_at_attempts(self, now: int) -> None:
         out = self._out
@@ -242,13 +248,23 @@ class Promotion:
         is_short = pace is not None and 0 < pace.mean_us < LONG_NS / 10_000
         if is_short and now - attempt.started < SLOW_NS:
             self._slow.append((now + SLOW_NS - LONG_NS, task))
-        elif not self._leaders.has_one_voter(self._leaders.partition_of(task.id)):
-            self._wanted[task] = None  # With one voter, it would still be on one disk.
+        elif not self._gains_nothing(task):
+            self._wanted[task] = None
+
+    def _gains_nothing(self, task: Task) -> bool:
+        """Return whether a call would still be on one disk, and is not known to have a twin."""
+        partition = self._leaders.partition_of(task.id)
+        if not self._leaders.has_one_voter(partition):
+            return False
+        may_have_twin = partition not in self._leaders.terms
+        return not (may_have_twin and self._standby_has(partition, keys_of_recorded([task.id])))
 
     def _is_busy(self, partition: int) -> bool:
-        """Return whether a partition has yet to take what was moved to it before."""
+        """Return whether a partition has yet to take earlier moves, from here or its learner."""
+        is_only_voter = partition in self._leaders.terms and self._leaders.has_one_voter(partition)
         return (
             partition in self._store.importing
+            or (is_only_voter and bool(self._store.interrupted))
             or any(each.partition == partition for each in self._uncommitted)
             or self._outbox.is_full
         )
@@ -299,7 +315,7 @@ class Promotion:
                 if self._partitions.page_in(task.id, partition, now):
                     self.has_moved = True
                 else:
-                    self._put_off(task)
+                    self.put_off(task)
                 return True
         return False
 

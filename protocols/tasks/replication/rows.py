@@ -55,8 +55,8 @@ class Rows(Protocol):
 
 RowsOf = Callable[[int], Rows]
 """Returns the rows of a partition, or raises `Refused` if this peer does not lead it."""
-StandbyLacks = Callable[[int, AbstractSet[bytes]], bool]
-"""Returns whether this peer's replica of a partition shows one voter, and none of these rows."""
+StandbyHas = Callable[[int, AbstractSet[bytes]], bool | None]
+"""Returns whether this peer's copy of a one-voter partition has one of these rows, if known."""
 
 
 class PartitionRows:

@@ -9,6 +9,7 @@ from hashlib import blake2b
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.replication.index import entry_key, parsed
 from protocols.tasks.replication.rows import PartitionRows
+from protocols.tasks.replication.tables import HEAD, prefix_of
 
 ERASED_KEY = (
     "belongs to a run that was erased, and stays blocked for 24 hours after that; use another key "
@@ -57,6 +58,11 @@ class Tombstones:
             until, name = parsed(key)
             if until <= wall:
                 self._rows.changes[key] = self._rows.changes[BY_HASH + name.encode()] = None
+
+
+def keys_of_recorded(tasks: list[str]) -> set[bytes]:
+    """Return the keys of the rows that show that these tasks are recorded, or were erased."""
+    return {*[prefix_of(task) + HEAD for task in tasks], *map(tombstone_key, tasks)}
 
 
 def tombstone_key(task: str) -> bytes:

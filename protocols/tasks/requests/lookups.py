@@ -196,13 +196,14 @@ class Lookups:
     def is_known_here(self, task_id: str, now: int) -> bool:
         """Return whether this peer has a task, and need not ask its partition first.
 
-        A call that ended on the fast path may have been submitted again elsewhere, and recorded.
+        A fast-path call that has ended or was interrupted may have been recorded elsewhere since.
         """
         task = self._store.tasks.get(task_id)
         if task is None or task.partition != LOCAL or not task.is_awaited:
             return task is not None
         leader = self._leaders.of(self._leaders.partition_of(task_id), now)
-        return task.state not in SETTLED or leader in (b"", self._keyring.peer)
+        is_active = task.state not in SETTLED and task not in self._store.interrupted
+        return is_active or leader in (b"", self._keyring.peer)
 
     # Asking.
 

@@ -33,9 +33,8 @@ from protocols.tasks.lifecycle.submission import Group, Submissions, refusal_of
 from protocols.tasks.messages import BATCH_LIMIT, NOT_HERE, Redirect, SubmitAnswer, SubmitBatch
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, PARKED_SUBMISSIONS_LIMIT, TaskParameters
-from protocols.tasks.replication.rows import StandbyLacks
-from protocols.tasks.replication.tables import HEAD, prefix_of
-from protocols.tasks.replication.tombstones import tombstone_key
+from protocols.tasks.replication.rows import StandbyHas
+from protocols.tasks.replication.tombstones import keys_of_recorded
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import FAILED
 from protocols.wire import encode
@@ -143,7 +142,7 @@ class ClientSubmissions:
         following: Following,
         outbox: TaskOutbox,
         may_submit: Callable[[str], bool],
-        standby_lacks: StandbyLacks,
+        standby_has: StandbyHas,
     ) -> None:
         """`may_submit(parent)` is False for what a draining peer refuses."""
         self._me = me
@@ -155,7 +154,7 @@ class ClientSubmissions:
         self._following = following
         self._outbox = outbox
         self._may_submit = may_submit
-        self._standby_lacks = standby_lacks
+        self._standby_has = standby_has
         self._orders: dict[_Order, None] = {}
         self._by_number: dict[tuple[bytes, int], _Order] = {}
         self._bytes = 0
@@ -606,15 +605,18 @@ class ClientSubmissions:
         if isinstance(groups, bytes) or any(group.envelope.is_workflow for group in groups):
             return False
         hint = self._hint(order.command, now.monotonic_ns)
-        self._submissions.accept_locally(order.command, groups, hint, now)
+        # Off the fast path, they move when the voter is back, and replace its own copies of them.
+        self._submissions.accept_locally(
+            replace(order.command, is_awaited=False), groups, hint, now
+        )
         self._end(order)
         return True
 
     def _may_be_recorded(self, order: _Order, part: _Part) -> bool:
-        """Return whether this peer's replica has one of these calls, or cannot tell."""
+        """Return whether one of these calls is frozen, or may be in this peer's replica."""
         ids = [order.ids[index] for index in part.indexes]
-        keys = {*[prefix_of(task) + HEAD for task in ids], *map(tombstone_key, ids)}
-        return not self._standby_lacks(part.partition, keys)
+        is_frozen = not self._store.frozen.keys().isdisjoint(ids)
+        return is_frozen or self._standby_has(part.partition, keys_of_recorded(ids)) is not False
 
     def _give_up(self, order: _Order) -> None:
         if not order.parts:

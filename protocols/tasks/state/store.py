@@ -130,6 +130,8 @@ class TaskStore:
         self.importing: dict[int, None] = {}
         self.reserved: dict[str, None] = {}
         self.unsure_until = 0
+        self.interrupted: dict[Task, None] = {}
+        """The calls that are held back after a restart (`replication/interrupted.py`)."""
         self.tasks: dict[str, Task] = {}
         self.open_tasks = 0
         self.open_bytes = 0

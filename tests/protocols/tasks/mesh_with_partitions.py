@@ -307,7 +307,7 @@ class MeshWithPartitions(MeshWithLog):
         peer.partitions.restore((), self.clock())
         return Tasks(
             KeyOf(peer.id), peer.boot, self.parameters, other, compile_schema, Trust(MESH),
-            rows=peer.partitions.rows, standby_lacks=peer.partitions.standby_lacks,
+            rows=peer.partitions.rows, standby_has=peer.partitions.standby_has,
         )  # fmt: skip
 
     def _member(self, peer: Peer) -> MemberUp:

@@ -1,11 +1,16 @@
 """While a partition's only voter is away, a repeated call runs elsewhere unless it is recorded."""
 
+from unittest.mock import Mock
+
 import pytest
 
 from protocols.machine import SECOND_NS
+from protocols.partitions import stored_replica
 from protocols.partitions.routes import peer_of
+from protocols.tasks.commands import SendToTask
 from protocols.tasks.messages import EraseWanted
-from tests.protocols.tasks.mesh import echo, spec
+from tests.protocols.members import down
+from tests.protocols.tasks.mesh import echo, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded, id_of
 from tests.protocols.tasks.paged import is_paged_out, little_memory
 from tests.protocols.tasks.test_run_requests import answered
@@ -78,3 +83,33 @@ def test_a_call_that_was_erased_does_not_run_again_at_the_learner():
     made.crash("a")
     repeat(made, "b", given)
     assert made.starts(task) == 1
+
+
+def test_a_call_that_is_frozen_for_import_is_not_accepted_again():
+    made = founded(echo(SECOND_NS), founders="ab", workers="b")
+    given = spec(key=made.drawn_key("b"))
+    (task,) = made.submit("b", given, is_awaited=True)
+    made.running(task)
+    made.crash("a", is_noticed=False)
+    made.send("b", SendToTask, task, "id", "name", raw(1))
+    made.run_until(lambda: made["b"].tasks.importing > 0)
+    made["b"].command(down(made["a"].id))
+    repeat(made, "b", given)
+    assert task not in made["b"].settled
+    made.start("a")
+    made.run_until(lambda: task in made["b"].settled)
+    assert made.starts(task) == 1
+
+
+def test_waiting_calls_do_not_read_the_unapplied_log_again_and_again(monkeypatch):
+    made = founded(founders="ab", workers="ab")
+    made.run(SECOND_NS)
+    given = spec(key=made.drawn_key("a"))
+    before = made["b"].partitions.status()[0].last_index
+    made.offer("a", given, again=True, is_awaited=True)
+    made.run_until(lambda: made["b"].partitions.status()[0].last_index > before)
+    made.crash("a")
+    decoder = Mock(wraps=stored_replica.entry_decoder)
+    monkeypatch.setattr(stored_replica, "entry_decoder", decoder)
+    repeat(made, "b", given)
+    assert decoder.decode.call_count == 1

@@ -1,0 +1,92 @@
+"""Holds back the fast-path calls that a restart has interrupted, until their twins can be known.
+
+The restart broke their clients' connections, so each may have been submitted again elsewhere, and
+may have finished or been cancelled there. Such a call starts no attempt until one of these happens:
+
+- Its client submits it here again.
+- Another peer leads its partition. The call moves there, and the import skips it if it has a twin.
+  It would then depend on a single voter, so in that case its client first gets `HOLD_NS` to return.
+- This peer leads the partition, which has dropped the calls with recorded twins. That is not enough
+  for a single voter with a learner, because the learner has yet to import what it has taken over.
+- `HOLD_NS` has passed, because acknowledged work has to go on at a peer that is alone.
+"""
+
+from protocols.machine import SECOND_NS
+from protocols.tasks.ids import HINT_LENGTH, local_hint_in
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.replication.promotion import Promotion
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import UNDECIDED, Task
+
+HOLD_NS = 5 * SECOND_NS
+"""How long the calls wait after the start, and after each import that has replaced local calls."""
+WAITS_FOR = "news of whether its client has submitted it elsewhere"
+
+
+class InterruptedCalls:
+    """Decides when the calls in `TaskStore.interrupted` go on.
+
+    Attributes:
+        due: When their wait ends.
+    """
+
+    def __init__(
+        self, me: bytes, leaders: Leaders, store: TaskStore, gate: Gate, promotion: Promotion
+    ) -> None:
+        self._me = me
+        self._leaders = leaders
+        self._store = store
+        self._gate = gate
+        self._promotion = promotion
+        self._waiting: dict[str, list[Task]] = {}
+        """The calls that are not moving yet, by the end of their ids, which names a partition."""
+        self._moving: list[Task] = []
+        self.due = NEVER
+
+    def hold(self) -> None:
+        """Hold the open calls that were read from the journal, before any of them is queued."""
+        for task in () if self._leaders.is_standalone else self._store.tasks.values():
+            # A call with a local id is submitted again only at this peer.
+            if task.is_awaited and task.state in UNDECIDED and not local_hint_in(task.id):
+                self._store.interrupted[task] = None
+                self._waiting.setdefault(task.id[-HINT_LENGTH:], []).append(task)
+
+    def twins_imported(self, now: int) -> None:
+        """Wait for longer, because a long backlog arrives in many imports."""
+        if self.due != NEVER:
+            self.due = now + HOLD_NS
+
+    def end_step(self, now: int) -> None:
+        """Release or move the calls whose turn has come."""
+        if self.due == NEVER:
+            if not self._waiting:
+                return
+            self.due = now + HOLD_NS  # Reading a long journal does not count.
+        leaders, is_due = self._leaders, self.due <= now
+        if is_due:
+            self._gate.release(self._moving)
+            self._moving = []
+        for ending in tuple(self._waiting):
+            partition = leaders.partition_of(ending)
+            is_led_elsewhere = leaders.of(partition, now) not in (b"", self._me)
+            if is_led_elsewhere and (is_due or not leaders.has_one_voter(partition)):
+                self._move(self._waiting.pop(ending))
+            elif is_due or self._knows_all_twins(partition):
+                self._gate.release(self._waiting.pop(ending))
+        if is_due:
+            self.due = now + HOLD_NS if self._moving else NEVER
+
+    def _move(self, tasks: list[Task]) -> None:
+        for task in tasks:
+            if task in self._store.interrupted and task.state in UNDECIDED:
+                self._promotion.put_off(task)
+            self._moving.append(task)
+
+    def _knows_all_twins(self, partition: int) -> bool:
+        """Return whether this peer leads a partition in which no learner takes calls over."""
+        replicas = len(self._leaders.replicas(partition))
+        if not replicas or partition not in self._leaders.terms:
+            return False
+        return replicas == 1 or not self._leaders.has_one_voter(partition)

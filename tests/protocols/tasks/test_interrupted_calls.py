@@ -1,0 +1,155 @@
+"""A peer that returns does not go on with the calls that their clients have taken elsewhere."""
+
+import pytest
+
+from protocols.machine import SECOND_NS
+from protocols.tasks.commands import EmptyLocalStore, SendToTask
+from protocols.tasks.replication.interrupted import HOLD_NS
+from tests.protocols.tasks.mesh import echo, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import HOSTED, founded
+
+WORK_NS = 20 * SECOND_NS
+LOSSES = [("ab", "a", "b"), ("ab", "b", "a"), ("abc", "a", "b")]
+
+
+def with_call(founders, home):
+    made = founded(echo(WORK_NS), founders=founders, workers=founders)
+    given = spec(key=made.drawn_key(home))
+    (task,) = made.submit(home, given, is_awaited=True)
+    return made, given, task
+
+
+def restart(made, name):
+    made.start(name, *HOSTED, run=echo(WORK_NS))
+
+
+def fail_over(made, given, home, other):
+    made.submit(other, given, again=True, homes=(made[home].id,), is_awaited=True)
+
+
+def ends(made, task):
+    views = [made.look_up(name, task).view for name in made.peers]
+    return {(view.state, view.accepted_wall_ns) for view in views}
+
+
+@pytest.mark.parametrize(("founders", "home", "other"), LOSSES)
+@pytest.mark.parametrize("state", ["done", "cancelled"])
+@pytest.mark.parametrize("both_restart", [False, True])
+def test_a_call_that_ended_elsewhere_does_not_run_again(founders, home, other, state, both_restart):
+    made, given, task = with_call(founders, home)
+    made.crash(home)
+    fail_over(made, given, home, other)
+    if state == "cancelled":
+        made.cancel(other, task)
+    made.run(2 * WORK_NS)
+    accepted = made.look_up(other, task).view.accepted_wall_ns
+    if both_restart:
+        made.crash(other)
+        restart(made, other)
+    starts = made.starts(task)
+    restart(made, home)
+    made.run(2 * WORK_NS)
+    assert made.starts(task) == starts
+    assert ends(made, task) == {(state, accepted)}
+
+
+@pytest.mark.parametrize(("founders", "home", "other"), LOSSES)
+def test_a_call_that_is_running_elsewhere_goes_on_there(founders, home, other):
+    made, given, task = with_call(founders, home)
+    made.crash(home)
+    fail_over(made, given, home, other)
+    made.running(task)
+    starts = made.starts(task)
+    restart(made, home)
+    made.run(2 * WORK_NS)
+    assert (made[other].settled[task].state, made.starts(task)) == ("done", starts)
+    assert len(ends(made, task)) == 1
+
+
+@pytest.mark.parametrize(("home", "other"), ["ab", "ba"])
+def test_a_cancel_holds_at_a_peer_that_was_cut_off(home, other):
+    made, given, task = with_call("ab", home)
+    made.run_with(echo(5 * WORK_NS))
+    made.isolate(home)
+    fail_over(made, given, home, other)
+    made.cancel(other, task)
+    made.heal()
+    made.run(WORK_NS)
+    assert [state for state, _ in ends(made, task)] == ["cancelled"]
+    made.run(5 * WORK_NS)
+    assert made[home].settled[task].state == "cancelled"
+
+
+@pytest.mark.parametrize(("founders", "home", "other"), LOSSES)
+@pytest.mark.parametrize("is_alone", [False, True])
+def test_a_call_whose_client_is_gone_still_runs(founders, home, other, is_alone):
+    made, _, task = with_call(founders, home)
+    for name in founders if is_alone else home:
+        made.crash(name)
+    restart(made, home)
+    made.run(2 * WORK_NS)
+    assert made.look_up(home if is_alone else other, task).view.state == "done"
+
+
+@pytest.mark.parametrize("founders", ["a", "ab"])
+def test_a_call_does_not_wait_if_its_client_is_back_or_has_no_other_peer(founders):
+    made, given, task = with_call(founders, "a")
+    made.crash("a")
+    starts = made.starts(task)
+    restart(made, "a")
+    if founders == "ab":
+        fail_over(made, given, "a", "a")
+    made.run(HOLD_NS // 2)
+    assert made.starts(task) == starts + 1
+
+
+@pytest.mark.parametrize(("founders", "home", "other"), LOSSES)
+def test_a_cancel_at_the_peer_that_has_just_returned_holds(founders, home, other):
+    made, given, task = with_call(founders, home)
+    made.crash(home)
+    fail_over(made, given, home, other)
+    restart(made, home)
+    if (founders, home) != ("ab", "a"):
+        made.elect()
+    assert made.cancel(home, task).state == "cancelled"
+    made.run(2 * WORK_NS)
+    assert made[other].settled[task].state == "cancelled"
+    assert len(ends(made, task)) == 1
+
+
+def test_a_call_whose_client_returns_to_the_learner_does_not_depend_on_the_voter():
+    made, given, task = with_call("ab", "b")
+    made.crash("b")
+    restart(made, "b")
+    made.run(SECOND_NS)
+    fail_over(made, given, "b", "b")
+    made.run(2 * HOLD_NS)
+    made.crash("a")
+    made.run(2 * WORK_NS)
+    assert made["b"].settled[task].state == "done"
+
+
+@pytest.mark.parametrize("is_drained", [False, True])
+def test_the_voter_does_not_record_its_copy_before_the_learner_hands_over(is_drained):
+    made, given, task = with_call("ab", "a")
+    made.crash("a")
+    fail_over(made, given, "a", "b")
+    made.cancel("b", task)
+    made.isolate("b")
+    restart(made, "a")
+    made.run(SECOND_NS)
+    made["a"].command(EmptyLocalStore() if is_drained else SendToTask(99, task, "id", "m", raw(1)))
+    made.run(SECOND_NS)
+    made.heal()
+    made.run(2 * WORK_NS)
+    assert [state for state, _ in ends(made, task)] == ["cancelled"]
+
+
+def test_a_call_that_is_queued_at_the_learner_does_not_start_after_its_twin_was_cancelled():
+    made = founded(echo(WORK_NS), founders="ab", workers="b")
+    *others, given = [spec(key=made.drawn_key("b")) for _ in range(40)]
+    *_, task = made.submit("b", *others, given, is_awaited=True)
+    fail_over(made, given, "b", "a")
+    made.cancel("a", task)
+    made.run(6 * WORK_NS)
+    assert (made["b"].settled[task].state, made.starts(task)) == ("cancelled", 0)
