@@ -28,7 +28,6 @@ from protocols.partitions.events import LeadershipEnded, LeadershipStarted
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import (
     AttemptsStarted,
-    CancelAnswered,
     ChildrenAccepted,
     TasksAccepted,
     TasksSettled,
@@ -36,6 +35,7 @@ from protocols.tasks.events import (
 from protocols.tasks.ids import keyed_id, partition_of
 from protocols.tasks.state.task import CANCELLED
 from simulations.observations import (
+    CancelAsked,
     ChildTold,
     DiskForgot,
     EraseAsked,
@@ -74,7 +74,7 @@ class Promises:
     hears = (
         TasksAccepted, ChildrenAccepted, AttemptsStarted, ChildTold, LeadershipStarted,
         LeadershipEnded, PeerStarted, PeerStopped, DiskForgot, EraseAsked, TasksSettled,
-        CancelAnswered,
+        CancelAsked,
     )  # fmt: skip
 
     def __init__(self, partitions: int) -> None:
@@ -223,7 +223,7 @@ class Promises:
                 for settled in event.settled:
                     if settled.state == CANCELLED and settled.task in self.shared:
                         self._cancelled.setdefault(settled.task, False)
-            case CancelAnswered():
+            case CancelAsked():
                 self._cancelled_by_users.add(event.task)
             case ChildTold():
                 self._parents.setdefault(event.child, {})[event.task] = None

@@ -9,7 +9,6 @@ from mesh.limits import DRAWN_MARK
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import (
-    CancelAnswered,
     ChildrenAccepted,
     ChildrenSettled,
     Settled,
@@ -23,7 +22,7 @@ from simulations.agents import Behaviour, ModelledSkill
 from simulations.checkers.accepted import AcceptedTasksEnd
 from simulations.checkers.replication import CopiesAreReal, PartitionsServeTasks
 from simulations.clients.queries import NUMBERS, Queries, QueryLoad
-from simulations.observations import Asked
+from simulations.observations import Asked, CancelAsked
 from simulations.programs import encoded
 from simulations.world import Layout, Violation, World
 
@@ -242,7 +241,7 @@ def test_a_stopped_child_may_end_again_only_if_it_was_unwanted_and_is_asked_for(
 
     world.promises.asked(world, peer, call)
     if by_user:
-        world.promises.event(world, peer, CancelAnswered(0, child, "cancelled"))
+        world.promises.event(world, peer, CancelAsked(child))
     end("cancelled")
     if is_asked_again:
         world.promises.asked(world, peer, call)
