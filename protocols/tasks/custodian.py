@@ -19,7 +19,7 @@ import random
 from collections.abc import Callable, Iterable
 
 from protocols.identity import Keyring
-from protocols.machine import SECOND_NS, Now
+from protocols.machine import Now
 from protocols.signals import MemberDown, MemberUp, PeerBarred
 from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.actors.cleaning import Cleaning
@@ -61,6 +61,7 @@ from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.paging.text_indexer import Indexer
 from protocols.tasks.parameters import (
+    LATE_NS,
     MEMBERS_LIMIT,
     NEVER,
     TaskParameters,
@@ -106,9 +107,6 @@ from protocols.tasks.workflows.step_replies import StepReplies
 from protocols.tasks.workflows.step_requests import UNREPLICATED, StepRequests
 from protocols.tasks.workflows.withdrawals import Withdrawals
 from protocols.trust import Trust
-
-LATE_NS = SECOND_NS
-"""A timer that fires this late indicates that the process was paused."""
 
 
 class Custodian:

@@ -48,6 +48,8 @@ MAIL_LIMIT = 10_000
 are remembered."""
 CHILDREN_LIMIT = 256
 """How many children a `TaskView` shows."""
+LATE_NS = SECOND_NS
+"""A timer that fires this late indicates that the process was paused."""
 WIND_DOWN_NS = 15 * SECOND_NS
 """How long an attempt has to suspend once its undo steps are due. A worker needs 10 s at most."""
 UNDO_RETRIES = 3

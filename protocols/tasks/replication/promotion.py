@@ -26,7 +26,7 @@ from typing import NamedTuple
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.ids import HINT_LENGTH, LOCAL, was_drawn_for_local_store
 from protocols.tasks.leaders import Leaders
-from protocols.tasks.parameters import NEVER
+from protocols.tasks.parameters import LATE_NS, NEVER
 from protocols.tasks.records import Frozen, TasksCopiedRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.rows import StandbyHas
@@ -195,7 +195,8 @@ class Promotion:
         if self._out or self._slow:
             self._look_at_attempts(now)
         while self._awaited and self._awaited[0][0] <= now:
-            self._move_if_open(self._awaited.popleft()[1], now)
+            due, ids = self._awaited.popleft()
+            self._move_if_open(ids, now - due > LATE_NS, now)
         self._has_more = self.has_moved = False
         if not (self._wanted or self._backlog or self._unreachable or self.to_probe):
             return []
@@ -216,14 +217,18 @@ class Promotion:
             frozen += self._move(partition, tasks, moment)
         return frozen
 
-    def _move_if_open(self, ids: list[str], now: int) -> None:
+    def _move_if_open(self, ids: list[str], was_paused: bool, now: int) -> None:
         for task in map(self._store.tasks.get, ids):
             if task is None or task.partition != LOCAL or task.state not in UNDECIDED:
                 continue
-            if self._gains_nothing(task):
-                self.awaited((task.id,), now)  # The mesh may grow.
-            else:
+            if not self._gains_nothing(task):
                 self.put_off(task)
+            elif was_paused and self._leaders.partition_of(task.id) not in self._leaders.terms:
+                # Its client has probably gone to the voter, which the replica cannot show yet.
+                self.unreachable(task.id)
+                self.put_off(task)
+            else:
+                self.awaited((task.id,), now)  # The mesh may grow.
 
     def _look_at_attempts(self, now: int) -> None:
         out = self._out

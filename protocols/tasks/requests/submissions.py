@@ -250,7 +250,10 @@ class ClientSubmissions:
         order.is_fast = is_fast and self._following.has_room_for(order.size)
         order.parts = self._split(order, range(len(specs)), {})
         is_heard = self._leaders.was_heard(self._leader_of(order.parts[0], mono), mono)
-        order.is_dry_run = len(order.parts) > 1 or not (is_heard or command.again)
+        # A paused voter would read a real message later, and record a call that was taken over.
+        may_take_over = order.is_fast and self._leaders.has_one_voter(order.parts[0].partition)
+        needs_probe = not is_heard and (may_take_over or not command.again)
+        order.is_dry_run = len(order.parts) > 1 or needs_probe
         return False
 
     def _partitions_needed(self, groups: list[Group], hint: str) -> Iterator[int]:

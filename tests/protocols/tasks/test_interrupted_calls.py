@@ -5,6 +5,7 @@ import pytest
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import EmptyLocalStore, SendToTask
 from protocols.tasks.replication.interrupted import HOLD_NS
+from tests.protocols.members import down
 from tests.protocols.tasks.mesh import echo, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import HOSTED, founded
 
@@ -153,3 +154,28 @@ def test_a_call_that_is_queued_at_the_learner_does_not_start_after_its_twin_was_
     made.cancel("a", task)
     made.run(6 * WORK_NS)
     assert (made["b"].settled[task].state, made.starts(task)) == ("cancelled", 0)
+
+
+def test_a_paused_voter_does_not_record_a_call_that_the_learner_has_taken_over():
+    made, given, task = with_call("ab", "a")
+    made.pause("a", is_noticed=False)
+    request = made.offer("b", given, again=True, homes=(made["a"].id,), is_awaited=True)
+    made.run(SECOND_NS)
+    made["b"].command(down(made["a"].id))
+    made.answer("b", request)
+    made.cancel("b", task)
+    made.resume("a")
+    made.run(2 * WORK_NS)
+    assert [state for state, _ in ends(made, task)] == ["cancelled"]
+
+
+def test_a_paused_learner_does_not_work_off_a_backlog_that_the_voter_has_finished():
+    made = founded(echo(SECOND_NS // 20), founders="ab", workers="ab")
+    given = [spec(key=made.drawn_key("b")) for _ in range(100)]
+    tasks = made.submit("b", *given, is_awaited=True)
+    made.pause("b")
+    made.submit("a", *given, again=True, homes=(made["b"].id,), is_awaited=True)
+    made.run(WORK_NS)
+    made.resume("b")
+    made.run(WORK_NS)
+    assert made.starts(tasks[-1]) == 1
