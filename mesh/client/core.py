@@ -581,7 +581,7 @@ class ClientCore:
             del self._followed[request]
             self._send(withdrawal(next(self._requests), request))
         entry.is_unwanted = not entry.is_shared
-        if entry.is_unwanted and entry.id and self._is_connected:
+        if entry.is_unwanted and entry.id:
             self._stop(entry.id, reason)
 
     def until(self, entry: ClientTask) -> float | None:
@@ -1098,7 +1098,8 @@ class ClientCore:
             self._outgoing.append(data)
 
     def _stop(self, task: str, reason: str) -> None:
-        self._send(Cancel(request=next(self._requests), task=task, reason=reason, gives_up=True))
+        """Cancel a task without waiting. The next home is asked if this one does not answer."""
+        self._send_question(Question(Cancel(request=0, task=task, reason=reason, gives_up=True)))
 
     def _send(self, message: LocalMessage) -> None:
         self._outgoing.append(pack(message))

@@ -335,3 +335,19 @@ def test_an_input_that_no_leader_has_is_unavailable_when_its_patience_ends() -> 
     entries = batch_of_two(talk)
     talk.refuse("Unconfirmed", unaccepted=(1,))
     assert [talk.expire(entry).kind for entry in entries] == ["OutcomeUnknown", "Unavailable"]
+
+
+@pytest.mark.parametrize("is_connected", [False, True])
+def test_the_cancel_of_an_interrupted_call_is_repeated_until_a_peer_answers(is_connected):
+    talk = Talk()
+    entry = talk.submit(is_awaited=True)
+    talk.core.receive(Accepted(request=talk.said().request, tasks=["task"]))
+    if not is_connected:
+        talk.core.disconnected()
+    talk.core.give_up(entry)
+    talk.core.connected("ben", "aab")
+    cancel = talk.said()
+    assert (cancel.task, cancel.gives_up) == ("task", True)
+    talk.core.receive(Answer(request=cancel.request, value=encode_value("cancelled")))
+    talk.core.connected("anna", "aaa")
+    assert not talk.core.has_outgoing
