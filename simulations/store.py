@@ -25,6 +25,7 @@ from protocols.partitions.checksum import checksum_of
 from protocols.partitions.store import (
     KEY_LIMIT,
     SPACE_LIMIT,
+    Change,
     ChangeRows,
     ChecksumComputed,
     ComputeChecksum,
@@ -285,3 +286,8 @@ class SimulatedStore:
         self._collecting.clear()
         self._unsynced.clear()
         self.under_way = self._shown = None
+        if self.on_durable is not None:
+            # The copy may have writes that the original never synced. No power cut loses them now.
+            for space, rows in image.rows.items():
+                changes = tuple([Change(key, value) for key, value in rows.items()])
+                self.on_durable(Write((ChangeRows(space, changes),), True))

@@ -204,6 +204,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody", 135029003),
     # A stopped child's key is used again, and a blackout comes before the acknowledgement.
     ("custody", 135009001),
+    # A backup has a commit that its disk never synced, and the partition is recovered from it.
+    ("partitions-pair", 138013516),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
