@@ -110,15 +110,20 @@ class PartitionInjector(Injector):
     def _leaves_replicas(
         self, peers: list[SimulatedPeer], images: dict[SimulatedPeer, DiskImage]
     ) -> bool:
-        """Return whether each partition keeps a complete replica of its newest generation."""
-        newest = [
-            each.current[0].record.generation for each in partitions_on(peers, self._load.count)
-        ]
+        """Return whether each partition keeps a complete replica of its newest generation.
+
+        A removed replica on a surviving disk does not count, because the announcement that makes
+        it delete itself may be on its way.
+        """
+        partitions = partitions_on(peers, self._load.count)
+        newest = [each.current[0].record.generation for each in partitions]
+        members = {member for each in partitions for member in each.configurations[0].members}
         kept = {
             replica.record.partition
             for peer in peers
             for replica in replicas_in(images[peer].store if peer in images else image_of(peer))
             if replica.is_complete and replica.record.generation == newest[replica.record.partition]
+            if peer in images or replica.record.replica in members
         }
         return len(kept) == self._load.count
 

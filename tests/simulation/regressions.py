@@ -206,6 +206,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody", 135009001),
     # A backup has a commit that its disk never synced, and the partition is recovered from it.
     ("partitions-pair", 138013516),
+    # The only replica is to be wiped while a drained peer has yet to delete its removed ones.
+    ("partitions-pair", 138066360),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
