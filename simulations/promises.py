@@ -222,7 +222,7 @@ class Promises:
             case TasksSettled():
                 for settled in event.settled:
                     if settled.state == CANCELLED and settled.task in self.shared:
-                        self._cancelled.setdefault(settled.task, False)
+                        self._cancelled[settled.task] = False
             case CancelAsked():
                 self._cancelled_by_users.add(event.task)
             case ChildTold():

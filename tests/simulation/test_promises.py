@@ -227,8 +227,9 @@ def test_a_child_may_be_unknown_only_if_it_was_cancelled_and_an_open_call_names_
 
 @pytest.mark.parametrize("is_asked_again", [False, True])
 @pytest.mark.parametrize("by_user", [False, True])
+@pytest.mark.parametrize("is_stopped_again", [False, True])
 def test_a_stopped_child_may_end_again_only_if_it_was_unwanted_and_is_asked_for(
-    is_asked_again, by_user
+    is_asked_again, by_user, is_stopped_again
 ):
     world, checker = mesh(), AcceptedTasksEnd()
     peer, child = world.peers[0], keyed_id("default", "key")
@@ -245,6 +246,8 @@ def test_a_stopped_child_may_end_again_only_if_it_was_unwanted_and_is_asked_for(
     end("cancelled")
     if is_asked_again:
         world.promises.asked(world, peer, call)
-    is_allowed = is_asked_again and not by_user
+    if is_stopped_again:
+        end("cancelled")
+    is_allowed = is_asked_again and not (by_user or is_stopped_again)
     with nullcontext() if is_allowed else pytest.raises(Violation, match="one-end"):
         end("done")
