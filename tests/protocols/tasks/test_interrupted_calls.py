@@ -77,6 +77,8 @@ def test_a_cancel_holds_at_a_peer_that_was_cut_off(home, other):
     made.heal()
     made.run(WORK_NS)
     assert [state for state, _ in ends(made, task)] == ["cancelled"]
+    if home == "a":  # The handler of a learner's copy may run to its end.
+        assert not made[home].running
     made.run(5 * WORK_NS)
     assert made[home].settled[task].state == "cancelled"
 
