@@ -1,13 +1,15 @@
-"""Holds back the fast-path calls that a restart has interrupted, until their twins can be known.
+"""Holds back the fast-path calls that a restart has interrupted, so that they do not run twice.
 
-The restart broke their clients' connections, so each may have been submitted again elsewhere, and
-may have finished or been cancelled there. Such a call starts no attempt until one of these happens:
+The restart broke their clients' connections, so each may have a *twin*: the same call, submitted
+again at another peer, where it may have finished or been cancelled. An interrupted call therefore
+starts no attempt until one of these things happens:
 
 - Its client submits it here again.
 - Another peer leads its partition. The call moves there, and the import skips it if it has a twin.
-  It would then depend on a single voter, so in that case its client first gets `HOLD_NS` to return.
+  If that peer is the only voter, the call would then depend on it, so the client first gets
+  `HOLD_NS` to return.
 - This peer leads the partition, which has dropped the calls with recorded twins. That is not enough
-  for a single voter with a learner, because the learner has yet to import what it has taken over.
+  for a single voter with a learner, because the learner has yet to hand over its twins.
 - `HOLD_NS` has passed, because acknowledged work has to go on at a peer that is alone.
 """
 
@@ -43,6 +45,7 @@ class InterruptedCalls:
         self._waiting: dict[str, list[Task]] = {}
         """The calls that are not moving yet, by the end of their ids, which names a partition."""
         self._moving: list[Task] = []
+        """The calls that were told to move. Those that are still here go on when the wait ends."""
         self.due = NEVER
 
     def hold(self) -> None:
