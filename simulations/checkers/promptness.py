@@ -13,7 +13,7 @@ import msgspec
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 from protocols.partitions.events import LeadershipEnded
 from protocols.tasks.events import AttemptsFailed, AttemptsStarted, TasksSettled
-from protocols.tasks.messages import ANEW, AWAY, RETURNED, Rejected
+from protocols.tasks.messages import ANEW, AWAY, NOT_HELD, RETURNED, Rejected
 from protocols.tasks.state.task import LOST
 from simulations.observations import JobFinished, PeerStarted, PeerStopped, Sent
 from simulations.peer import SimulatedPeer
@@ -33,7 +33,7 @@ class LossesAreSeenAtOnce:
 
     hears = (
         AttemptsStarted, AttemptsFailed, TasksSettled, JobFinished, PeerStarted, PeerStopped,
-        LeadershipEnded,
+        LeadershipEnded, Rejected,
     )  # fmt: skip
 
     def __init__(self, applies: bool, is_lossy: bool = False) -> None:
@@ -69,6 +69,8 @@ class LossesAreSeenAtOnce:
                 self._out.pop(event.task, None)
             case JobFinished() if event.status == LOST:
                 self._worker_lost(world, peer, event)
+            case Sent(to, Rejected() as rejected) if rejected.reason != NOT_HELD:
+                self._rejected(world.by_id[to], peer, rejected)
             case PeerStarted() if peer.starts > 1:
                 self._started_at[peer] = world.now
             case PeerStopped():
@@ -83,6 +85,12 @@ class LossesAreSeenAtOnce:
             if peer is lost[0]:
                 self._check_delay(world, task)
             del self._lost[task]
+
+    def _rejected(self, leader: SimulatedPeer, peer: SimulatedPeer, rejected: Rejected) -> None:
+        """Forget attempts that a peer refuses to run, because they cannot be lost with it."""
+        for key in rejected.jobs:
+            if self._out.get(key.task) == (leader, peer.peer, key.attempt):
+                del self._out[key.task]
 
     def _check_delay(self, world: World, task: str) -> None:
         leader, since, _ = self._lost[task]

@@ -208,6 +208,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("partitions-pair", 138013516),
     # The only replica is to be wiped while a drained peer has yet to delete its removed ones.
     ("partitions-pair", 138066360),
+    # A peer rejects an attempt and then crashes, while no other peer can run the task.
+    ("workers-lost", 138197002),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (

@@ -27,7 +27,7 @@ from protocols.tasks.events import (
     TasksSettled,
 )
 from protocols.tasks.ids import keyed_id
-from protocols.tasks.messages import JobKey, Outcome, Results, ResultsAck
+from protocols.tasks.messages import JobKey, Outcome, Rejected, Results, ResultsAck
 from protocols.wire import encode
 from simulations.adversaries.latecomer import Latecomer
 from simulations.agents import WRONG, ModelledSkill, answer
@@ -379,6 +379,20 @@ def test_a_loss_that_is_seen_late_is_caught() -> None:
     stage.world.run(SECOND_NS)
     with pytest.raises(Violation, match="losses-seen"):
         stage.tell(AttemptsFailed(stage.two.peer, (("t", 1, "lost", "", True),)))
+
+
+@pytest.mark.parametrize(
+    ("attempt", "reason", "is_lost"),
+    [(2, "no-skill", False), (1, "no-skill", True), (2, "not-held", True)],
+)
+def test_an_attempt_is_lost_with_its_peer_unless_that_refused_to_run_it(attempt, reason, is_lost):
+    stage = Stage(lambda: LossesAreSeenAtOnce(applies=True))
+    stage.tell(AttemptsStarted(stage.two.peer, "", "work", (JobKey("t", 2),)))
+    rejection = Sent(stage.one.peer, Rejected("", (JobKey("t", attempt),), reason))
+    for event in (rejection, PeerStopped("crash")):
+        stage.checker.event(stage.world, stage.two, event)
+    with pytest.raises(Violation, match="losses-seen") if is_lost else nullcontext():
+        stage.finish()
 
 
 @pytest.mark.parametrize("has_ended", [False, True])
