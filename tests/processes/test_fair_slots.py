@@ -84,15 +84,18 @@ def test_the_least_loaded_peers_take_tasks_and_a_busy_one_fewer(lanes: LocalMesh
 
 
 @pytest.mark.slow
-def test_a_peer_that_is_busy_for_somebody_else_is_passed_over_by_single_tasks(
-    lanes: LocalMesh,
-) -> None:
+def test_a_peer_that_is_busy_for_somebody_else_is_passed_over_by_single_tasks(tmp_path) -> None:
     """Its load comes by gossip: this custodian sent nothing there.
 
     It says that it has more to do than any other peer can seem to have, on a machine however
-    busy. Only what an attempt that was lost moves on to is not looked at.
+    busy. The mesh is new, because the cancelled tasks of other tests leave a load behind, which
+    falls when their worker is killed.
     """
-    with lanes.client("peer-1") as client, lanes.client("peer-2") as other:
+    with (
+        local_mesh(tmp_path, 3, [LANES]) as lanes,
+        lanes.client("peer-1") as client,
+        lanes.client("peer-2") as other,
+    ):
 
         def load_seen() -> int:
             rows = lanes.status("peer-1").get("members", ())
@@ -103,8 +106,8 @@ def test_a_peer_that_is_busy_for_somebody_else_is_passed_over_by_single_tasks(
         view = client.options(strategy="least_loaded", deadline=PATIENCE_S)
         tasks = []
         try:
+            until(lambda: load_seen() >= MUCH_MS, "the load is known")
             for _ in range(MANY):
-                until(lambda: load_seen() >= MUCH_MS, "the load is known")
                 tasks.append(view.submit("step", seconds=0.0))
                 tasks[-1].result(PATIENCE_S)
         finally:

@@ -486,9 +486,11 @@ class Worker:
                 returned[job] = None
                 continue
             outcome = fit_to_send(outcome)
-            entry = sums.setdefault(job.hosted, [0, 0])
-            entry[0] += 1
-            entry[1] += outcome.elapsed_us
+            # An attempt that ended with its worker, or never began, has no measured duration.
+            if outcome.elapsed_us or outcome.status == "ok":
+                entry = sums.setdefault(job.hosted, [0, 0])
+                entry[0] += 1
+                entry[1] += outcome.elapsed_us
             self._end(job, outcome)
         if returned:
             self._give_back(returned, RETURNED)

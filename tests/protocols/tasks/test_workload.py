@@ -1,5 +1,7 @@
 """What a peer says of how much it has to do: the time to work it off, told on change and seldom."""
 
+import pytest
+
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import SlotsGranted
 from protocols.tasks import commands, events
@@ -22,10 +24,10 @@ def assign(peer: Peer, *tasks: str) -> None:
     peer.receive(BOSS, Assign("lot", "echo", "1", jobs))
 
 
-def end(peer: Peer, *tasks: str, elapsed_us: int) -> None:
+def end(peer: Peer, *tasks: str, elapsed_us: int, status: str = "ok") -> None:
     for task in tasks:
         peer.running.pop((BOSS, task, 1))
-    outcomes = (Outcome(task, 1, "ok", raw(1), elapsed_us) for task in tasks)
+    outcomes = (Outcome(task, 1, status, raw(1), elapsed_us) for task in tasks)
     peer.command(commands.JobsEnded(tuple((BOSS, outcome) for outcome in outcomes)))
 
 
@@ -56,6 +58,15 @@ def test_a_job_of_a_skill_that_nobody_has_timed_counts_as_a_second() -> None:
     assign(peer, "x")
     made.run(SECOND_NS)
     assert told(peer) == [1000]
+
+
+@pytest.mark.parametrize("status", ["crashed", "cancelled", "timeout", "lost"])
+def test_a_job_that_ends_with_its_worker_does_not_make_the_others_look_short(status) -> None:
+    made, peer = worker(slots=1)
+    assign(peer, *"xyz")
+    end(peer, "x", status=status, elapsed_us=0)
+    made.run(SECOND_NS)
+    assert told(peer) == [2000]
 
 
 def test_however_short_the_jobs_are_who_has_some_is_not_idle() -> None:
