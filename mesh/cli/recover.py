@@ -50,6 +50,7 @@ def recover(
         )
         print("if the folders are older copies, repeat any `mesh revoke` that is newer than them")
     _warn_of_absent([row for row in rows if row["state"] == "recovered"], at)
+    _warn_of_unwritable(rows)
     if separate := _separate(rows):
         say(
             f"the mesh is split: the partitions at {separate} were founded separately, so their "
@@ -72,6 +73,15 @@ def _warn_of_absent(recovered: list[dict[str, Any]], at: Path | None) -> None:
     for name in absent:
         say(f"  mesh revoke {shlex.quote(name)}{dir_words(at) if at else ''}")
     say("for an issuer whose disk was destroyed, not stolen, add --member-only")
+
+
+def _warn_of_unwritable(rows: list[dict[str, Any]]) -> None:
+    for name, why in sorted({each for row in rows for each in row.get("unwritable", {}).items()}):
+        say(
+            f"warning: the recovery could not be recorded in the folder of {name}: {why}. That "
+            "peer may run finished tasks again, so move its partitions.db* files away before it "
+            "starts"
+        )
 
 
 def _losses(rows: list[dict[str, Any]]) -> list[str]:

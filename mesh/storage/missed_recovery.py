@@ -34,14 +34,23 @@ class Recovery(msgspec.Struct, frozen=True):
     generations: dict[int, Generation]
 
 
-def note_recovery(folder: MeshFolder, recovery: Recovery, present: Container[bytes]) -> None:
-    """Leave the file for every local peer that has a store and is not among `present`."""
+def note_recovery(
+    folder: MeshFolder, recovery: Recovery, present: Container[bytes]
+) -> dict[str, str]:
+    """Leave the file for every local peer that has a store and is not among `present`.
+
+    A lost peer's broken disk must not hold up the recovery, so failures are only returned: the
+    name of each such peer, with the reason.
+    """
+    failures = {}
     # Peers that were removed have stores too, and may be taken back.
     for place in map(PeerFolder, sorted((folder.path / PEERS).glob("*/"))):
-        # A lost peer's broken disk must not hold up the recovery.
-        with contextlib.suppress(MeshError, OSError):
+        try:
             if place.store.exists() and load_peer_keys(place.key).peer not in present:
                 write_atomically(place.missed_recovery, msgspec.json.encode(recovery))
+        except (MeshError, OSError) as error:
+            failures[place.path.name] = str(error)
+    return failures
 
 
 def retire_superseded(place: PeerFolder, mesh: bytes, peer: bytes) -> None:

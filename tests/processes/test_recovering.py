@@ -148,6 +148,19 @@ def test_the_learner_of_two_is_promoted_and_the_old_voter_comes_back_as_its_copy
         assert {(row["leader"], len(row["replicas"])) for row in rows} == {(learner, 2)}
 
 
+def test_a_lost_peer_whose_folder_cannot_be_written_is_named(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        until_caught_up(mesh)
+        for name in ("peer-2", "peer-3"):
+            mesh.kill(name)
+        mesh.folder.peer_folder("peer-2").missed_recovery.mkdir()
+        until(lambda: mesh.status("peer-1")["alive"] == 1, "their deaths to be known")
+        ran = mesh.cli("recover")
+        assert ran.row["recovered"] == ALL
+        assert list(ran.row["partitions"][0]["unwritable"]) == ["peer-2"]
+        assert ran.err.count("could not be recorded in the folder of peer-2") == 1
+
+
 def damage_rows(path: Path, partition: int) -> None:
     """Add a row with a wrong checksum to a replica in the store of a stopped peer."""
     with contextlib.closing(StoreReader(path)) as store:

@@ -21,9 +21,9 @@ def folder(tmp_path: Path) -> MeshFolder:
     return folder
 
 
-def recover_at_c(folder: MeshFolder) -> None:
+def recover_at_c(folder: MeshFolder) -> dict[str, str]:
     recovery = Recovery(stored(folder, "c")[0], {0: FIRST_GENERATION, 1: Generation(9, 9)})
-    note_recovery(folder, recovery, {load_peer(folder, "c").keys.peer})
+    return note_recovery(folder, recovery, {load_peer(folder, "c").keys.peer})
 
 
 def running_after_start(folder: MeshFolder, name: str) -> list[int]:
@@ -50,7 +50,7 @@ def test_replicas_of_another_founding_stay(folder: MeshFolder) -> None:
 
 def test_a_broken_folder_does_not_keep_the_others_from_being_told(folder: MeshFolder) -> None:
     folder.peer_folder("a").missed_recovery.mkdir()
-    recover_at_c(folder)
+    assert list(recover_at_c(folder)) == ["a"]
     assert running_after_start(folder, "b") == [0, 2, 3]
 
 

@@ -92,11 +92,14 @@ class Recovering:
             seen = {each.partition: each for each in lost}
             ends = trio.current_time() + RECOVER_S
             noted = None
+            unwritable: dict[str, str] = {}
             while not wanted.dry_run:
                 # This is done after each survey, because the next one may fail.
                 if (recovery := self._recovery()) and recovery != noted:
                     present, noted = set(self._answers), recovery
-                    await trio.to_thread.run_sync(note_recovery, self._folder, recovery, present)
+                    unwritable = await trio.to_thread.run_sync(
+                        note_recovery, self._folder, recovery, present
+                    )
                 due = [each for each in lost if each.best is not None or wanted.allow_empty]
                 if not due or trio.current_time() >= ends:
                     break
@@ -108,6 +111,7 @@ class Recovering:
             still_lost = {each.partition for each in lost}
             return [
                 self._described(each, self._outcome(each, partition in still_lost))
+                | {"unwritable": unwritable}
                 for partition, each in sorted(seen.items())
             ]
 
