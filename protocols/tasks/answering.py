@@ -54,6 +54,10 @@ class Answering:
             redirect = Redirect(message.request, found, keepers=keepers[:KEEPERS_LIMIT])
             self._outbox.send(link, redirect, prompt=is_prompt)
             return
+        is_cancel = isinstance(message, messages.CancelTask)
+        if is_cancel and self._custodian.interrupted.delays_cancel(found, now.monotonic_ns):
+            self._outbox.send(link, Redirect(message.request, PENDING), prompt=True)
+            return
         partitions.confirm(found.partition)
         mark = self._outbox.mark()
         self._carry_out(link, message, found, now)

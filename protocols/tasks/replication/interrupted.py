@@ -11,6 +11,8 @@ starts no attempt until one of these things happens:
 - This peer leads the partition, which has dropped the calls with recorded twins. That is not enough
   for a single voter with a learner, because the learner has yet to hand over its twins.
 - `HOLD_NS` has passed, because acknowledged work has to go on at a peer that is alone.
+
+A cancel waits too, because it would miss the twin, or contradict the twin's result.
 """
 
 from protocols.machine import SECOND_NS
@@ -24,6 +26,8 @@ from protocols.tasks.state.task import UNDECIDED, Task
 
 HOLD_NS = 5 * SECOND_NS
 """How long the calls wait after the start, and after each import that has replaced local calls."""
+CANCEL_LEAD_NS = SECOND_NS // 2
+"""A cancel stops waiting this much earlier than its call, so that the call does not start first."""
 WAITS_FOR = "news of whether its client has submitted it elsewhere"
 
 
@@ -60,6 +64,11 @@ class InterruptedCalls:
         """Wait for longer, because a long backlog arrives in many imports."""
         if self.due != NEVER:
             self.due = now + HOLD_NS
+
+    def delays_cancel(self, task: Task, now: int) -> bool:
+        """Return whether a request to cancel a task has to be sent again later."""
+        is_held = task in self._store.interrupted and task.state in UNDECIDED
+        return is_held and now + CANCEL_LEAD_NS < self.due
 
     def end_step(self, now: int) -> None:
         """Release or move the calls whose turn has come."""

@@ -3,7 +3,8 @@
 import pytest
 
 from protocols.machine import SECOND_NS
-from protocols.tasks.commands import EmptyLocalStore, SendToTask
+from protocols.tasks.commands import CancelTasks, EmptyLocalStore, SendToTask
+from protocols.tasks.events import CancelAnswered
 from protocols.tasks.replication.interrupted import HOLD_NS
 from tests.protocols.members import down
 from tests.protocols.tasks.mesh import echo, raw, spec
@@ -118,6 +119,37 @@ def test_a_cancel_at_the_peer_that_has_just_returned_holds(founders, home, other
     made.run(2 * WORK_NS)
     assert made[other].settled[task].state == "cancelled"
     assert len(ends(made, task)) == 1
+
+
+@pytest.mark.parametrize(("founders", "home", "other"), LOSSES)
+@pytest.mark.parametrize("state", ["cancelled", "done"])
+def test_a_cancel_before_the_peer_has_heard_of_a_leader_is_true(founders, home, other, state):
+    made, given, task = with_call(founders, home)
+    made.crash(home)
+    fail_over(made, given, home, other)
+    if state == "done":
+        made.run(2 * WORK_NS)
+    made.isolate(other)
+    restart(made, home)
+    made.isolate(home)
+    request = made.send(home, CancelTasks, task)
+    made.run(SECOND_NS)
+    made.heal()
+    assert made.answer(home, request, CancelAnswered).state == state
+    made.run(2 * WORK_NS)
+    assert [state for state, _ in ends(made, task)] == [state]
+
+
+@pytest.mark.parametrize(("founders", "home"), [loss[:2] for loss in LOSSES])
+def test_a_cancel_at_a_peer_that_stays_alone_comes_before_the_call_resumes(founders, home):
+    made, _, task = with_call(founders, home)
+    for name in founders:
+        made.crash(name)
+    starts = made.starts(task)
+    restart(made, home)
+    assert made.cancel(home, task).state == "cancelled"
+    made.run(WORK_NS)
+    assert made.starts(task) == starts
 
 
 def test_a_call_whose_client_returns_to_the_learner_does_not_depend_on_the_voter():
