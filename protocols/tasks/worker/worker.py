@@ -486,8 +486,8 @@ class Worker:
                 returned[job] = None
                 continue
             outcome = fit_to_send(outcome)
-            # An attempt that ended with its worker, or never began, has no measured duration.
-            if outcome.elapsed_us or outcome.status == "ok":
+            # An attempt that was cancelled, or ended with its worker, shows no duration.
+            if outcome.status == "ok" or (outcome.elapsed_us and outcome.status != "cancelled"):
                 entry = sums.setdefault(job.hosted, [0, 0])
                 entry[0] += 1
                 entry[1] += outcome.elapsed_us

@@ -60,11 +60,13 @@ def test_a_job_of_a_skill_that_nobody_has_timed_counts_as_a_second() -> None:
     assert told(peer) == [1000]
 
 
-@pytest.mark.parametrize("status", ["crashed", "cancelled", "timeout", "lost"])
-def test_a_job_that_ends_with_its_worker_does_not_make_the_others_look_short(status) -> None:
+@pytest.mark.parametrize(
+    ("status", "us"), [("crashed", 0), ("cancelled", 300), ("timeout", 0), ("lost", 0)]
+)
+def test_a_job_that_is_cut_short_does_not_make_the_others_look_short(status, us) -> None:
     made, peer = worker(slots=1)
     assign(peer, *"xyz")
-    end(peer, "x", status=status, elapsed_us=0)
+    end(peer, "x", status=status, elapsed_us=us)
     made.run(SECOND_NS)
     assert told(peer) == [2000]
 
