@@ -54,10 +54,6 @@ class Answering:
             redirect = Redirect(message.request, found, keepers=keepers[:KEEPERS_LIMIT])
             self._outbox.send(link, redirect, prompt=is_prompt)
             return
-        is_cancel = isinstance(message, messages.CancelTask)
-        if is_cancel and self._custodian.interrupted.delays_cancel(found, now.monotonic_ns):
-            self._outbox.send(link, Redirect(message.request, PENDING), prompt=True)
-            return
         partitions.confirm(found.partition)
         mark = self._outbox.mark()
         self._carry_out(link, message, found, now)
@@ -107,6 +103,9 @@ class Answering:
                         custodian.cancel_task(task, judged(self._keyring, link, message), now)
                     except Malformed as error:
                         self._outbox.blame(link, str(error))
+                        return
+                    if custodian.interrupted.may_have_unseen_twin(task, now.monotonic_ns):
+                        self._outbox.send(link, Redirect(message.request, PENDING))
                         return
                 view = custodian.queries.shown(task, now)
                 self._outbox.send(link, TaskFound(message.request, view))

@@ -351,6 +351,7 @@ class Redirect(Message, frozen=True, array_like=True, tag="tasks.redirect"):
 
     `partition` is the one that has claimed the id; `UNKNOWN` if the partition that was asked has no
     such task; `NOT_HERE` if the peer does not lead it; or `PENDING` if it should be asked again.
+    `PENDING` also answers a cancel that has stopped only one of the possible copies of a call.
     If `task` is set, the requested task is a stand-in for that one.
     """
 

@@ -12,7 +12,8 @@ starts no attempt until one of these things happens:
   for a single voter with a learner, because the learner has yet to hand over its twins.
 - `HOLD_NS` has passed, because acknowledged work has to go on at a peer that is alone.
 
-A cancel waits too, because it would miss the twin, or contradict the twin's result.
+A cancel stops this peer's copy at once. But it is repeated instead of answered until it can reach
+the twin, which may still be running or may have a result.
 """
 
 from protocols.machine import SECOND_NS
@@ -26,8 +27,6 @@ from protocols.tasks.state.task import UNDECIDED, Task
 
 HOLD_NS = 5 * SECOND_NS
 """How long the calls wait after the start, and after each import that has replaced local calls."""
-CANCEL_LEAD_NS = SECOND_NS // 2
-"""A cancel stops waiting this much earlier than its call, so that the call does not start first."""
 WAITS_FOR = "news of whether its client has submitted it elsewhere"
 
 
@@ -65,10 +64,10 @@ class InterruptedCalls:
         if self.due != NEVER:
             self.due = now + HOLD_NS
 
-    def delays_cancel(self, task: Task, now: int) -> bool:
-        """Return whether a request to cancel a task has to be sent again later."""
-        is_held = task in self._store.interrupted and task.state in UNDECIDED
-        return is_held and now + CANCEL_LEAD_NS < self.due
+    def may_have_unseen_twin(self, task: Task, now: int) -> bool:
+        """Return whether a call is held, and no other leader can be asked about it first."""
+        leader = self._leaders.of(self._leaders.partition_of(task.id), now)
+        return task in self._store.interrupted and leader in (b"", self._me)
 
     def end_step(self, now: int) -> None:
         """Release or move the calls whose turn has come."""

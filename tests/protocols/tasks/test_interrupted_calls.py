@@ -141,13 +141,18 @@ def test_a_cancel_before_the_peer_has_heard_of_a_leader_is_true(founders, home, 
 
 
 @pytest.mark.parametrize(("founders", "home"), [loss[:2] for loss in LOSSES])
-def test_a_cancel_at_a_peer_that_stays_alone_comes_before_the_call_resumes(founders, home):
+@pytest.mark.parametrize("is_alone", [False, True])
+def test_a_call_does_not_resume_while_its_cancel_waits(founders, home, is_alone):
     made, _, task = with_call(founders, home)
     for name in founders:
         made.crash(name)
     starts = made.starts(task)
     restart(made, home)
-    assert made.cancel(home, task).state == "cancelled"
+    request = made.send(home, CancelTasks, task)
+    made.run(SECOND_NS)
+    for name in "" if is_alone else founders.replace(home, ""):
+        restart(made, name)
+    assert made.answer(home, request, CancelAnswered).state == "cancelled"
     made.run(WORK_NS)
     assert made.starts(task) == starts
 
