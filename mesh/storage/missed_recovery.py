@@ -19,6 +19,7 @@ from mesh.storage.keys import load_peer_keys
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
 from protocols.errors import ConfigurationError, MeshError
+from protocols.identity import peer_of_text
 from protocols.partitions.layout import Founding, read_founding, read_replicas
 from protocols.partitions.members import Members
 from protocols.partitions.parameters import PartitionParameters
@@ -43,8 +44,12 @@ def note_recovery(
     name of each such peer, with the reason.
     """
     failures = {}
+    # A running peer must not be reported as lost just because its key is unreadable.
+    running = {each.name for each in folder.peers() if peer_of_text(each.id) in present}
     # Peers that were removed have stores too, and may be taken back.
     for place in map(PeerFolder, sorted((folder.path / PEERS).glob("*/"))):
+        if place.path.name in running:
+            continue
         try:
             if place.store.exists() and load_peer_keys(place.key).peer not in present:
                 write_atomically(place.missed_recovery, msgspec.json.encode(recovery))

@@ -54,6 +54,13 @@ def test_a_broken_folder_does_not_keep_the_others_from_being_told(folder: MeshFo
     assert running_after_start(folder, "b") == [0, 2, 3]
 
 
+def test_a_running_peer_with_an_unreadable_key_is_not_reported(folder: MeshFolder) -> None:
+    recovery, present = Recovery(stored(folder, "c")[0], {}), {load_peer(folder, "c").keys.peer}
+    for name in "bc":
+        folder.peer_folder(name).key.write_bytes(b"damaged")
+    assert list(note_recovery(folder, recovery, present)) == ["b"]
+
+
 def test_a_peer_does_not_start_with_a_damaged_file(folder: MeshFolder) -> None:
     folder.peer_folder("a").missed_recovery.write_bytes(b"{")
     with pytest.raises(ConfigurationError, match="mesh recover"):
