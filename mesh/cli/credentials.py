@@ -94,7 +94,7 @@ def revoke(
         raise typer.BadParameter("--member-only needs a PEER")
     folder = open_folder(at)
     entry, told = some_peer(folder, avoid=peer)
-    subject = peer_of_text(id_of(entry, peer)) if peer is not None else b""
+    subject = peer_of_text(id_of(entry, peer, local=folder.peers())) if peer is not None else b""
     issuers = {issuer["id"] for issuer in told["issuers"]} | authorities.issuers_here(folder)
     is_issuer = bool(subject) and text_id(subject) in issuers and not member_only
     if is_issuer or (root_key is not None and not member_only):

@@ -1,6 +1,6 @@
 """Helpers for querying the peers of a mesh folder on this machine."""
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
@@ -99,14 +99,23 @@ def is_live(member: dict[str, Any]) -> bool:
     return member["state"] not in ("dead", "left")
 
 
-def id_of(entry: Any, text: str, prefer: Callable[[dict[str, Any]], bool] | None = None) -> str:
-    """Return the id behind a name or an id. Of several namesakes, `prefer` must pick one."""
+def id_of(
+    entry: Any,
+    text: str,
+    prefer: Callable[[dict[str, Any]], bool] | None = None,
+    local: Sequence[Any] = (),
+) -> str:
+    """Return the id behind a name or an id. Of several namesakes, `prefer` must pick one.
+
+    A name that no member has is looked for among the `local` entries of the mesh folder.
+    """
     from protocols.errors import ConfigurationError
     from protocols.identity import peer_of_text
 
     members = ask_peer(entry, "peers", None)
     found = [row for row in members if text in (row["name"], row["id"])]
     found = list(filter(prefer, found)) or found
+    found = found or [{"id": each.id} for each in local if each.name == text]
     if len(found) == 1:
         return str(found[0]["id"])
     if found:

@@ -161,6 +161,21 @@ def test_a_lost_peer_whose_folder_cannot_be_written_is_named(tmp_path: Path) -> 
         assert ran.err.count("could not be recorded in the folder of peer-2") == 1
 
 
+@pytest.mark.parametrize("is_removed", [False, True])
+def test_a_peer_that_was_lost_in_a_full_restart_can_be_revoked(tmp_path: Path, is_removed) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        tasks, lost = submit_keyed(mesh), mesh.folder.peer("peer-3").id
+        until_caught_up(mesh)
+        mesh.kill_all()
+        shutil.rmtree(mesh.folder.peer_folder("peer-3").path)
+        launcher.start(mesh.folder, ["peer-1", "peer-2"])
+        assert_kept(mesh, tasks)
+        if is_removed:
+            mesh.cli("remove", "peer-3", "--force")
+            assert f"peer-3 ({lost})" in mesh.cli("doctor", expect=FAILED).out
+        assert lost in mesh.cli("revoke", lost if is_removed else "peer-3").out
+
+
 def damage_rows(path: Path, partition: int) -> None:
     """Add a row with a wrong checksum to a replica in the store of a stopped peer."""
     with contextlib.closing(StoreReader(path)) as store:

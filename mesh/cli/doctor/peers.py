@@ -318,10 +318,12 @@ def _alone(peers: list[Seen], missing: dict[str, Missing]) -> Iterator[Finding]:
     unmet = [each for each in missing.values() if each.state == "unmet"]
     if not unmet or elsewhere(peers):
         return
-    names = ", ".join(each.name or each.id[:ID_SHOWN] for each in unmet[:NAMED])
+    names = ", ".join(
+        f"{each.name} ({each.id})" if each.name else each.id for each in unmet[:NAMED]
+    )
     yield Finding(
         "member", "mesh", "problem",
-        f"sees no peers on other hosts, but previously knew {len(unmet)} there: {names}",
+        f"sees no peers outside this folder, but previously knew {len(unmet)}: {names}",
         f"none answers at its last known address: {unmet[0].why or 'no reason is known'}",
         "start them. If their addresses have changed, run `mesh connect HOST:PORT` with an "
         "address that `mesh peers` shows on their host. If a peer is gone for good, run `mesh "
