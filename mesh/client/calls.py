@@ -710,7 +710,8 @@ class Calls(TopicCalls):
             undo steps have run. Its handle's `outcome` waits for that.
 
         Raises:
-            Refused: The task's partition did not answer (``Unavailable``).
+            Refused: The task's partition did not answer (``Unavailable``). The cancel may still
+                take effect, so `outcome_unknown` is set. It is safe to repeat.
         """
         force = typed("force", force, bool)
         answer = self._request(Cancel(request=0, task=task, reason=reason, force=force))

@@ -267,6 +267,9 @@ class Question:
         if self.was_resent and is_write and is_temporary:
             text = f"{error.message}; an earlier try, whose connection broke, may have taken effect"
             error = with_unknown_outcome(error, text)
+        elif isinstance(self.message, Cancel) and error.kind == UNAVAILABLE:
+            text = f"{error.message}; the cancel may have taken effect, and is safe to repeat"
+            error = with_unknown_outcome(error, text)
         self.take(error)
 
 

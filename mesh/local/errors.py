@@ -90,7 +90,8 @@ class Refused(MeshError):
         outcome_unknown: Whether the request may have taken effect. If so, retry it only with the
             same idempotency key. It is true for the kinds in `OUTCOME_UNKNOWN`, and for a message
             or an answer that no leader has confirmed. In that case the kind is ``Unreachable``, or
-            the kind with which a retry was refused.
+            the kind with which a retry was refused. It is also true for a cancel that is refused
+            as ``Unavailable``.
     """
 
     def __init__(

@@ -1,4 +1,4 @@
-"""A message, an answer or a redrive that may have arrived is never reported as a plain refusal."""
+"""A request that may have arrived is never reported as a plain refusal."""
 
 import pickle
 from unittest.mock import Mock
@@ -56,6 +56,19 @@ def test_a_message_that_no_leader_confirms_has_an_unknown_outcome(agent) -> None
         with pytest.raises(Refused) as caught:
             mesh.client.send(run.id, "mail", "late")
         assert (caught.value.kind, caught.value.outcome_unknown) == ("Ended", False)
+
+
+def test_a_cancel_that_no_leader_confirms_has_an_unknown_outcome(agent) -> None:
+    with local_mesh(agent, peers=3) as mesh:
+        run = mesh.client.submit("inbox")
+        until_suspended(mesh, run)
+        mesh.partition(["peer-1"], OTHERS)
+        with pytest.raises(Refused, match="safe to repeat") as caught:
+            run.cancel()
+        assert (caught.value.kind, caught.value.outcome_unknown) == ("Unavailable", True)
+        mesh.heal()
+        mesh.run(10)
+        assert run.cancel() == "cancelled"
 
 
 def test_an_answer_that_no_leader_confirms_has_an_unknown_outcome(agent) -> None:
