@@ -57,7 +57,7 @@ from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool, Slots
-from protocols.tasks.records import AttemptsRecorded
+from protocols.tasks.records import AttemptsRecorded, KeptTask
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.skills import fault_of
@@ -230,6 +230,21 @@ class Attempts:
             if self._catalogue.is_here(peer):
                 self._adopt_given_up(peer)
 
+    def adopt_superfluous(self, copies: Iterable[KeptTask], partition: int) -> None:
+        """Adopt the attempts of imported copies of tasks that have ended here, to stop them.
+
+        Their workers answer with a heartbeat, and `beat` cancels the attempts.
+        """
+        by_peer: dict[bytes, list[JobKey]] = {}
+        for copy in copies:
+            twin = self._store.tasks.get(copy.accepted.task)
+            has_ended = twin is not None and twin.state in SETTLED
+            if has_ended and copy.history and not (last := copy.history[-1]).status:
+                by_peer.setdefault(last.peer, []).append(JobKey(copy.accepted.task, last.number))
+        for peer, keys in by_peer.items():
+            if self._catalogue.is_here(peer):
+                self._send_adoptions_in(self._leaders.terms[partition], peer, keys)
+
     def _adopt_given_up(self, peer: bytes) -> None:
         given_up: list[JobKey] = []
         for key in self._inherited.pop(peer, ()):
@@ -248,10 +263,11 @@ class Attempts:
         for key in attempts:
             by_term.setdefault(self._term_of(self._store.tasks[key.task]), []).append(key)
         for term, keys in by_term.items():
-            for at in range(0, len(keys), BATCH_LIMIT):
-                self._outbox.send(
-                    peer, Adopt(term, tuple(keys[at : at + BATCH_LIMIT])), prompt=True
-                )
+            self._send_adoptions_in(term, peer, keys)
+
+    def _send_adoptions_in(self, term: int, peer: bytes, keys: list[JobKey]) -> None:
+        for at in range(0, len(keys), BATCH_LIMIT):
+            self._outbox.send(peer, Adopt(term, tuple(keys[at : at + BATCH_LIMIT])), prompt=True)
 
     def touch(self, task: Task) -> None:
         """Mark a task's pool for scheduling, because the task waits for a slot again."""

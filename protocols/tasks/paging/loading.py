@@ -168,7 +168,9 @@ class Loader:
                 recovery.restore(each.task, partition)
         recovery.finish()
         self._custodian.questions.imported({each.task.accepted.task for each in tasks})
-        self._pass_on_messages([*dropped, *[each.task for each in left_out]], now)
+        copies = [each.task for each in left_out]
+        self._custodian.attempts.adopt_superfluous(copies, partition)
+        self._pass_on_messages([*dropped, *copies], now)
 
     def _pass_on_messages(self, calls: Iterable[KeptTask], now: Now) -> None:
         """Give the messages of calls that were dropped to their twins, unless those have ended."""

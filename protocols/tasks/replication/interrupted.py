@@ -49,6 +49,8 @@ class InterruptedCalls:
         """The calls that are not moving yet, by the end of their ids, which names a partition."""
         self._moving: list[Task] = []
         """The calls that were told to move. Those that are still here go on when the wait ends."""
+        self._unchecked: set[str] = set()
+        """The ids of the calls that were released before their partition could check them."""
         self.due = NEVER
 
     def hold(self) -> None:
@@ -65,9 +67,11 @@ class InterruptedCalls:
             self.due = now + HOLD_NS
 
     def may_have_unseen_twin(self, task: Task, now: int) -> bool:
-        """Return whether a call is held, and no other leader can be asked about it first."""
+        """Return whether a call has yet to be checked, and no other leader can be asked first."""
         leader = self._leaders.of(self._leaders.partition_of(task.id), now)
-        return task in self._store.interrupted and leader in (b"", self._me)
+        if task in self._store.interrupted:
+            return leader in (b"", self._me)
+        return not leader and task.id in self._unchecked
 
     def end_step(self, now: int) -> None:
         """Release or move the calls whose turn has come."""
@@ -77,17 +81,25 @@ class InterruptedCalls:
             self.due = now + HOLD_NS  # Reading a long journal does not count.
         leaders, is_due = self._leaders, self.due <= now
         if is_due:
-            self._gate.release(self._moving)
+            self._release(self._moving, is_checked=False)
             self._moving = []
         for ending in tuple(self._waiting):
             partition = leaders.partition_of(ending)
-            is_led_elsewhere = leaders.of(partition, now) not in (b"", self._me)
+            leader = leaders.of(partition, now)
+            is_led_elsewhere = leader not in (b"", self._me)
             if is_led_elsewhere and (is_due or not leaders.has_one_voter(partition)):
                 self._move(self._waiting.pop(ending))
             elif is_due or self._knows_all_twins(partition):
-                self._gate.release(self._waiting.pop(ending))
+                self._release(self._waiting.pop(ending), is_checked=bool(leader))
         if is_due:
             self.due = now + HOLD_NS if self._moving else NEVER
+
+    def _release(self, tasks: list[Task], is_checked: bool) -> None:
+        store = self._store
+        for task in () if is_checked else tasks:
+            if task in store.interrupted and store.tasks.get(task.id) is task:
+                self._unchecked.add(task.id)
+        self._gate.release(tasks)
 
     def _move(self, tasks: list[Task]) -> None:
         for task in tasks:

@@ -78,8 +78,7 @@ def test_a_cancel_holds_at_a_peer_that_was_cut_off(home, other):
     made.heal()
     made.run(WORK_NS)
     assert [state for state, _ in ends(made, task)] == ["cancelled"]
-    if home == "a":  # The handler of a learner's copy may run to its end.
-        assert not made[home].running
+    assert not made[home].running
     made.run(5 * WORK_NS)
     assert made[home].settled[task].state == "cancelled"
 
@@ -133,7 +132,8 @@ def test_a_cancel_before_the_peer_has_heard_of_a_leader_is_true(founders, home, 
     restart(made, home)
     made.isolate(home)
     request = made.send(home, CancelTasks, task)
-    made.run(SECOND_NS)
+    # An election may outlast the hold, but the only voter needs none.
+    made.run(SECOND_NS + ((founders, home) != ("ab", "a")) * HOLD_NS)
     made.heal()
     assert made.answer(home, request, CancelAnswered).state == state
     made.run(2 * WORK_NS)
@@ -152,9 +152,41 @@ def test_a_call_does_not_resume_while_its_cancel_waits(founders, home, is_alone)
     made.run(SECOND_NS)
     for name in "" if is_alone else founders.replace(home, ""):
         restart(made, name)
-    assert made.answer(home, request, CancelAnswered).state == "cancelled"
+    has_no_leader = is_alone and (founders, home) != ("ab", "a")
+    assert bool(made.answer(home, request, CancelAnswered).unavailable) == has_no_leader
     made.run(WORK_NS)
+    assert made.look_up(home, task).view.state == "cancelled"
     assert made.starts(task) == starts
+
+
+@pytest.mark.parametrize(("founders", "home", "other"), LOSSES)
+def test_the_handler_of_a_copy_stops_when_its_twin_turns_out_to_be_cancelled(founders, home, other):
+    made = founded(echo(5 * WORK_NS), founders=founders, workers=founders)
+    given = spec(key=made.drawn_key(home))
+    (task,) = made.submit(home, given, is_awaited=True)
+    made.isolate(home)
+    fail_over(made, given, home, other)
+    made.cancel(other, task)
+    made.run(WORK_NS)
+    assert made[home].running
+    made.heal()
+    made.run(WORK_NS)
+    assert not made[home].running
+
+
+def test_the_learners_handler_stops_after_a_cancel_at_the_restarted_voter():
+    made, given, task = with_call("ab", "a")
+    made.run_with(echo(5 * WORK_NS))
+    made.crash("a")
+    fail_over(made, given, "a", "b")
+    made.running(task)
+    made.isolate("b")
+    restart(made, "a")
+    made.cancel("a", task)
+    assert made["b"].running
+    made.heal()
+    made.run(WORK_NS)
+    assert not made["b"].running
 
 
 def test_a_call_whose_client_returns_to_the_learner_does_not_depend_on_the_voter():
