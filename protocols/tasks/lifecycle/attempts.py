@@ -66,7 +66,9 @@ from protocols.tasks.state.schedule import scheduled_wall_ns
 from protocols.tasks.state.steps import is_undo, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
+    CANCELLED,
     CRASHED,
+    DONE,
     FAILED,
     LOST,
     OK,
@@ -233,14 +235,16 @@ class Attempts:
     def adopt_superfluous(self, copies: Iterable[KeptTask], partition: int) -> None:
         """Adopt the attempts of imported copies of tasks that have ended here, to stop them.
 
-        Their workers answer with a heartbeat, and `beat` cancels the attempts.
+        Their workers answer with a heartbeat, and `beat` cancels the attempts. A task that has
+        failed is left out, because its redrive would take their outcomes for its own.
         """
         by_peer: dict[bytes, list[JobKey]] = {}
         for copy in copies:
             twin = self._store.tasks.get(copy.accepted.task)
-            has_ended = twin is not None and twin.state in SETTLED
-            if has_ended and copy.history and not (last := copy.history[-1]).status:
-                by_peer.setdefault(last.peer, []).append(JobKey(copy.accepted.task, last.number))
+            if twin is not None and twin.state in (DONE, CANCELLED):
+                for attempt in copy.history:
+                    if not attempt.status or attempt.status in GIVEN_UP:
+                        by_peer.setdefault(attempt.peer, []).append(JobKey(twin.id, attempt.number))
         for peer, keys in by_peer.items():
             if self._catalogue.is_here(peer):
                 self._send_adoptions_in(self._leaders.terms[partition], peer, keys)

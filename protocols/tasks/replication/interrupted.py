@@ -23,7 +23,7 @@ from protocols.tasks.parameters import NEVER
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.state.task import CANCELLED, UNDECIDED, Task
 
 HOLD_NS = 5 * SECOND_NS
 """How long the calls wait after the start, and after each import that has replaced local calls."""
@@ -50,14 +50,18 @@ class InterruptedCalls:
         self._moving: list[Task] = []
         """The calls that were told to move. Those that are still here go on when the wait ends."""
         self._unchecked: set[str] = set()
-        """The ids of the calls that were released before their partition could check them."""
+        """The ids of the calls that are not held, although their partition has not checked them."""
         self.due = NEVER
 
     def hold(self) -> None:
         """Hold the open calls that were read from the journal, before any of them is queued."""
         for task in () if self._leaders.is_standalone else self._store.tasks.values():
             # A call with a local id is submitted again only at this peer.
-            if task.is_awaited and task.state in UNDECIDED and not local_hint_in(task.id):
+            if not task.is_awaited or local_hint_in(task.id):
+                continue
+            if task.state == CANCELLED:
+                self._unchecked.add(task.id)  # That cancel may never have been confirmed.
+            elif task.state in UNDECIDED:
                 self._store.interrupted[task] = None
                 self._waiting.setdefault(task.id[-HINT_LENGTH:], []).append(task)
 

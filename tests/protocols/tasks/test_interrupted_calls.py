@@ -174,6 +174,30 @@ def test_the_handler_of_a_copy_stops_when_its_twin_turns_out_to_be_cancelled(fou
     assert not made[home].running
 
 
+def test_an_attempt_that_a_copy_had_abandoned_stops_too():
+    made = founded(echo(5 * WORK_NS), founders="ab", workers="a")
+    given = spec(key=made.drawn_key("b"))
+    (task,) = made.submit("b", given, is_awaited=True)
+    made.running(task)
+    made.isolate("b")
+    fail_over(made, given, "b", "a")
+    made.cancel("a", task)
+    made.run(WORK_NS)
+    assert made["a"].running
+    made.heal()
+    made.run(WORK_NS)
+    assert not made["a"].running
+
+
+def test_another_restart_does_not_confirm_a_cancel_that_no_leader_has_seen():
+    made, _, task = with_call("ab", "b")
+    made.crash("a")
+    for _ in range(2):
+        made.crash("b")
+        restart(made, "b")
+        assert made.cancel("b", task).unavailable
+
+
 def test_the_learners_handler_stops_after_a_cancel_at_the_restarted_voter():
     made, given, task = with_call("ab", "a")
     made.run_with(echo(5 * WORK_NS))
