@@ -69,7 +69,7 @@ def test_hosts_that_all_have_moved_say_so_and_one_address_brings_them_together(
     anna, bert = hosts
     with anna.served(), bert.served():
         alone = anna.told_of("member", "problem")
-        assert "knew 1 there: bert" in alone
+        assert "knew 1: bert (" in alone
         assert "mesh connect HOST:PORT" in alone
         met = anna.run("connect", bert.door("bert").removeprefix("tcp://")).row
         assert (met["name"], met["state"]) == ("bert", "alive")
