@@ -36,7 +36,6 @@ LATELY = {
 DEAD_LISTED = 10_000
 REACH_S = 10.0
 NAMED = 5
-ID_SHOWN = 8
 
 
 class Seen(msgspec.Struct):
