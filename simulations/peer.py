@@ -26,7 +26,7 @@ from protocols.identity import Keyring
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.partitions.commands import ProposeCommits, RetireReplicas
 from protocols.partitions.store import Write
-from protocols.tasks.commands import HostSkills
+from protocols.tasks.commands import FreezeLocalStore, HostSkills
 from protocols.voting.commands import AskVoter
 from simulations.adversary import Adversary
 from simulations.agents import Executor, HostedSkill
@@ -164,6 +164,7 @@ class SimulatedPeer:
             return
         self.blobs.keep_only([blob for blob, _, _ in core.blobs.listed()])
         if self.disk.is_store_a_copy:
+            self.submit(FreezeLocalStore())
             self.submit(RetireReplicas())
         self.submit(Announce(self.name, self.door))
         self.sick = ()

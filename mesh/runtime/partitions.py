@@ -23,6 +23,7 @@ from mesh.storage.watchdog import Watchdog
 from protocols.partitions.commands import RetireReplicas, TransferLeaderships
 from protocols.partitions.events import LeadershipEnded
 from protocols.partitions.store import Write, Written
+from protocols.tasks.commands import FreezeLocalStore
 
 HAND_OVER_S = 1.0
 """How long a peer that stops waits for other voters to take over its partitions."""
@@ -63,6 +64,7 @@ class PeerStore:
             self._writes_until_retired = RETIREMENT_WRITES
         self._threads = StoreThreads(self._writer)
         if self._writes_until_retired:
+            driver.submit(FreezeLocalStore())
             driver.submit(RetireReplicas())
 
     def write(self, write: Write) -> None:

@@ -45,7 +45,9 @@ def note_recovery(
     """
     failures = {}
     # A running peer must not be reported as lost just because its key is unreadable.
-    running = {each.name for each in folder.peers() if peer_of_text(each.id) in present}
+    running: set[str] = set()
+    with contextlib.suppress(MeshError, OSError):
+        running = {each.name for each in folder.peers() if peer_of_text(each.id) in present}
     # Peers that were removed have stores too, and may be taken back.
     for place in map(PeerFolder, sorted((folder.path / PEERS).glob("*/"))):
         if place.path.name in running:

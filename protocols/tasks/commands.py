@@ -362,5 +362,13 @@ class EmptyLocalStore(msgspec.Struct, frozen=True):
     """
 
 
+class FreezeLocalStore(msgspec.Struct, frozen=True):
+    """Freeze the open runs of the local store, because the journal may be an older copy.
+
+    They may have moved into their partitions and gone on there, which only an import can find out.
+    This has to be the first command after the journal is read.
+    """
+
+
 class StopStartingJobs(msgspec.Struct, frozen=True):
     """This peer has been revoked. It drains, and gives back the jobs that have not started."""

@@ -1,6 +1,6 @@
 """Sends frozen tasks to the leader of their partition, and imports those that other peers send.
 
-Each partition gets one transfer at a time, with all tasks that are frozen for it. A transfer
+Each partition gets one transfer at a time, with a batch of its frozen runs. A transfer
 travels in chunks, each of which is answered with the number of bytes that the leader has. The
 last answer leaves once the import is committed. A transfer can be repeated: a task that the
 partition already has is left out, with all that is below it. A transfer without tasks is a probe:
@@ -19,7 +19,7 @@ from protocols.tasks.messages import IMPORT_CHUNK_BYTES, ImportChunk, ImportProg
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.records import Frozen, TasksCopiedRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.promotion import Promotion
+from protocols.tasks.replication.promotion import BATCH_BYTES, BATCH_TASKS, Promotion
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED
@@ -96,8 +96,9 @@ class Imports:
         for partition, tasks in waiting.items():
             transfer = self._outgoing.get(partition)
             if transfer is None or (tasks and not transfer.tasks):
-                data = encode(list(tasks.values()))
-                transfer = _Outgoing(self._outbox.next_request(), tuple(tasks), data)
+                batch = _first_batch(tasks)
+                data = encode(list(batch.values()))
+                transfer = _Outgoing(self._outbox.next_request(), tuple(batch), data)
                 self._outgoing[partition] = transfer
                 if tasks:
                     self._store.importing[partition] = None
@@ -197,3 +198,25 @@ class Imports:
     def deadline(self) -> int:
         """Return when `end_step` is wanted."""
         return self._due
+
+
+def _first_batch(tasks: dict[str, Frozen]) -> dict[str, msgspec.Raw]:
+    """Encode whole runs until a batch is full. The tasks keep their order."""
+    relatives: dict[str, list[str]] = {}
+    for task, each in tasks.items():
+        for caller in (each.task.envelope.parent, *[asker for asker, _ in each.task.askers]):
+            if caller in tasks:
+                relatives.setdefault(task, []).append(caller)
+                relatives.setdefault(caller, []).append(task)
+    batch: dict[str, msgspec.Raw] = {}
+    size = 0
+    for first in tasks:
+        if size >= BATCH_BYTES or len(batch) >= BATCH_TASKS:
+            break
+        run = [first]
+        for task in run:
+            if task not in batch:
+                batch[task] = msgspec.Raw(encode(tasks[task]))
+                size += len(batch[task])
+                run += relatives.get(task, ())
+    return {task: batch[task] for task in tasks if task in batch}

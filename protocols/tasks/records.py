@@ -10,6 +10,7 @@ from protocols.tasks.bounds import Account
 from protocols.tasks.messages import NIL, JobKey
 from protocols.tasks.options import Envelope as Envelope
 from protocols.tasks.skills import SkillSpec
+from protocols.wire import CountField
 
 
 class Accepted(msgspec.Struct, frozen=True, array_like=True):
@@ -230,7 +231,7 @@ class LabelsRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.la
 class KeptAttempt(msgspec.Struct, frozen=True, array_like=True):
     """One attempt in a snapshot."""
 
-    number: int
+    number: CountField
     lot: str
     peer: bytes
     started_wall_ns: int

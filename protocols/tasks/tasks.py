@@ -390,6 +390,10 @@ class Tasks:
                 raise Refused(STOPPED, "the attempt that submits it was stopped, or has failed")
         self._submissions.submit(command, now)
 
+    def _on_freeze(self, command: commands.FreezeLocalStore, now: Now) -> None:
+        self._custodian.leave(self._custodian.promotion.freeze_open_runs())
+        self._imports.look_again()
+
     def _on_await(self, command: commands.AwaitTasks, now: Now) -> None:
         self._following.add(command.custodian, command.tasks, b"", now.monotonic_ns)
 
@@ -673,6 +677,7 @@ class Tasks:
         ),
         commands.Drain: lambda self, command, now: self._worker.drain(now),
         commands.EmptyLocalStore: lambda self, command, now: self._custodian.promotion.want_all(),
+        commands.FreezeLocalStore: _on_freeze,
         commands.StopStartingJobs: lambda self, command, now: self._worker.stop_starting(now),
         PartitionRouted: _on_routed,
         PartitionLed: _on_led,

@@ -210,6 +210,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("partitions-pair", 138066360),
     # A peer rejects an attempt and then crashes, while no other peer can run the task.
     ("workers-lost", 138197002),
+    # A journal is put back to a time before its workflow moved into a partition.
+    ("custody", 143001006),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (

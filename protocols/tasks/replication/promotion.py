@@ -14,6 +14,7 @@ sends them to the leader. It also does so if the leadership ends before that com
 A frozen task waits until its import is committed. So work that is in the local store because its
 partition was unreachable stays there until the partition has confirmed an empty import. Knowing
 a leader is not enough: a peer that is cut off needs seconds to notice that, even if it leads.
+The exception is a journal that may be an older copy, whose open runs are frozen at once.
 
 Invariants:
     one-partition: tasks that steps connect are all in one partition, or all local.
@@ -299,12 +300,9 @@ class Promotion:
                     chosen |= group
         if not chosen:
             return []
-        frozen = {t.id: Frozen(kept_of(t, store), self._questions.told_at(t)) for t in chosen}
+        frozen = self._freeze(chosen)
         self.has_moved = True
-        is_led = partition in self._leaders.terms
-        # After a power cut, tasks that their partition has must not run in the local store as well.
-        self._outbox.persist(TasksCopiedRecorded(tuple(frozen)), sync=True)
-        if not is_led:
+        if partition not in self._leaders.terms:
             store.frozen |= frozen
             store.importing[partition] = None
             return list(chosen)
@@ -312,6 +310,23 @@ class Promotion:
             store.replicate(task, partition)
         self._written.setdefault(partition, {}).update(frozen)
         return []
+
+    def freeze_open_runs(self) -> list[Task]:
+        """Freeze all open local runs, and return their tasks, which have to leave the store."""
+        store = self._store
+        chosen: dict[Task, None] = {}
+        for task in () if self._leaders.is_standalone else store.tasks.values():
+            if task.partition == LOCAL and task.state in UNDECIDED and task not in chosen:
+                chosen |= group_of(task, store)
+        if chosen:
+            store.frozen |= self._freeze(chosen)
+        return list(chosen)
+
+    def _freeze(self, tasks: Iterable[Task]) -> dict[str, Frozen]:
+        frozen = {t.id: Frozen(kept_of(t, self._store), self._questions.told_at(t)) for t in tasks}
+        # After a power cut, tasks that their partition has must not run in the local store as well.
+        self._outbox.persist(TasksCopiedRecorded(tuple(frozen)), sync=True)
+        return frozen
 
     def _gives_way(self, group: Iterable[Task], partition: int, now: Now) -> bool:
         """Load the paged-out twin of a local task, which drops its group, and say if it has one."""

@@ -316,13 +316,21 @@ class Mesh:
 
     # Peers.
 
-    def start(self, name: str, *skills: tuple[SkillSpec, int], run: Run | None = None) -> Peer:
+    def start(
+        self,
+        name: str,
+        *skills: tuple[SkillSpec, int],
+        run: Run | None = None,
+        is_copy: bool = False,
+    ) -> Peer:
         peer = self.peers[name]
         peer.boot += 1
         peer.machine = self.machine_of(peer)
         peer.running.clear()
         restored = [RECORD_DECODER.decode(record) for record in peer.records]
         peer.machine.restore(restored, self.clock())
+        if is_copy:
+            peer.command(commands.FreezeLocalStore())
         if skills:
             peer.skills = skills
         if run is not None:

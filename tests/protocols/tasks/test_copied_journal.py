@@ -1,0 +1,67 @@
+"""A peer whose journal may be an older copy lets the partitions decide which of its runs go on."""
+
+import pytest
+
+from protocols.machine import SECOND_NS
+from protocols.tasks import imports
+from protocols.tasks.messages import AWAY, ImportChunk
+from tests.protocols.tasks.attempt import Attempt
+from tests.protocols.tasks.mesh import echo, hanging, raw, spec
+from tests.protocols.tasks.test_local_store import cut_off, imported
+
+WORK_NS = 10 * SECOND_NS
+
+
+def restart_alone(made, journal, is_copy=True):
+    made.isolate("c")
+    made.crash("c")
+    made["c"].records = journal
+    made.start("c", is_copy=is_copy)
+    made.isolate("c")
+    made.run(3 * WORK_NS)
+
+
+@pytest.mark.parametrize("state", ["done", "cancelled"])
+@pytest.mark.parametrize("restarts_again", [False, True])
+def test_a_task_that_has_ended_since_the_copy_was_made_does_not_run_again(state, restarts_again):
+    made = cut_off(echo(WORK_NS))
+    (task,) = made.submit("c", spec(value=3))
+    made.running(task)
+    copy = list(made["c"].records)
+    imported(made, task)
+    if state == "cancelled":
+        made.cancel("b", task)
+    made.run(2 * WORK_NS)
+    restart_alone(made, copy)
+    if restarts_again:
+        restart_alone(made, made["c"].records, is_copy=False)
+    assert made.look_up("c", task).unavailable
+    assert (imported(made, task).state, made.starts(task)) == (state, 1)
+
+
+def test_a_task_that_only_the_copy_has_goes_on_in_its_partition_and_new_work_does_not_wait():
+    made = cut_off(echo(WORK_NS))
+    (old,) = made.submit("c", spec(value=3))
+    restart_alone(made, made["c"].records)
+    (new,) = made.submit("c", spec(value=4))
+    made.run(2 * WORK_NS)
+    assert made["c"].settled[new].value == raw(4)
+    assert old not in made["c"].settled
+    imported(made, old)
+    assert made.result(old) == ("done", 3)
+
+
+@pytest.mark.parametrize("limit", ["BATCH_TASKS", "BATCH_BYTES"])
+def test_a_backlog_is_imported_in_batches_of_whole_runs(monkeypatch, limit):
+    monkeypatch.setattr(imports, limit, 1)
+    made = cut_off(hanging)
+    runs = made.submit("c", spec("flow"), spec("flow"))
+    for run in runs:
+        flow = Attempt(made, run)
+        flow.call("1")
+        flow.end(AWAY, ["1"])
+    children = [made["c"].view(run).children for run in runs]
+    restart_alone(made, made["c"].records)
+    assert [imported(made, run).children for run in runs] == children
+    chunks = {sent[2].data for sent in made.sent if isinstance(sent[2], ImportChunk)}
+    assert max(sum(run.encode() in chunk for run in runs) for chunk in chunks) == 1
