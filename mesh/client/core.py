@@ -273,6 +273,12 @@ class Question:
         self.take(error)
 
 
+class _Stop(Question):
+    """The cancel of an interrupted call. No caller is left to repeat it if the peer is busy."""
+
+    __slots__ = ()
+
+
 class Awaited:
     """Something that is waited for, and has come where a call of this is true.
 
@@ -338,7 +344,7 @@ class ClientCore:
         self._to_attach: deque[ClientTask] = deque()
         self._attaching: dict[int, list[ClientTask]] = {}
         self._batch_hints: deque[str] = deque(maxlen=BATCH_HINTS_LIMIT)
-        self._delayed: list[tuple[float, int, list[ClientTask]]] = []
+        self._delayed: list[tuple[float, int, list[ClientTask] | Question]] = []
         self._refusals = 0
         """How often in a row the peer had no room."""
         self._hung_up = 0
@@ -709,8 +715,12 @@ class ClientCore:
     def resubmit(self, now: float) -> None:
         """Submits again what the peer has refused for a while."""
         while self._delayed and self._delayed[0][0] <= now:
-            _, _, entries = heapq.heappop(self._delayed)
-            entries = [each for each in entries if self._live.get(each.number) is each]
+            _, request, refused = heapq.heappop(self._delayed)
+            if isinstance(refused, Question):
+                if self._asked.pop(request, None) is not None:
+                    self._send_question(refused)
+                continue
+            entries = [each for each in refused if self._live.get(each.number) is each]
             for entry in entries:
                 entry.is_crowded_out = False
             self._submit_alike(entries)
@@ -835,7 +845,11 @@ class ClientCore:
             self._refused_entries(entries, message, error)
             return
         question = self._asked.pop(message.request, None)
-        if question is not None:
+        if isinstance(question, _Stop) and message.kind == BUSY and retry_after is not None:
+            question.request = next(self._requests)
+            self._asked[question.request] = question  # A new connection sends it sooner.
+            heapq.heappush(self._delayed, (self.clock() + retry_after, question.request, question))
+        elif question is not None:
             question.refuse(error)
         elif message.request in self._attaching:
             self._attach_refused(self._attaching.pop(message.request), error)
@@ -1102,7 +1116,7 @@ class ClientCore:
 
     def _stop(self, task: str, reason: str) -> None:
         """Cancel a task without waiting. The next home is asked if this one does not answer."""
-        self._send_question(Question(Cancel(request=0, task=task, reason=reason, gives_up=True)))
+        self._send_question(_Stop(Cancel(request=0, task=task, reason=reason, gives_up=True)))
 
     def _send(self, message: LocalMessage) -> None:
         self._outgoing.append(pack(message))

@@ -351,3 +351,19 @@ def test_the_cancel_of_an_interrupted_call_is_repeated_until_a_peer_answers(is_c
     talk.core.receive(Answer(request=cancel.request, value=encode_value("cancelled")))
     talk.core.connected("anna", "aaa")
     assert not talk.core.has_outgoing
+
+
+@pytest.mark.parametrize("fails_over", [False, True])
+def test_the_cancel_of_an_interrupted_call_is_repeated_once_if_the_peer_was_busy(fails_over):
+    talk = Talk()
+    entry = talk.submit(is_awaited=True)
+    talk.core.receive(Accepted(request=talk.said().request, tasks=["task"]))
+    talk.core.give_up(entry)
+    request = talk.said().request
+    talk.core.receive(RefusedMessage(request=request, kind="Busy", message="", retry_after_ms=100))
+    assert (talk.core.has_outgoing, talk.core.due()) == (False, 0.1)
+    if fails_over:
+        talk.core.connected("ben", "aab")
+    talk.core.resubmit(0.1)
+    assert talk.said().task == "task"
+    assert talk.core.due() is None
