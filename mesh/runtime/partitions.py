@@ -64,6 +64,7 @@ class PeerStore:
             self._writes_until_retired = RETIREMENT_WRITES
         self._threads = StoreThreads(self._writer)
         if self._writes_until_retired:
+            # The driver syncs its record before the second write, which clears `is_copy`.
             driver.submit(FreezeLocalStore())
             driver.submit(RetireReplicas())
 

@@ -140,6 +140,8 @@ class Answering:
         for partition in led if is_miss else ():
             custodian.partitions.confirm(partition)
         importing = tuple(custodian.store.importing)
+        if custodian.store.frozen and not self._leaders.count:
+            importing = tuple(range(messages.PARTITIONS_LIMIT))  # They may belong to any.
         self._outbox.send(link, replace(answer, partitions=led, importing=importing))
 
     def _absent(self, question: str) -> tuple[bytes, ...]:

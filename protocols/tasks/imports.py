@@ -18,6 +18,7 @@ from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.messages import IMPORT_CHUNK_BYTES, ImportChunk, ImportProgress
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.records import Frozen, TasksCopiedRecorded
+from protocols.tasks.replication.interrupted import InterruptedCalls
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import BATCH_BYTES, BATCH_TASKS, Promotion
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -63,6 +64,7 @@ class Imports:
         partitions: LedPartitions,
         promotion: Promotion,
         followers: Followers,
+        interrupted: InterruptedCalls,
         outbox: CustodianOutbox,
         restore: Callable[[int, list[Frozen], list[Frozen], Now], None],
     ) -> None:
@@ -72,6 +74,7 @@ class Imports:
         self._partitions = partitions
         self._promotion = promotion
         self._followers = followers
+        self._interrupted = interrupted
         self._outbox = outbox
         self._restore = restore
         self._outgoing: dict[int, _Outgoing] = {}
@@ -111,7 +114,7 @@ class Imports:
 
     def _send(self, partition: int, transfer: _Outgoing, now: int) -> None:
         transfer.due = now + AGAIN_NS
-        if transfer.leader:
+        if transfer.leader and not self._interrupted.delays_import(partition, transfer.tasks, now):
             data = transfer.data[transfer.offset : transfer.offset + IMPORT_CHUNK_BYTES]
             chunk = ImportChunk(
                 transfer.number, partition, transfer.offset, len(transfer.data), data
@@ -167,6 +170,8 @@ class Imports:
                 self._outbox.blame(link, f"an import that does not decode: {error}")
                 return
             self._partitions.confirm(partition)
+            if any(each.task.accepted.task in self._store.frozen for each in tasks):
+                self._interrupted.frozen_twins_imported(partition, now.monotonic_ns)
             self._restore(partition, *self._split(partition, tasks, now), now)
         self._outbox.send(link, ImportProgress(message.number, partition, len(transfer.data)))
 

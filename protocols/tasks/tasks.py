@@ -128,7 +128,7 @@ class Tasks:
         self._failover = Failover(parameters, leaders, custodian, rows)
         self._imports = Imports(
             leaders, store, custodian.partitions, custodian.promotion, custodian.followers,
-            custodian.outbox, custodian.loader.imported,
+            custodian.interrupted, custodian.outbox, custodian.loader.imported,
         )  # fmt: skip
         self._submissions = ClientSubmissions(
             me, parameters, catalogue, leaders, store, custodian.submissions, following, outbox,
@@ -162,6 +162,8 @@ class Tasks:
                 "UnknownCommand", f"the tasks protocol has no command {type(command).__name__}"
             )
         handler(self, command, now)
+        if not self._stepped_at and type(command) is commands.WaitingSkillsSeen:
+            return ()  # This is part of restoring, and no timer may run before `FreezeLocalStore`.
         if type(command) in FOR_THE_WORKER:
             return self._end_workers_step(now)
         return self._end_step(now)

@@ -12,9 +12,14 @@ starts no attempt until one of these things happens:
   for a single voter with a learner, because the learner has yet to hand over its twins.
 - `HOLD_NS` has passed, because acknowledged work has to go on at a peer that is alone.
 
+A frozen call cannot run here, but its twin could not replace it once it is imported. So a single
+voter also waits for `HOLD_NS` before it imports its own frozen calls, from when it begins to lead.
+
 A cancel stops this peer's copy at once. But it is repeated instead of answered until it can reach
 the twin, which may still be running or may have a result.
 """
+
+from collections.abc import Iterable
 
 from protocols.machine import SECOND_NS
 from protocols.tasks.ids import HINT_LENGTH, local_hint_in
@@ -51,6 +56,8 @@ class InterruptedCalls:
         """The calls that were told to move. Those that are still here go on when the wait ends."""
         self._unchecked: set[str] = set()
         """The ids of the calls that are not held, although their partition has not checked them."""
+        self._own_imports: dict[int, tuple[int, int]] = {}
+        """By partition: a term of this peer, and when it may import its frozen calls in it."""
         self.due = NEVER
 
     def hold(self) -> None:
@@ -69,6 +76,25 @@ class InterruptedCalls:
         """Wait for longer, because a long backlog arrives in many imports."""
         if self.due != NEVER:
             self.due = now + HOLD_NS
+
+    def delays_import(self, partition: int, tasks: Iterable[str], now: int) -> bool:
+        """Return whether frozen tasks have to wait for another peer to hand over their twins."""
+        leaders, term = self._leaders, self._leaders.terms.get(partition)
+        has_more_voters = leaders.replicas(partition) and not leaders.has_one_voter(partition)
+        if term is None or has_more_voters or leaders.known_peers() <= {self._me}:
+            return False
+        frozen = [self._store.frozen[task].task for task in tasks if not local_hint_in(task)]
+        if not any(each.accepted.is_awaited and each.end is None for each in frozen):
+            return False
+        if partition not in self._own_imports or self._own_imports[partition][0] != term:
+            self._own_imports[partition] = (term, now + HOLD_NS)
+        return now < self._own_imports[partition][1]
+
+    def frozen_twins_imported(self, partition: int, now: int) -> None:
+        """Extend the wait of this peer's own import, because more twins may follow."""
+        term, ends = self._own_imports.get(partition, (0, 0))
+        if now < ends:
+            self._own_imports[partition] = (term, now + HOLD_NS)
 
     def may_have_unseen_twin(self, task: Task, now: int) -> bool:
         """Return whether a call has yet to be checked, and no other leader can be asked first."""

@@ -227,7 +227,7 @@ class MeshWithPartitions(MeshWithLog):
     def evacuate(self, name: str) -> None:
         """Begin to move all replicas away from a peer."""
         peer = self[name]
-        self._step_of(peer, PARTITIONS, peer.partitions.submit(Evacuate(peer.id), self.clock()))
+        self.command_partitions(peer, Evacuate(peer.id))
 
     def crash(self, name: str, is_noticed: bool = True) -> None:
         """Cut a peer's power. Its journal keeps everything, its store only what was synced."""
@@ -315,7 +315,7 @@ class MeshWithPartitions(MeshWithLog):
 
     def start(self, name: str, *skills: Any, **fields: Any) -> Peer:
         peer = super().start(name, *skills, **fields)
-        self._step_of(peer, PARTITIONS, peer.partitions.submit(self._member(peer), self.clock()))
+        self.command_partitions(peer, self._member(peer))
         return peer
 
     def _awake(self) -> list[PeerWithStore]:
@@ -341,8 +341,11 @@ class MeshWithPartitions(MeshWithLog):
             return ()
         effects = super().command(peer, command)
         if isinstance(command, MemberUp | MemberDown):
-            self._step_of(peer, PARTITIONS, peer.partitions.submit(command, self.clock()))
+            self.command_partitions(peer, command)
         return effects
+
+    def command_partitions(self, peer: PeerWithStore, command: msgspec.Struct) -> None:
+        self._step_of(peer, PARTITIONS, peer.partitions.submit(command, self.clock()))
 
     def absorb(self, peer: PeerWithStore, effects: tuple[Effect, ...]) -> None:
         self._step_of(peer, TASKS, effects)

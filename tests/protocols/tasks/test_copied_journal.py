@@ -2,11 +2,18 @@
 
 import pytest
 
-from protocols.machine import SECOND_NS
+from mesh.core.records import encode_entries
+from mesh.core.waiting_skills import declaration_written
+from protocols.machine import SECOND_NS, Now
+from protocols.partitions.commands import Recover, RetireReplicas
 from protocols.tasks import imports
+from protocols.tasks.commands import FreezeLocalStore
+from protocols.tasks.events import WaitingDeclared
 from protocols.tasks.messages import AWAY, ImportChunk
+from tests.core.lone_core import LoneCore
 from tests.protocols.tasks.attempt import Attempt
-from tests.protocols.tasks.mesh import echo, hanging, raw, spec
+from tests.protocols.tasks.mesh import echo, hanging, raw, skill, spec
+from tests.protocols.tasks.test_interrupted_calls import fail_over, with_call
 from tests.protocols.tasks.test_local_store import cut_off, imported
 
 WORK_NS = 10 * SECOND_NS
@@ -65,3 +72,43 @@ def test_a_backlog_is_imported_in_batches_of_whole_runs(monkeypatch, limit):
     assert [imported(made, run).children for run in runs] == children
     chunks = {sent[2].data for sent in made.sent if isinstance(sent[2], ImportChunk)}
     assert max(sum(run.encode() in chunk for run in runs) for chunk in chunks) == 1
+
+
+def test_a_list_has_the_frozen_tasks_of_a_peer_that_knows_no_partition_yet():
+    made = cut_off(hanging)
+    tasks = made.submit("c", spec())
+    restart_alone(made, made["c"].records)
+    made.heal()
+    assert [view.task for view in made.listed("b").views] == tasks
+
+
+def test_no_task_expires_while_the_core_restores_the_skills_that_wait_for_workers():
+    made = cut_off(hanging)
+    (task,) = made.submit("c", spec(deadline_ms=20_000))
+    journal = [encode_entries((("tasks", record),)) for record in made["c"].tasks.snapshot()]
+    before = LoneCore(1)
+    before.core.restore([], before.now)
+    before.core.submit(declaration_written(WaitingDeclared("other", skill("other"))), before.now)
+    for record in before.core.take_records():
+        before.core.recorded(record.number)
+    core, later = LoneCore(1).core, Now(SECOND_NS, made.clock().wall_ns + 60 * SECOND_NS)
+    core.restore([*before.core.snapshot(), *journal], later)
+    core.submit(FreezeLocalStore(), later)
+    assert (core.tasks.view(task), core.tasks.importing) == (None, 1)
+
+
+@pytest.mark.parametrize("state", ["done", "cancelled"])
+@pytest.mark.parametrize("recovered_at", "ab")
+def test_a_voter_that_was_moved_does_not_undo_what_its_learner_did(state, recovered_at):
+    made, given, task = with_call("ab", "a")
+    made.crash("a")
+    fail_over(made, given, "a", "b")
+    if state == "cancelled":
+        made.cancel("b", task)
+    made.run(4 * WORK_NS)
+    starts = made.starts(task)
+    made.start("a", is_copy=True)
+    for peer, command in ((made["a"], RetireReplicas()), (made[recovered_at], Recover(0))):
+        made.command_partitions(peer, command)
+        made.run(4 * WORK_NS)
+    assert (made.view(task).state, made.starts(task)) == (state, starts)
