@@ -193,6 +193,7 @@ class PeerCore:
                 raise NotRestored(name, tuple(restored), error) from error
             restored.append(name)
         self.partitions.restore((), now)
+        self.tasks.restore_partition_count(self.partitions.count)
         self._read_waiting_skills()
         self._stop_if_revoked()
         self._end_step(now)

@@ -42,6 +42,7 @@ class Leaders:
         is_standalone: There are no partitions, so this peer keeps all its tasks in its local store
             and answers for them as a leader would.
         count: How many partitions there are, or 0 until this peer has heard of them.
+        stored_count: How many this peer's store said that there are, when the peer started.
         terms: The partitions that this peer leads, with the term that their attempts carry.
     """
 
@@ -53,6 +54,7 @@ class Leaders:
         self._catalogue = catalogue
         self.is_standalone = is_standalone
         self.count = 0
+        self.stored_count = 0
         self.terms: dict[int, int] = {}
         self._routes: dict[int, PartitionRouted] = {}
         self._denied_until: dict[int, int] = {}

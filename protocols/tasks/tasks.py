@@ -236,6 +236,10 @@ class Tasks:
         self._leaders.changed(now.monotonic_ns)
         self._leaders_changed(now)
 
+    def restore_partition_count(self, count: int) -> None:
+        """Note how many partitions there are, so that lists can name those that have no leader."""
+        self._leaders.stored_count = count
+
     def check(self) -> None:
         """Asserts the invariants that the modules of this package state."""
         self._custodian.check()

@@ -71,6 +71,18 @@ def test_a_new_mesh_has_the_wanted_partitions_and_is_safe_from_its_first_task(
         mesh.down()
 
 
+def test_a_peer_that_starts_alone_does_not_take_the_mesh_for_empty(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        submit_keyed(mesh)
+        mesh.cli("down")
+        process = start_serving(mesh, "peer-1", Serving())
+        try:
+            assert "partitions 0-15 did not answer" in mesh.cli("tasks", "--all", expect=4).err
+        finally:
+            process.terminate()
+            process.communicate(timeout=PATIENCE_S)
+
+
 def test_peers_that_are_wiped_one_after_the_other_lose_nothing(tmp_path: Path) -> None:
     with local_mesh(tmp_path, 3) as mesh:
         tasks = submit_keyed(mesh)

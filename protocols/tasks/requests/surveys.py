@@ -216,11 +216,14 @@ class Surveys:
         return not (is_first_look and _question_of(survey.command))
 
     def _is_covered(self, survey: _Survey) -> bool:
-        leaders = self._leaders
-        return leaders.is_standalone or (leaders.count > 0 and not self._missing(survey))
+        return not self._missing(survey)
 
     def _missing(self, survey: _Survey) -> tuple[int, ...]:
-        return tuple([each for each in range(self._leaders.count) if each not in survey.covered])
+        leaders = self._leaders
+        if not (leaders.count or leaders.is_standalone):
+            # No leader has been heard of. Even a peer with an empty store knows of partition 0.
+            return tuple(range(leaders.stored_count or 1))
+        return tuple([each for each in range(leaders.count) if each not in survey.covered])
 
     def _ask_for_more(self, peer: bytes, survey: _Survey, page: AboutAll, now: int) -> None:
         if peer == self._me:
@@ -410,7 +413,7 @@ class Surveys:
     def _why_unsure(self, survey: _Survey) -> str:
         """Return why what was not found may exist all the same, or an empty string."""
         if not self._is_covered(survey):
-            return self._leaders.why_unavailable(next(iter(self._missing(survey)), LOCAL))
+            return self._leaders.why_unavailable(self._missing(survey)[0])
         if silent := ", ".join(map(self._catalogue.name_of, self._silent(survey))):
             return f"{silent} did not answer"
         return UNKNOWN_KEEPER if survey.has_unknown_keeper else ""
