@@ -15,6 +15,8 @@ ANSWER_S = 2.0
 
 Row = dict[str, Any]
 
+ROWS_DIFFER = "the rows of its replicas differ"
+
 
 def ask_partitions(
     sockets: Iterable[Path], wait_s: float = WAIT_S, compare_s: float = 0.0

@@ -8,7 +8,7 @@ from pathlib import Path
 from mesh.cli.doctor.finding import Finding
 from mesh.cli.stories import disks
 from mesh.local.errors import counted
-from mesh.local.replication import Row, ask_partitions, named
+from mesh.local.replication import ROWS_DIFFER, Row, ask_partitions, named
 
 WAIT_S = 5.0
 """Long enough for an election, so that a failover is not reported as a lost majority."""
@@ -84,14 +84,16 @@ def _leaders(rows: list[Row]) -> Iterator[Finding]:
         "no leader with a majority" + (f"; no answer from {', '.join(away)}" if away else ""),
         "their tasks wait, and requests for them are refused as Unavailable",
         f"start or reconnect {', '.join(away) or 'the peers that hold their replicas'} (`mesh up`, "
-        "or `mesh serve` on another host). Only if those disks are lost for good: `mesh recover`",
+        "or `mesh serve` on another host). Only if those disks are lost for good, or if their "
+        "folders were copied or moved and all peers run: `mesh recover`",
     )  # fmt: skip
 
 
 def _copies(rows: list[Row], down: Sequence[str]) -> Iterator[Finding]:
     groups: dict[tuple[int, str], list[Row]] = {}
     for row in rows:
-        if row["leader"] and not row["healthy"] and (row["silent"] or not damaged([row])):
+        has_own_finding = damaged([row]) or row.get("why") == ROWS_DIFFER
+        if row["leader"] and not row["healthy"] and (row["silent"] or not has_own_finding):
             groups.setdefault((row["copies"], row["why"]), []).append(row)
     for (copies, why), group in groups.items():
         away = ", ".join(sorted({name for row in group for name in row["silent"]}))
@@ -170,7 +172,10 @@ def _checksums(rows: list[Row], were_compared: bool) -> Iterator[Finding]:
             (differing.setdefault(odd, []) if is_clear else undecided).append(row)
         elif len(checksums) + len(damaged([row])) < row["copies"]:
             unfinished.append(row)
-    why = "a disk or the code is at fault, and a failover could change what tasks have recorded"
+    why = (
+        "a disk or the code is at fault, and a failover could change what tasks have recorded. "
+        "Repair this before you restart or move another peer, which could spread the wrong rows"
+    )
     for odd, group in differing.items():
         yield Finding(
             "checksums", _named(group), "problem",

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Collection
 from typing import Any
 
+from mesh.local.replication import ROWS_DIFFER
 from protocols.identity import text_id
 from protocols.partitions.checksum import DAMAGED
 from protocols.partitions.reports import ReplicaReport, Report
@@ -96,6 +97,8 @@ def partition_row(
     why = _trouble(needed, silent, behind)
     if not why and row["damaged"]:
         why = f"damaged at {', '.join(row['damaged'])}"
+    if not why and len(set((row["checksums"] or {}).values())) > 1:
+        why = ROWS_DIFFER
     if not why and (len(route.voters) < voters_wanted or len(by_peer) < min(2, len(alive))):
         why = "it has fewer replicas than the mesh could give it"
     return row | {

@@ -136,6 +136,7 @@ def test_a_repeated_request_compares_once_and_doctor_names_the_odd_replica():
     (finding,) = [each for each in findings([compare()], True) if each.level != "ok"]
     assert (finding.check, finding.level) == ("checksums", "problem")
     assert f"`mesh down {odd}`" in finding.remedy
+    assert not row_at(cluster, asking, cluster.route(), "abc")["healthy"]
 
 
 def test_doctor_says_when_the_replicas_could_not_be_compared():
