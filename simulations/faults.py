@@ -2,7 +2,8 @@
 
 Faults stay within what the guarantees cover. One that destroys a disk or revokes a peer waits until
 every partition can bear it, which is decided from what the disks hold. It also never overlaps with
-an evacuation, which may leave a partition with fewer voters.
+an evacuation, which may leave a partition with fewer voters, and never destroys the only copy of a
+revocation.
 """
 
 import random
@@ -344,13 +345,21 @@ class Injector:
     # Lost disks.
 
     def _may_lose(self, world: World, fault: Fault, peer: SimulatedPeer) -> bool:
-        """Return whether the partitions can bear the loss of a peer's disk, or else postpone it."""
+        """Return whether the mesh can bear the loss of a peer's disk, or else postpone it."""
         if peer not in world.members:
             return False
         sound = [each for each in world.members if not each.disk.is_rotten]
         is_calm = self.is_done and world.now >= self._no_loss_until
-        if is_calm and all(
-            each.can_bear((peer.peer,)) for each in partitions_on(sound, world.layout.count)
+        has_last_copy = any(
+            [each for each in sound if each.disk.has(revocation)] == [peer]
+            for revocation in world.revoked.values()
+        )
+        if (
+            is_calm
+            and not has_last_copy
+            and all(
+                each.can_bear((peer.peer,)) for each in partitions_on(sound, world.layout.count)
+            )
         ):
             self._no_evacuation_until = max(self._no_evacuation_until, world.now + apart_ns(world))
             return True

@@ -159,7 +159,8 @@ class World:
         """What was submitted under each request number, by clients and by handlers."""
         self.detached: set[int] = set()
         """The requests whose clients did not want to be told how their tasks end."""
-        self.revoked: dict[bytes, None] = {}
+        self.revoked: dict[bytes, bytes] = {}
+        """The revoked peers, each with the signature of its revocation."""
         """The peers that were revoked."""
         self.bundle = b""
         """What proves who the electors are today, where there are any."""
@@ -457,10 +458,10 @@ class World:
     def revoke(self, where: SimulatedPeer, peer: SimulatedPeer) -> bool:
         """The root revokes a peer, at one of the others; False where that one did not take it."""
         wall_s = where.clock().wall_ns // SECOND_NS
-        said = Revocation(peer.peer, 0, "it was to be expected", wall_s)
-        if where.submit(Proclaim(seal(self._root, said))) is not None:
+        sealed = seal(self._root, Revocation(peer.peer, 0, "it was to be expected", wall_s))
+        if where.submit(Proclaim(sealed)) is not None:
             return False
-        self.revoked[peer.peer] = None
+        self.revoked[peer.peer] = sealed.signature
         return True
 
     def stranger(self, seed: bytes) -> Keyring:

@@ -212,6 +212,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("workers-lost", 138197002),
     # A journal is put back to a time before its workflow moved into a partition.
     ("custody", 143001006),
+    # A disk is to be wiped while it has the only copy of a revocation.
+    ("actors", 146019001),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
