@@ -829,15 +829,16 @@ class Calls(TopicCalls):
             handle.give_up()  # it has a key, so it goes on; and this client never submits it again
         return schedule_row(task)
 
-    def schedules(self) -> list[dict[str, Any]]:
+    def schedules(self) -> MeshList:
         """Returns a dict for each cron schedule in the mesh, sorted by name.
 
         Its keys include ``name``, ``next`` (when the schedule fires next, in seconds since 1970)
-        and ``fired`` (how often it has fired).
+        and ``fired`` (how often it has fired). The list's attribute `unanswered` names the peers
+        and partitions whose schedules are missing.
         """
         told = self._all_schedules()
         rows = [schedule_row(task) for task in told["tasks"] if task["schedule"]]
-        return sorted(rows, key=lambda row: row["name"])
+        return MeshList(sorted(rows, key=lambda row: row["name"]), unheard(told))
 
     def unschedule(self, name: str) -> None:
         """Removes a schedule. Tasks that it has already submitted keep running.

@@ -78,6 +78,8 @@ def test_a_peer_that_starts_alone_does_not_take_the_mesh_for_empty(tmp_path: Pat
         process = start_serving(mesh, "peer-1", Serving())
         try:
             assert "partitions 0-15 did not answer" in mesh.cli("tasks", "--all", expect=4).err
+            with mesh.client() as client:
+                assert client.schedules().unanswered == ["partitions 0-15"]
         finally:
             process.terminate()
             process.communicate(timeout=PATIENCE_S)

@@ -57,7 +57,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Some partitions lack an up-to-date replica."
-          description: "Run `mesh partitions`, and stop no further peer."
+          description: "Run `mesh doctor`, and stop no further peer unless it says so."
 
       - alert: MeshReplicaLagging
         expr: max by (job, peer) (mesh_replica_lag_entries) > 1000

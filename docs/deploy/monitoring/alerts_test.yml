@@ -100,7 +100,7 @@ tests:
           - exp_labels: {job: mesh, severity: warning}
             exp_annotations:
               summary: "Some partitions lack an up-to-date replica."
-              description: "Run `mesh partitions`, and stop no further peer."
+              description: "Run `mesh doctor`, and stop no further peer unless it says so."
 
   - interval: 1m
     input_series:

@@ -154,7 +154,7 @@ class Surveys:
         if _may_match(command):
             self._look_at(survey, now.monotonic_ns)
         else:
-            survey.covered.update(range(self._leaders.count))
+            survey.covered.update(self._missing(survey))
             self._end(survey)
 
     def _renumber(self, survey: _Survey) -> None:
@@ -216,14 +216,13 @@ class Surveys:
         return not (is_first_look and _question_of(survey.command))
 
     def _is_covered(self, survey: _Survey) -> bool:
-        return not self._missing(survey)
+        leaders = self._leaders
+        return leaders.is_standalone or (leaders.count > 0 and not self._missing(survey))
 
     def _missing(self, survey: _Survey) -> tuple[int, ...]:
         leaders = self._leaders
-        if not (leaders.count or leaders.is_standalone):
-            # No leader has been heard of. Even a peer with an empty store knows of partition 0.
-            return tuple(range(leaders.stored_count or 1))
-        return tuple([each for each in range(leaders.count) if each not in survey.covered])
+        count = 0 if leaders.is_standalone else leaders.count or leaders.stored_count or 1
+        return tuple([each for each in range(count) if each not in survey.covered])
 
     def _ask_for_more(self, peer: bytes, survey: _Survey, page: AboutAll, now: int) -> None:
         if peer == self._me:
@@ -319,7 +318,7 @@ class Surveys:
                     survey.questions[view.id] = view
         if wanted and survey.questions:
             survey.waiting.clear()
-            survey.covered.update(range(self._leaders.count))
+            survey.covered.update(self._missing(survey))
             self._end(survey)
         else:
             self._answered(link, survey, message, now)
@@ -413,7 +412,7 @@ class Surveys:
     def _why_unsure(self, survey: _Survey) -> str:
         """Return why what was not found may exist all the same, or an empty string."""
         if not self._is_covered(survey):
-            return self._leaders.why_unavailable(self._missing(survey)[0])
+            return self._leaders.why_unavailable(next(iter(self._missing(survey)), LOCAL))
         if silent := ", ".join(map(self._catalogue.name_of, self._silent(survey))):
             return f"{silent} did not answer"
         return UNKNOWN_KEEPER if survey.has_unknown_keeper else ""

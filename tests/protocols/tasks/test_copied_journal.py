@@ -78,6 +78,8 @@ def test_a_list_has_the_frozen_tasks_of_a_peer_that_knows_no_partition_yet():
     made = cut_off(hanging)
     tasks = made.submit("c", spec())
     restart_alone(made, made["c"].records)
+    assert made.listed("c").unavailable == (0,)
+    assert made.listed("c", states=("no such state",)).unavailable == ()
     made.heal()
     assert [view.task for view in made.listed("b").views] == tasks
 
