@@ -15,6 +15,7 @@ from mesh.storage.watchdog import Watchdog
 from protocols.errors import StorageCorrupt
 from protocols.partitions.commands import RetireReplicas
 from protocols.partitions.store import Written
+from protocols.tasks.commands import FreezeLocalStore
 from tests.runtime.transport_rig import MemoryJournal, NotingCore
 from tests.storage.opened_store import MESH, PATIENCE_S, PEER, put
 
@@ -47,7 +48,7 @@ async def is_retired_in_a_life_of(path: Path, writes: int) -> bool:
     driver = NotingDriver()
     with opened(path) as store, trio.fail_after(PATIENCE_S):
         store.begin(driver)
-        is_retired = driver.commands == [RetireReplicas()]
+        is_retired = driver.commands == [FreezeLocalStore(), RetireReplicas()]
         async with trio.open_nursery() as nursery:
             nursery.start_soon(store.run, driver)
             for _ in range(writes):
