@@ -150,8 +150,6 @@ class Forwarded:
                     if planned.spec.key and planned.spec.id:  # Only turns have ids beside keys.
                         raise disagreement(planned.spec)
         self._leaders.require_space(message.partition for group in groups if group.is_new_work)
-        if message.is_dry_run:
-            return SubmitAnswer(message.request, 1)
         # A peer that is draining keeps nothing to itself.
         is_fast = message.is_awaited and self._may_submit("")
         is_fast = is_fast and not any(group.envelope.is_workflow for group in groups)
@@ -160,6 +158,11 @@ class Forwarded:
             planned.task for group in groups for planned in group.tasks
         )
         partition = LOCAL if is_fast else message.partition
+        if message.is_dry_run:
+            # Tasks in the log of a leader without a majority are in doubt until it has one again.
+            if not self._leaders.was_confirmed(partition, now.monotonic_ns):
+                self._partitions.confirm(partition)
+            return SubmitAnswer(message.request, 1)
         ids = self._submissions.accept(
             replace(command, is_awaited=is_fast), groups, partition, link, now
         )

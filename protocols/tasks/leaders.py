@@ -30,7 +30,7 @@ from protocols.tasks.space import no_space
 DENIED_NS = 5 * SECOND_NS
 """For this long a leader is not asked again after it has denied that it leads, or was silent."""
 HEARD_NS = SECOND_NS // 4
-"""A leader that has answered within this time is taken to be reachable without a probe."""
+"""For this long a leader's answer, or its majority's confirmation, makes a probe unnecessary."""
 TERM_BITS = 24
 """A recovery starts a new generation, whose terms rank above all terms of earlier ones."""
 
@@ -59,6 +59,8 @@ class Leaders:
         self._routes: dict[int, PartitionRouted] = {}
         self._denied_until: dict[int, int] = {}
         self._heard_at: dict[bytes, int] = {}
+        self._confirmed_at: dict[tuple[bytes, ...], int] = {}
+        """When a leader was last known to reach its majority, by `_group`."""
         self._changed_at = 0
         self._scarce: dict[bytes, SpaceReported] = {}
         """The peers that are short of disk space, or full."""
@@ -105,6 +107,12 @@ class Leaders:
             self._heard_at.clear()
         self._heard_at[peer] = now
         self._denied_until.pop(partition, None)
+
+    def confirmed(self, leader: bytes, partition: int, now: int) -> None:
+        """Note that a majority of a partition's voters has just confirmed its leader."""
+        if len(self._confirmed_at) >= MEMBERS_LIMIT:
+            self._confirmed_at.clear()
+        self._confirmed_at[self._group(leader, partition)] = now
 
     def forget_peer(self, peer: bytes) -> None:
         """Drop what is known about a peer that gossip has forgotten."""
@@ -284,6 +292,20 @@ class Leaders:
     def was_heard(self, peer: bytes, now: int) -> bool:
         """Return whether a leader has answered so recently that it needs no probe."""
         return peer == self._me or now < self._heard_at.get(peer, -HEARD_NS) + HEARD_NS
+
+    def was_confirmed(self, partition: int, now: int) -> bool:
+        """Return whether a partition's leader is known to have reached its majority just now."""
+        if partition == LOCAL:
+            return True
+        leader = self.of(partition, now)
+        if self.has_one_voter(partition):
+            return self.was_heard(leader, now)
+        return now < self._confirmed_at.get(self._group(leader, partition), -HEARD_NS) + HEARD_NS
+
+    def _group(self, leader: bytes, partition: int) -> tuple[bytes, ...]:
+        """Return the leader and the voters. Partitions that share them are cut off together."""
+        route = self._routes.get(partition)
+        return (leader,) if route is None else (leader, *sorted(route.voters))
 
     def are_all_reachable(self, now: int) -> bool:
         """Return whether every partition has a leader that can be asked."""

@@ -559,6 +559,7 @@ class Tasks:
         self._custodian.outbox.committed(
             command.partition, command.number, command.copies, now.monotonic_ns
         )
+        self._leaders.confirmed(self._me, command.partition, now.monotonic_ns)
         self._custodian.promotion.committed(command.partition)
         self._custodian.settlements.committed(command.partition)
         if (led := self._custodian.partitions.by_number.get(command.partition)) is not None:

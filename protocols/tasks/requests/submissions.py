@@ -5,12 +5,15 @@ reachable, is then accepted in the local store. Everything else is split by part
 the leaders, again and again until they answer, which is safe because the ids are fixed beforehand.
 
 A refusal must mean that nothing has happened. So a submission of several parts, or for a leader
-that has not been heard lately, starts with a dry run. If a real part is refused all the same,
-nothing more is sent, and the answers to the other parts are awaited. If a real one has gone
-unanswered, or one part has been accepted, the only refusal is `Unconfirmed`, which names the tasks
-that no leader can have accepted. A client that repeats a submission is in doubt already, and has
-to learn which task is refused. So it gets the plain refusal whenever no other part of this
-submission can have been accepted.
+that has not been heard lately, starts with a dry run. Work without a caller's key can go on in the
+local store only after such a refusal. So unless it takes the fast path, its leader must also have
+been confirmed by a majority lately, even if that leader is this peer.
+
+If a real part is refused all the same, nothing more is sent, and the answers to the other parts are
+awaited. If a real one has gone unanswered, or one part has been accepted, the only refusal is
+`Unconfirmed`, which names the tasks that no leader can have accepted. A client that repeats a
+submission is in doubt already, and has to learn which task is refused. So it gets the plain refusal
+whenever no other part of this submission can have been accepted.
 
 Invariants:
     answered-once: a submission is answered once, and then nothing of it is left here.
@@ -249,7 +252,10 @@ class ClientSubmissions:
         order.ids = [s.id or keyed_id(s.space, s.key) for s in order.specs]
         order.is_fast = is_fast and self._following.has_room_for(order.size)
         order.parts = self._split(order, range(len(specs)), {})
-        is_heard = self._leaders.was_heard(self._leader_of(order.parts[0], mono), mono)
+        if order.is_fast or order.has_callers_keys:
+            is_heard = self._leaders.was_heard(self._leader_of(order.parts[0], mono), mono)
+        else:
+            is_heard = self._leaders.was_confirmed(order.parts[0].partition, mono)
         # A paused voter would read a real message later, and record a call that was taken over.
         may_take_over = order.is_fast and self._leaders.has_one_voter(order.parts[0].partition)
         needs_probe = not is_heard and (may_take_over or not command.again)
@@ -427,6 +433,9 @@ class ClientSubmissions:
             return
         (order, part), mono = found, now.monotonic_ns
         self._leaders.heard(link, part.partition, mono)
+        # The fast path needs no majority, and this peer learns of its own one from its commits.
+        if is_accepted and not order.is_fast and link != self._me:
+            self._leaders.confirmed(link, part.partition, mono)
         if message.refusal:
             self._refused(order, part, message, mono)
             return
