@@ -26,6 +26,7 @@ class Evacuation(msgspec.Struct):
     """What to do when a peer has been evacuated, and the process that was asked to do it."""
 
     then: Callable[[], None]
+    is_own: bool = False
     asked: PeerCore | None = None
 
 
@@ -41,9 +42,11 @@ class Evacuations:
     def __init__(self) -> None:
         self.under_way: dict[SimulatedPeer, Evacuation] = {}
 
-    def start(self, world: World, leaving: SimulatedPeer, then: Callable[[], None]) -> None:
-        """Have a peer evacuated, and call `then` afterwards."""
-        evacuation = self.under_way[leaving] = Evacuation(then)
+    def start(
+        self, world: World, leaving: SimulatedPeer, then: Callable[[], None], is_own: bool = False
+    ) -> None:
+        """Have a peer evacuated, with `is_own` by itself, and call `then` afterwards."""
+        evacuation = self.under_way[leaving] = Evacuation(then, is_own)
         self._ask(world, leaving, evacuation, random.Random(f"{world.seed} {leaving.name}"))
 
     def _ask(
@@ -53,6 +56,8 @@ class Evacuations:
             return
         world.after(RETRY_NS, partial(self._ask, world, leaving, evacuation, rng))
         running = [peer for peer in world.holders if peer.is_running]
+        if evacuation.is_own and leaving in world.holders:
+            running = [peer for peer in running if peer is leaving]
         is_asked = evacuation.asked and any(peer.core is evacuation.asked for peer in world.holders)
         if running and not is_asked:
             peer = rng.choice(running)

@@ -271,8 +271,13 @@ class Injector:
             self._leaving[peer] = None
             self._evacuate(world, fault, peer)
 
-    def _evacuate(self, world: World, fault: Leave, peer: SimulatedPeer) -> None:
-        self.evacuations.start(world, peer, lambda: self._drain(world, fault, peer, peer.core))
+    def _evacuate(
+        self, world: World, fault: Leave, peer: SimulatedPeer, is_own: bool = False
+    ) -> None:
+        def drain() -> None:
+            self._drain(world, fault, peer, peer.core if is_own else None)
+
+        self.evacuations.start(world, peer, drain, is_own)
 
     def _stop_in_order(self, world: World, fault: Leave, peer: SimulatedPeer) -> None:
         core = peer.core
@@ -295,14 +300,14 @@ class Injector:
     ) -> None:
         """Wait until an evacuated peer has moved the tasks of its local store away.
 
-        `evacuated` is its process at the end of the evacuation. Like a real peer, it does not
-        leave while a route lists it, or with replicas that it has had since a restart.
+        `evacuated` is its process if that has evacuated itself. Like a real peer, it does not
+        leave while a route lists it, or with replicas unless this process has evacuated itself.
         """
         core = peer.core
         if core is not None and peer.is_running:
             holds_replicas = core is not evacuated and bool(core.partitions.status())
             if holds_replicas or core.partitions.is_listed(peer.peer):
-                self._evacuate(world, fault, peer)
+                self._evacuate(world, fault, peer, is_own=True)
                 return
             peer.submit(Drain())
             if peer.core is core and not core.tasks.undecided:

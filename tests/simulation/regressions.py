@@ -214,6 +214,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("custody", 143001006),
     # A disk is to be wiped while it has the only copy of a revocation.
     ("actors", 146019001),
+    # A peer is evacuated while it seems to be down, and offers replicas just before it leaves.
+    ("partitions-pair", 148110737),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
