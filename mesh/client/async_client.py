@@ -70,6 +70,7 @@ class AsyncClient(AsyncCalls):
     async def aclose(self) -> None:
         """Closes the connection. Tasks that were already accepted keep running.
 
-        Any task of the client's event loop may call this.
+        It first waits up to two seconds for the cancels of interrupted calls, and logs a warning
+        if a peer has not confirmed them by then. Any task of the client's event loop may call this.
         """
         await self._transport.close()

@@ -30,6 +30,8 @@ from mesh.local.messages import Welcome
 
 PAUSE_MOST_S = 1.0
 """Between two looks for a peer, once nobody has answered for `FAIL_OVER_S`."""
+CANCELS_PAUSE_S = 0.005
+"""How often closing checks whether the pending cancels have been answered."""
 NOT_OPEN = (
     "this AsyncClient is not connected: use it as `async with AsyncClient() as client`, or "
     "`await client.connect()` first"
@@ -120,7 +122,9 @@ class AsyncTransport:
         self.begin()
 
     async def close(self) -> None:
-        """Ends the connection; any task of its loop may. Whoever waits is told.
+        """Waits briefly for pending cancels, and ends the connection. Whoever waits is told.
+
+        Any task of its loop may call this.
 
         Raises:
             RuntimeError: it is open in another event loop.
@@ -130,12 +134,23 @@ class AsyncTransport:
             return
         if self._loop is not _running_loop():
             raise RuntimeError(ELSEWHERE)
-        other, self._elsewhere = self._elsewhere, None
-        if other is not None:
-            await other.close()
-        self._scope.cancel()
+        await self._close(time.monotonic() + limits.CANCELS_S)
+
+    async def _close(self, until: float) -> None:
+        scope, ended = self._scope, self._ended
+        # The caller is often being cancelled, which is what has interrupted its call.
         with anyio.CancelScope(shield=True):
-            await self._ended.wait()
+            try:
+                while self._core.pending_cancels() and time.monotonic() < until:  # noqa: ASYNC110 - nobody rings for it
+                    await anyio.sleep(CANCELS_PAUSE_S)
+            finally:
+                limits.warn_of_pending_cancels(self._core)
+                self._core.abandon_cancels()
+                scope.cancel()
+                other, self._elsewhere = self._elsewhere, None
+                if other is not None:
+                    await other._close(until)  # noqa: SLF001 - it is of this class
+            await ended.wait()
 
     def usable(self) -> "AsyncTransport":
         """This one, where whoever asks may wait here.

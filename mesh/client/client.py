@@ -68,5 +68,9 @@ class Client(Calls):
         self.close()
 
     def close(self) -> None:
-        """Closes the connection. Tasks that were already accepted keep running."""
+        """Closes the connection. Tasks that were already accepted keep running.
+
+        It first waits up to two seconds for the cancels of interrupted calls, and logs a warning
+        if a peer has not confirmed them by then.
+        """
         self._transport.close()

@@ -390,6 +390,23 @@ class ClientCore:
         """Whether a question has no answer."""
         return bool(self._asked)
 
+    def pending_cancels(self) -> list[str]:
+        """Describes the tasks of interrupted calls whose cancels no peer has answered.
+
+        That includes those whose cancels cannot be sent until the peer has said their ids.
+        """
+        # The tables are copied first, because another thread may be changing them.
+        asked, submitted = list(self._asked.values()), list(self._submitted.values())
+        sent = [f"task {each.message.task}" for each in asked if isinstance(each, _Stop)]
+        keys = [entry.key for entries in submitted for entry in entries if entry.is_unwanted]
+        return sent + [f"the task with the key {key!r}" for key in keys]
+
+    def abandon_cancels(self) -> None:
+        """Stops trying to deliver the pending cancels."""
+        self._asked = {n: each for n, each in self._asked.items() if not isinstance(each, _Stop)}
+        for entry in itertools.chain.from_iterable(self._submitted.values()):
+            entry.is_unwanted = False
+
     # What is wanted.
 
     def order(

@@ -9,9 +9,13 @@ Where it comes while bytes are read or written, the connection is given up, and 
 connects to the same peer, for which the same keys are the same tasks. A handler that uses the
 client that it has interrupted has a connection of its own for that (`usable`).
 
+**Closing.** The cancel of an interrupted call is only repeated while somebody reads. So closing,
+and the end of a program that has not closed its client, wait up to `CANCELS_S` for the answer.
+
 **Forks.** A child forgets its parent's connection (`forks`).
 """
 
+import atexit
 import contextlib
 import math
 import os
@@ -19,6 +23,7 @@ import select
 import socket
 import threading
 import time
+import weakref
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -37,6 +42,10 @@ FAIL_OVER_S = 10.0
 """How long all peers may be unreachable before a wait gives up."""
 PAUSE_S = 0.1
 SHORTEST_WAIT_S = 0.001
+CANCELS_S = 2.0
+"""How long closing waits for the answers to the cancels of interrupted calls."""
+
+_transports: "weakref.WeakSet[Transport]" = weakref.WeakSet()
 
 
 class _Attempt(NamedTuple):
@@ -68,6 +77,7 @@ class Transport:
         """The socket of the peer that this client is connected to."""
         self._welcome: Welcome | None = None
         forks.follow(self)
+        _transports.add(self)
 
     def _begin(self) -> None:
         """What a connection has, and what the threads of one process have."""
@@ -156,11 +166,23 @@ class Transport:
             time.sleep(self._full_s)
 
     def close(self) -> None:
-        """Closes the connection; whoever waits is told."""
+        """Waits briefly for pending cancels, and closes the connection; whoever waits is told."""
+        transports = self._with_others()
+        try:
+            _deliver_cancels(transports)
+        finally:
+            for each in transports:
+                each._close()  # noqa: SLF001 - it is of this class
+
+    def _with_others(self) -> list["Transport"]:
+        """Returns this transport, and all that were opened for it."""
+        transports = [self]
+        for other in filter(None, (self._beside, self._elsewhere)):
+            transports += other._with_others()  # noqa: SLF001 - it is of this class
+        return transports
+
+    def _close(self) -> None:
         self._closed = True
-        for other in (self._beside, self._elsewhere):
-            if other is not None:
-                other.close()
         if self.is_entered:
             # What was interrupted goes on after this, finds the connection closed, and ends.
             _shut_down(self._sock)
@@ -449,6 +471,47 @@ class Transport:
             if self._sock is not sock and self._unfinished is None:
                 sock.close()
             raise
+
+
+@atexit.register
+def deliver_all_cancels() -> None:
+    """Waits briefly for the pending cancels of all clients, because the program is ending."""
+    # A tunnel that has to reconnect cannot start its thread any more.
+    with contextlib.suppress(RuntimeError):
+        _deliver_cancels(list(_transports))
+
+
+def _deliver_cancels(transports: list[Transport]) -> None:
+    """Waits up to `CANCELS_S` in all, and then gives up the remaining cancels with a warning."""
+    until = time.monotonic() + CANCELS_S
+    transports = [each for each in transports if each.core.pending_cancels()]
+    try:
+        for each in transports:
+            if not each.is_entered:  # A signal's handler cannot read for what it has interrupted.
+                with contextlib.suppress(MeshError):
+                    each.wait(partial(_has_no_cancels, each.core), until - time.monotonic())
+    finally:
+        for each in transports:
+            warn_of_pending_cancels(each.core)
+            each.note(each.core.abandon_cancels)
+
+
+def _has_no_cancels(core: ClientCore) -> bool:
+    return not core.pending_cancels()
+
+
+def warn_of_pending_cancels(core: ClientCore) -> None:
+    """Logs a warning if a client ends before all of its cancels were answered."""
+    if pending := core.pending_cancels():
+        import logging  # Importing it would slow down the start of every command.
+
+        others = f" and {len(pending) - 1} more" if len(pending) > 1 else ""
+        logging.getLogger("mesh.client").warning(
+            "no peer has confirmed the cancel of an interrupted call, so %s%s may still be "
+            "running: `mesh tasks` lists tasks, and `mesh cancel` stops them",
+            pending[0],
+            others,
+        )
 
 
 def _is_ready(sock: socket.socket, events: int, timeout: float) -> bool:

@@ -20,6 +20,7 @@ from websockets.uri import WebSocketURI
 
 from mesh.client import forks
 from mesh.client.remote.handshake import error_of, opening
+from mesh.client.transport import deliver_all_cancels
 from mesh.local.errors import Refused
 from mesh.local.tunnel import PIECE_LIMIT, SUBPROTOCOL
 
@@ -229,6 +230,7 @@ def _explained(error: Exception) -> Exception:
 
 @atexit.register
 def _finish_all() -> None:
+    deliver_all_cancels()  # Its own exit handler runs after this one, when the tunnels are gone.
     until = time.monotonic() + LINGER_S
     for pump in threading.enumerate():
         if isinstance(pump, _Pump):
