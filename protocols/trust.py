@@ -130,6 +130,11 @@ class Trust:
         }
         return tuple(by[root] for root in self.roots if root in by)
 
+    def id_of(self, said: Statement, author: bytes) -> bytes | None:
+        """Return the id under which this statement or an equivalent one is kept, if it is."""
+        name = self._id_of(said, author)
+        return name if name in self._kept else None
+
     def lacking(self, theirs: Iterable[bytes]) -> Iterator[Signed]:
         """The statements that somebody who keeps these does not."""
         if self._kept:

@@ -87,7 +87,11 @@ class Maintenance:
         if not is_admin:
             self._appoint(host)
         for peer in host.replaces:
-            self._as_root("revoke", peer, "--member-only", "--reason", "its volume was replaced")
+            reason = "its volume was replaced"
+            (row,) = self._as_root("revoke", peer, "--member-only", "--reason", reason)
+            if row["replicated"] is False:
+                # The roster must go on naming the peer, or nobody would repeat a lost revocation.
+                raise NotYet(f"no other member has stored the revocation of {peer} yet")
             self._report("revoked", peer)
         with changing_roster(self._store) as roster:
             if roster.hosts.get(name) == host:
@@ -117,8 +121,8 @@ class Maintenance:
     def _ids(self, group: str) -> list[str]:
         return [row["id"] for row in run_command(self._folder, group, "ls")]
 
-    def _as_root(self, *words: str) -> None:
-        run_command(self._folder, *words, "--root-key", str(self._root_key))
+    def _as_root(self, *words: str) -> list[dict[str, Any]]:
+        return run_command(self._folder, *words, "--root-key", str(self._root_key))
 
     def _publish(self, name: str, command: Sequence[str]) -> None:
         stored = self._store.read(name)

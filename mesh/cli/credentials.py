@@ -32,7 +32,7 @@ from mesh.cli.options import (
     parse_seconds,
     roles_to_grant,
 )
-from mesh.cli.output import FAILED, TIMED_OUT, fail, print_json, print_table
+from mesh.cli.output import FAILED, TIMED_OUT, fail, print_json, print_table, say
 from mesh.cli.remove import evacuated
 
 RETIRE_AFTER = "30d"
@@ -83,7 +83,8 @@ def revoke(
 ) -> None:
     """Revoke a peer or an issuer permanently.
 
-    Its connections are closed immediately, and every peer is notified.
+    Its connections are closed immediately, and every peer is notified. The command waits a few
+    seconds for another member to store the revocation, and warns if none has.
     """
     from mesh.storage import authorities
     from protocols.identity import peer_of_text, text_id
@@ -119,6 +120,10 @@ def revoke(
     # It leaves by the log first: once it is cut off it would be one of the f until then.
     has_left = is_elector and take_off(folder, entry, root_key, text_id(subject)) == ""
     ask_peer(entry, "proclaim", {"statement": statement})
+    # The other members no longer listen to a peer that has announced its own revocation.
+    is_own = bool(subject) and text_id(subject) == entry.id
+    confirmation = None if is_own else _confirmation(entry, statement)
+    others = confirmation["confirmed_by"] if confirmation else []
     row = {
         "id": text_id(subject) if subject else None,
         "serial": serial,
@@ -128,13 +133,55 @@ def revoke(
         "by": text_id(signer.keyring.peer),
         "issuer": is_issuer,
         "told": entry.name,
+        "replicated": bool(others) if confirmation else None,
+        "stored_by": [entry.name, *others],
     }
     if as_json:
         print_json(row)
-        return
-    _tell_revoked(peer, row, len(electors))
-    if replaced:
-        print(f"{folder.path} has a new issuer.key, and its running peers have new credentials")
+    else:
+        _tell_revoked(peer, row, len(electors))
+        if replaced:
+            print(f"{folder.path} has a new issuer.key, and its running peers have new credentials")
+    if not others:
+        say(_single_copy_warning(entry.name, row["id"], confirmation))
+
+
+def _confirmation(entry: Any, statement: bytes) -> dict[str, Any] | None:
+    """Ask which other members have stored a revocation. Return None if the peer cannot say.
+
+    That is no failure, because the revocation is in force. The peer may be of an earlier release,
+    or may be stopping because the revocation has ended its own credential.
+    """
+    from mesh.local.ask import NoAnswer, QuestionRefused, ask
+
+    try:
+        told: dict[str, Any] = ask(
+            Path(entry.socket), "revocation.confirm", {"statement": statement}, timeout_s=ASK_S
+        )
+    except (NoAnswer, QuestionRefused):
+        return None
+    return told
+
+
+def _single_copy_warning(name: str, subject: str | None, told: dict[str, Any] | None) -> str:
+    """Say that no other member has confirmed a revocation, and what to do about it."""
+    repeat = "repeat this command" + (f" with the id {subject}" if subject else "")
+    if told is None:
+        remedy = f"{name} could not ask the other members, so {repeat} on another member's host"
+    elif told["alone"]:
+        remedy = (
+            f"{name} knows no other member: add one (`mesh up -n`, `mesh invite`), or {repeat} "
+            "if you ever put back an older copy of its folder"
+        )
+    else:
+        remedy = (
+            f"Keep {name} running, start or reconnect another member (`mesh peers` lists them), "
+            f"and {repeat} until this warning is gone"
+        )
+    return (
+        f"warning: only {name} is known to have stored the revocation. If its disk is lost before "
+        f"another member has it, the revocation is lost too. {remedy}"
+    )
 
 
 def _refuse_costly(entry: Any, statement: bytes, renewed: list[str]) -> None:
@@ -161,10 +208,13 @@ def _keep_majorities(entry: Any, peer: str) -> None:
 
 def _tell_revoked(peer: str | None, row: dict[str, Any], electors: int) -> None:
     what = f"serial {row['serial']}" if peer is None else f"{peer} ({row['id'][:ID_SHOWN]}…)"
-    print(
-        f"revoked {what}: {row['told']} announces the revocation, and every running peer will "
-        "know within seconds"
-    )
+    if row["replicated"]:
+        print(
+            f"revoked {what}: the revocation is stored by {', '.join(row['stored_by'])}, and "
+            "every peer that they reach will know within seconds"
+        )
+    else:
+        print(f"revoked {what} at {row['told']}, but no other member has confirmed the revocation")
     if row["left"]:
         print(f"it was one of {electors} electors, and was removed from their list first")
     if row["elector"]:

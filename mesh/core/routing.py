@@ -270,6 +270,7 @@ COMMANDS: dict[type[msgspec.Struct], str] = {
     gossip_commands.Leave: GOSSIP,
     gossip_commands.LinkLost: GOSSIP,
     gossip_commands.Proclaim: GOSSIP,
+    gossip_commands.ConfirmRevocation: GOSSIP,
     gossip_commands.ShowCredential: GOSSIP,
     invitation_commands.OpenInvitation: INVITATIONS,
     invitation_commands.Redeem: INVITATIONS,

@@ -7,6 +7,8 @@ that are taken for dead of their death, so that the living among them refute.
 import random
 from collections.abc import Iterable
 
+import msgspec
+
 from protocols.gossip.drains import Drains
 from protocols.gossip.failure_detector import FailureDetector, Pinger
 from protocols.gossip.members import ALIVE, DEAD, LEFT, SUSPECT, Member, Roster
@@ -99,6 +101,20 @@ class AntiEntropy:
         others = [peer for peer in self._roster.alive() if not self._roster.is_suspect(peer)]
         if others:
             self._outbox.send(self._rng.choice(others), self.digest(reply_wanted=True))
+
+    def ask_to_send_back(self, name: bytes, envelope: Signed) -> None:
+        """Send a statement to a few members, followed by a digest that omits it.
+
+        A member answers that digest with the statement, which leaves only once it is on its disk.
+        A complete digest would get no answer from a member that knows the same as this peer.
+        """
+        digest = self.digest(reply_wanted=False)
+        others = tuple(each for each in digest.statements if each != name)
+        digest = msgspec.structs.replace(digest, statements=others)
+        alive = self._roster.alive()
+        for peer in self._rng.sample(alive, min(len(alive), self._parameters.fan_out)):
+            self._outbox.send(peer, envelope)
+            self._outbox.send(peer, digest)
 
     def _schedule(self, now: Instant) -> None:
         interval = self._parameters.push_pull_ns(self._roster.population())

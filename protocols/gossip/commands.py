@@ -64,6 +64,12 @@ class Proclaim(msgspec.Struct, frozen=True):
     envelope: Signed
 
 
+class ConfirmRevocation(msgspec.Struct, frozen=True):
+    """Ask a few members whether they have stored a revocation; see `Gossip.confirmed_by`."""
+
+    envelope: Signed
+
+
 class ShowCredential(msgspec.Struct, frozen=True):
     """From now on this peer shows a newer credential; it was verified."""
 

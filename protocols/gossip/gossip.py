@@ -33,6 +33,7 @@ Invariants:
     gossip-relays-bounded: the probes made for others have a limit.
     gossip-watches-bounded: no more members are watched than there are.
     gossip-link-memory-bounded: what is remembered of answered links has a limit.
+    gossip-confirmations-bounded: the revocations whose confirmations are noted have a limit.
     revoked-is-no-member: nobody is a member whose credential is known to be revoked.
 """
 
@@ -47,6 +48,7 @@ from protocols.errors import StorageCorrupt
 from protocols.gossip.anti_entropy import AntiEntropy
 from protocols.gossip.commands import (
     Advertise,
+    ConfirmRevocation,
     Join,
     Leave,
     LinkLost,
@@ -196,6 +198,10 @@ class Gossip:
         """The names of the members in the journal, including those that stopped in good order."""
         return self._contacts.names()
 
+    def confirmed_by(self, revocation: Signed) -> tuple[bytes, ...]:
+        """The live members that have shown since a `ConfirmRevocation` that they have stored it."""
+        return self._statements.confirmed_by(revocation)
+
     def drained(self) -> dict[bytes, int]:
         """The latest peers that were drained, and in which boot. Some may have come back since."""
         return {each.peer: each.boot for each in self._drains.entries}
@@ -253,6 +259,10 @@ class Gossip:
                     self._detector.link_lost(command.peer, command.refused, at)
             case Proclaim():
                 self._statements.proclaim(command.envelope, at)
+            case ConfirmRevocation():
+                name = self._statements.await_confirmations(command.envelope)
+                if name is not None and not self._own.left:
+                    self._anti_entropy.ask_to_send_back(name, self.trust.statements[name])
             case ShowCredential():
                 self._own.show(command.credential)
             case _:

@@ -30,6 +30,8 @@ LINK_MEMORY_LIMIT = 1024
 """Links whose last digest, or last complaint, is remembered to slow down a flood."""
 DELTA_BYTES_LIMIT = 256 * 1024
 """Records in the answer to one digest; the rest goes with the next."""
+CONFIRMATIONS_LIMIT = 16
+"""Statements for which a peer remembers which members have confirmed them."""
 VIEW_BYTES = 7
 """Of a view's number, which acks carry."""
 BATCH_BYTES_LIMIT = 32 * 1024

@@ -3,6 +3,9 @@
 A statement spreads as any rumour does, and by push-pull; it is on disk before it is
 passed on. Whom it leaves without a good credential is told so, with the statement, and
 is no member from then on.
+
+Because a statement is on disk before it is passed on, a member that sends one confirms that it has
+stored it. That is noted for the revocations that a local client has asked about.
 """
 
 from protocols.errors import Refused
@@ -12,6 +15,7 @@ from protocols.gossip.events import IssuerAdded, PeerRevoked, RootRotated, State
 from protocols.gossip.failure_detector import FailureDetector
 from protocols.gossip.members import Member, Roster
 from protocols.gossip.own_record import OwnRecord
+from protocols.gossip.parameters import CONFIRMATIONS_LIMIT
 from protocols.gossip.records import StatementKept
 from protocols.identity import Keyring
 from protocols.machine import Instant
@@ -62,6 +66,8 @@ class Statements:
         self._rumours = rumours
         self._outbox = outbox
         self._is_told_full = False
+        self._confirmations: dict[bytes, dict[bytes, None]] = {}
+        """The members that have sent a revocation since it was asked about, by its id."""
 
     def take(self, link: bytes, said: Statement, envelope: Signed, at: Instant) -> Verdict:
         """A statement whose envelope was verified, by way of `link`."""
@@ -71,6 +77,8 @@ class Statements:
         elif verdict is Verdict.NO_ROOM and not self._is_told_full:
             self._is_told_full = True
             self._outbox.emit(StatementsFull(envelope.author))
+        elif verdict is Verdict.KNOWN and isinstance(said, Revocation):
+            self._heard_again(link, self._trust.id_of(said, envelope.author))
         elif verdict is Verdict.NEW:
             self._outbox.persist(StatementKept(envelope), sync=True)
             self._rumours.add_statement(self._newest_id(), envelope, link, at)
@@ -110,6 +118,33 @@ class Statements:
         assert said is not None, "only what is founded is proclaimed"
         self.take(self._roster.me, said, envelope, at)
 
+    def await_confirmations(self, envelope: Signed) -> bytes | None:
+        """Note from now on who sends a revocation. Return its id, or None if it is not stored."""
+        name = self._id_of_revocation(envelope)
+        if name is not None:
+            self._confirmations.setdefault(name, {})
+            if len(self._confirmations) > CONFIRMATIONS_LIMIT:
+                del self._confirmations[next(iter(self._confirmations))]
+        return name
+
+    def confirmed_by(self, envelope: Signed) -> tuple[bytes, ...]:
+        """Return the live members that have confirmed a revocation."""
+        senders = self._confirmations.get(self._id_of_revocation(envelope) or b"", ())
+        return tuple(peer for peer in senders if self._roster.present(peer) is not None)
+
+    def _id_of_revocation(self, envelope: Signed) -> bytes | None:
+        said = decode_statement(envelope)
+        return self._trust.id_of(said, envelope.author) if isinstance(said, Revocation) else None
+
+    def _heard_again(self, link: bytes, name: bytes | None) -> None:
+        if name not in self._confirmations:
+            return
+        if link == self._roster.me:
+            # The operator repeats the revocation, perhaps because a disk was lost meanwhile.
+            del self._confirmations[name]
+        elif self._roster.present(link) is not None:
+            self._confirmations[name][link] = None
+
     def _newest_id(self) -> bytes:
         return next(reversed(self._trust.statements))
 
@@ -148,7 +183,8 @@ class Statements:
                 self._outbox.emit(IssuerAdded(subject, issuer.credential.not_after_s))
 
     def check(self) -> None:
-        """Asserts that nobody who was revoked is a member."""
+        """Asserts that confirmations are bounded, and that nobody who was revoked is a member."""
         self._trust.check()
+        assert len(self._confirmations) <= CONFIRMATIONS_LIMIT, "gossip-confirmations-bounded"
         for member in self._roster.members.values():
             assert not self._roster.is_refused(member.record), "revoked-is-no-member"

@@ -79,7 +79,7 @@ def founded(prepare):
 def maintain(store, tmp_path, monkeypatch):
     """Return a function that makes the admin's step, and the list of the changes that it makes."""
 
-    def make(alive=(), electors=(), tokens=()):
+    def make(alive=(), electors=(), tokens=(), replicated=True):
         changes = []
 
         def run_command(_, *words):
@@ -88,7 +88,7 @@ def maintain(store, tmp_path, monkeypatch):
             if words[-1] == "ls":
                 return [{"id": peer} for peer in electors]
             changes.append(tuple(" ".join(words).partition(" --")[0].split()))
-            return [{"token": "mine", "id": "7"}]
+            return [{"token": "mine", "id": "7", "replicated": replicated}]
 
         monkeypatch.setattr(maintenance, "run_command", run_command)
         monkeypatch.setattr(PeerFolder, "running_pid", lambda _: 1)
@@ -138,6 +138,17 @@ def test_a_mislaid_volume_can_return_until_it_is_revoked(founded, prepare, store
     step()
     assert changes == [("revoke", second["id"])]
     assert "attach that peer's volume" in prepare("a", expect=USAGE)
+
+
+def test_a_revocation_is_repeated_until_another_member_has_stored_it(founded, prepare, maintain):
+    shutil.rmtree("a")
+    second = prepare("a")["id"]
+    step, changes = maintain(alive=[second], electors=[second], replicated=False)
+    with pytest.raises(NotYet, match="no other member has stored the revocation"):
+        step()
+    step, changes = maintain(alive=[second], electors=[second])
+    step()
+    assert ("revoke", founded["id"]) in changes
 
 
 def test_a_peer_that_never_starts_is_not_appointed_and_holds_up_nobody(founded, prepare, maintain):

@@ -1,4 +1,4 @@
-"""Letting a peer go for good, without costing a partition its majority."""
+"""Letting a peer go for good, without costing a partition its majority or losing a revocation."""
 
 import contextlib
 import copy
@@ -12,6 +12,7 @@ from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from protocols.errors import Refused
+from protocols.gossip.commands import ConfirmRevocation
 from protocols.identity import peer_of_text, text_id
 from protocols.partitions.commands import Evacuate
 from protocols.partitions.events import Evacuated
@@ -20,6 +21,11 @@ from protocols.wire import Signed
 
 GIVE_UP_S = 30.0
 """How long a peer that is about to lose the right to hold replicas waits for them to move."""
+CONFIRM_S = 5.0
+"""How long a peer waits for another member to confirm that it has stored a revocation."""
+ASK_AGAIN_S = 0.3
+"""Longer than the interval within which a member answers only one digest."""
+LOOK_S = 0.02
 
 
 class _Wanted(msgspec.Struct):
@@ -34,8 +40,8 @@ class _Wanted(msgspec.Struct):
             raise Refused("InvalidInput", f"{self.peer[:80]!r} is not a peer's id") from None
 
 
-class _Planned(msgspec.Struct):
-    """A revocation that has not been proclaimed, and the peers that get new credentials first."""
+class _Revoking(msgspec.Struct):
+    """A signed revocation, and the peers that get new credentials first."""
 
     statement: bytes
     renewed: list[str] = []
@@ -142,18 +148,39 @@ class Departures:
             "departure": self._describe,
             "evacuate": self._evacuate,
             "revocation": self._weigh_revocation,
+            "revocation.confirm": self._confirm_revocation,
         }
+
+    async def _confirm_revocation(self, arguments: Any) -> dict[str, Any]:
+        """Wait briefly until another member has stored a revocation, and say which ones have."""
+        _, envelope = checked(arguments, _Revoking).opened()
+        gossip = self._core.gossip
+        with trio.move_on_after(CONFIRM_S):
+            while not gossip.confirmed_by(envelope) and self._has_other_members():
+                self._driver.submit(ConfirmRevocation(envelope))
+                with trio.move_on_after(ASK_AGAIN_S):
+                    while not gossip.confirmed_by(envelope):  # noqa: ASYNC110  # It has no event.
+                        await trio.sleep(LOOK_S)
+        return {
+            "confirmed_by": sorted(map(self._name_of, gossip.confirmed_by(envelope))),
+            "alone": not self._has_other_members(),
+        }
+
+    def _has_other_members(self) -> bool:
+        """Return whether another member is running or may come back."""
+        gossip = self._core.gossip
+        return bool(gossip.alive() or gossip.unmet() or gossip.remembered_names())
 
     def _weigh_revocation(self, arguments: Any) -> dict[str, str]:
         """Say which majorities a revocation would cost by ending credentials. Nothing changes."""
-        planned = checked(arguments, _Planned)
+        revoking = checked(arguments, _Revoking)
         gossip = self._core.gossip
         trust = copy.deepcopy(gossip.trust)
-        trust.restore(*planned.opened())
+        trust.restore(*revoking.opened())
         ended = {
             member.peer
             for member in (gossip.myself(), *gossip.members())
-            if member is not None and text_id(member.peer) not in planned.renewed
+            if member is not None and text_id(member.peer) not in revoking.renewed
             if trust.refusal(member.credential) is not None
         }
         needing = self._partitions.needing(ended)

@@ -13,9 +13,10 @@ from protocols.credentials import (
 )
 from protocols.effects import Effect, Persist, Send
 from protocols.errors import Refused
-from protocols.gossip.commands import Contact, Join, Proclaim, ShowCredential
+from protocols.gossip.commands import ConfirmRevocation, Contact, Join, Proclaim, ShowCredential
 from protocols.gossip.events import PeerRevoked
 from protocols.gossip.messages import Digest, MemberRecord, Ping
+from protocols.gossip.parameters import CONFIRMATIONS_LIMIT
 from protocols.gossip.records import StatementKept
 from protocols.signals import CredentialRenewed, MemberDown, MemberUp
 from protocols.statements import Revocation, encode_authority
@@ -206,6 +207,42 @@ def test_a_digest_names_what_is_kept_and_its_answer_brings_what_is_lacking() -> 
     one.run(1)
     answer = one.plain(1, Digest((), reply_wanted=True, statements=mine.statements))
     assert revocation(peer_id(2)) not in sent(answer, Signed, to=1)
+
+
+def test_members_confirm_a_revocation_even_if_all_know_the_same() -> None:
+    mesh = mesh_of(4)
+    peers = mesh.running()
+    envelope = revocation(peers[3].id)
+    mesh.submit(peers[0], Proclaim(envelope))
+    mesh.run(30)
+    mesh.kill(peers[2])
+    mesh.submit(peers[0], ConfirmRevocation(envelope))
+    mesh.run(0.2)
+    assert mesh.machine(peers[0]).confirmed_by(envelope) == (peers[1].id,)
+    mesh.check()
+
+
+def test_only_members_confirm_a_revocation_and_only_until_it_is_repeated() -> None:
+    one, envelope = One(members=3), revocation(peer_id(2))
+    assert one.submit(ConfirmRevocation(envelope)) == (), "it is not stored here"
+    one.submit(Proclaim(envelope))
+    one.submit(ConfirmRevocation(envelope))
+    for link in (1, 2, 3, 9):
+        hear_statement(one, envelope, link)
+    one.submit(Proclaim(revocation(peer_id(3))))
+    assert one.gossip.confirmed_by(envelope) == (peer_id(1),)
+    one.submit(Proclaim(envelope))
+    assert one.gossip.confirmed_by(envelope) == ()
+
+
+def test_only_the_latest_confirmations_are_remembered() -> None:
+    one = One(members=1)
+    envelopes = [revocation(serial=100 + each) for each in range(CONFIRMATIONS_LIMIT + 1)]
+    for envelope in envelopes:
+        one.submit(Proclaim(envelope))
+        one.submit(ConfirmRevocation(envelope))
+        hear_statement(one, envelope)
+    assert [each for each in envelopes if one.gossip.confirmed_by(each)] == envelopes[1:]
 
 
 def test_a_late_joiner_and_one_that_was_down_hear_of_it() -> None:
