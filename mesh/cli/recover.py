@@ -30,9 +30,9 @@ def recover(
     """
     entry, _ = some_peer(open_folder(at))
     wanted = {"dry_run": dry_run, "allow_empty": allow_empty}
-    rows = ask_peer(entry, "recover", wanted, ANSWER_S)
+    answer = ask_peer(entry, "recover", wanted, ANSWER_S)
     # A partition whose majority came back in the meantime has lost nothing.
-    rows = [row for row in rows if row["state"] != "returned"]
+    rows = [row for row in answer if row["state"] != "returned"]
     losses = _losses(rows)
     if as_json:
         recovered = [row["partition"] for row in rows if row["state"] == "recovered"]
@@ -50,7 +50,7 @@ def recover(
         )
         print("if the folders are older copies, repeat any `mesh revoke` that is newer than them")
     _warn_of_absent([row for row in rows if row["state"] == "recovered"], at)
-    _warn_of_unwritable(rows)
+    _warn_of_unwritable(answer)
     if separate := _separate(rows):
         say(
             f"the mesh is split: the partitions at {separate} were founded separately, so their "

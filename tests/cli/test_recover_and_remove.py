@@ -29,6 +29,17 @@ def test_recover_names_a_split_instead_of_suggesting_to_give_up_data(monkeypatch
     assert "--allow-empty" not in said
 
 
+def test_recover_warns_of_an_unwritable_folder_with_nothing_to_recover(monkeypatch, capsys):
+    row = {"partition": 0, "state": "returned", "unwritable": {"ben": "its disk is read-only"}}
+    monkeypatch.setattr(recover, "open_folder", Mock())
+    monkeypatch.setattr(recover, "some_peer", lambda _: (None, None))
+    monkeypatch.setattr(recover, "ask_peer", lambda *_: [row])
+    recover.recover()
+    printed = capsys.readouterr()
+    assert "nothing to recover" in printed.out
+    assert "in the folder of ben: its disk is read-only" in printed.err
+
+
 def test_remove_says_that_a_peer_which_became_the_last_one_has_been_drained(monkeypatch, capsys):
     entry, folder = SimpleNamespace(name="anna", id="a"), Mock()
     folder.peer.return_value = entry

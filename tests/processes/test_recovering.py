@@ -173,6 +173,12 @@ def test_a_lost_peer_whose_folder_cannot_be_written_is_named(tmp_path: Path) -> 
         assert ran.row["recovered"] == ALL
         assert list(ran.row["partitions"][0]["unwritable"]) == ["peer-2"]
         assert ran.err.count("could not be recorded in the folder of peer-2") == 1
+        again = mesh.cli("recover")
+        assert again.row == {"recovered": [], "partitions": [], "may_be_lost": []}
+        assert again.err.count("could not be recorded in the folder of peer-2") == 1
+        mesh.folder.peer_folder("peer-2").missed_recovery.rmdir()
+        assert "could not be recorded" not in mesh.cli("recover").err
+        assert mesh.folder.peer_folder("peer-2").missed_recovery.is_file()
 
 
 @pytest.mark.parametrize("is_removed", [False, True])

@@ -61,6 +61,22 @@ def test_a_running_peer_with_an_unreadable_key_is_not_reported(folder: MeshFolde
     assert list(note_recovery(folder, recovery, present)) == ["b"]
 
 
+@pytest.mark.parametrize("damage", ["garbled", "missing", "a folder"])
+def test_absent_peers_are_told_although_mesh_json_is_unreadable(
+    folder: MeshFolder, damage: str
+) -> None:
+    recovery, present = Recovery(stored(folder, "c")[0], {}), {load_peer(folder, "c").keys.peer}
+    notes = {name: folder.peer_folder(name).missed_recovery for name in "abc"}
+    mesh_json = folder.path / "mesh.json"
+    mesh_json.unlink()
+    if damage == "garbled":
+        mesh_json.write_bytes(b"{")
+    elif damage == "a folder":
+        mesh_json.mkdir()
+    assert note_recovery(folder, recovery, present) == {}
+    assert [name for name, note in notes.items() if note.exists()] == ["a", "b"]
+
+
 def test_a_peer_does_not_start_with_a_damaged_file(folder: MeshFolder) -> None:
     folder.peer_folder("a").missed_recovery.write_bytes(b"{")
     with pytest.raises(ConfigurationError, match="mesh recover"):

@@ -109,11 +109,15 @@ class Recovering:
                 lost = await self._survey()
                 seen |= {each.partition: each for each in lost}
             still_lost = {each.partition for each in lost}
-            return [
+            rows = [
                 self._described(each, self._outcome(each, partition in still_lost))
-                | {"unwritable": unwritable}
                 for partition, each in sorted(seen.items())
             ]
+            if noted and unwritable and not rows:
+                # Only rows can carry the failures, so list the partitions of earlier recoveries.
+                earlier = [LostPartition(number, None) for number in sorted(noted.generations)]
+                rows = [self._described(each, "returned") for each in earlier]
+            return [row | {"unwritable": unwritable} for row in rows]
 
     async def _survey(self) -> list[LostPartition]:
         """Survey until the best replicas are known to be readable. Each round checks a part."""
