@@ -7,7 +7,9 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import AWAY, RECEIVE, SLEEP, CancelJobs, ImportChunk, ImportProgress
+from protocols.tasks.records import Frozen, TasksKept
 from protocols.tasks.state import commit_outbox
+from protocols.wire import encode
 from tests.protocols.members import down
 from tests.protocols.tasks.attempt import Attempt, answer_the_question, questions
 from tests.protocols.tasks.handlers import ask, note, timed
@@ -262,6 +264,27 @@ def test_an_import_of_many_chunks_goes_on_after_a_lost_chunk_and_a_new_leader(mo
     made.run_until(lambda: not made["c"].tasks.importing)
     view = made.view(task)
     assert (view.custodian, view.value) == (made["b"].id, raw("x" * 5000))
+
+
+@pytest.mark.parametrize(
+    ("number", "is_valid"), [(-1, False), (2**62, True), (2**62 + 1, False), (2**64 - 1, False)]
+)
+def test_an_import_is_refused_if_an_attempt_number_is_out_of_range(number, is_valid):
+    made = cut_off()
+    (task,) = made.submit("c", spec())
+    made.run(SECOND_NS)
+    (kept,) = [
+        each
+        for record in made["c"].tasks.snapshot()
+        if isinstance(record, TasksKept)
+        for each in record.tasks
+    ]
+    history = (msgspec.structs.replace(kept.history[0], number=number),)
+    data = encode([Frozen(msgspec.structs.replace(kept, history=history))])
+    made["a"].receive(made["c"], ImportChunk(1, 0, 0, len(data), data))
+    made.run(SECOND_NS)
+    assert made.is_recorded(task) == is_valid
+    assert [blame.peer for blame in made.blamed] == ([] if is_valid else [made["c"].id])
 
 
 def with_a_slow_import():
