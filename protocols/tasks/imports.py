@@ -170,9 +170,10 @@ class Imports:
                 self._outbox.blame(link, f"an import that does not decode: {error}")
                 return
             self._partitions.confirm(partition)
-            if any(each.task.accepted.task in self._store.frozen for each in tasks):
-                self._interrupted.frozen_twins_imported(partition, now.monotonic_ns)
-            self._restore(partition, *self._split(partition, tasks, now), now)
+            new, left_out = self._split(partition, tasks, now)
+            ids = [each.task.accepted.task for each in new]
+            self._interrupted.importing(partition, ids, now.monotonic_ns)
+            self._restore(partition, new, left_out, now)
         self._outbox.send(link, ImportProgress(message.number, partition, len(transfer.data)))
 
     def _split(

@@ -159,8 +159,6 @@ class Loader:
     ) -> None:
         """Go on with tasks that come from a local store. Those that are left out have twins."""
         dropped = self._drop_local([each.task.accepted.task for each in tasks])
-        if dropped:
-            self._custodian.interrupted.twins_imported(now.monotonic_ns)
         recovery = Recovery(self._custodian, now)
         for each in tasks:
             if each.task.accepted.task not in self._custodian.store.tasks:

@@ -15,11 +15,16 @@ starts no attempt until one of these things happens:
 A frozen call cannot run here, but its twin could not replace it once it is imported. So a single
 voter also waits for `HOLD_NS` before it imports its own frozen calls, from when it begins to lead.
 
+A long backlog of twins arrives in many imports, so an import restarts either wait if it takes over
+a call that is waiting. Each call counts only once, which bounds the wait.
+
 A cancel stops this peer's copy at once. But it is repeated instead of answered until it can reach
 the twin, which may still be running or may have a result.
 """
 
 from collections.abc import Iterable
+
+import msgspec
 
 from protocols.machine import SECOND_NS
 from protocols.tasks.ids import HINT_LENGTH, local_hint_in
@@ -31,8 +36,17 @@ from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import CANCELLED, UNDECIDED, Task
 
 HOLD_NS = 5 * SECOND_NS
-"""How long the calls wait after the start, and after each import that has replaced local calls."""
+"""How long the calls wait after the start, and after each import that takes over one of them."""
 WAITS_FOR = "news of whether its client has submitted it elsewhere"
+
+
+class _OwnImport(msgspec.Struct):
+    """The wait of a single voter's frozen calls, in one of its terms."""
+
+    term: int
+    due: int
+    taken_over: set[str] = msgspec.field(default_factory=set)
+    """The frozen tasks whose twins were imported meanwhile. The partition may forget those."""
 
 
 class InterruptedCalls:
@@ -56,8 +70,8 @@ class InterruptedCalls:
         """The calls that were told to move. Those that are still here go on when the wait ends."""
         self._unchecked: set[str] = set()
         """The ids of the calls that are not held, although their partition has not checked them."""
-        self._own_imports: dict[int, tuple[int, int]] = {}
-        """By partition: a term of this peer, and when it may import its frozen calls in it."""
+        self._own_imports: dict[int, _OwnImport] = {}
+        """By partition: the latest wait before this peer imports its own frozen calls."""
         self.due = NEVER
 
     def hold(self) -> None:
@@ -72,10 +86,17 @@ class InterruptedCalls:
                 self._store.interrupted[task] = None
                 self._waiting.setdefault(task.id[-HINT_LENGTH:], []).append(task)
 
-    def twins_imported(self, now: int) -> None:
-        """Wait for longer, because a long backlog arrives in many imports."""
-        if self.due != NEVER:
+    def importing(self, partition: int, tasks: list[str], now: int) -> None:
+        """Restart a wait if these new tasks are about to replace one of its calls."""
+        store = self._store
+        if self.due != NEVER and any(store.tasks.get(task) in store.interrupted for task in tasks):
             self.due = now + HOLD_NS
+        own = self._own_imports.get(partition)
+        if own is not None and now < own.due:
+            twins = {task for task in tasks if task in store.frozen}
+            if twins - own.taken_over:
+                own.taken_over |= twins
+                own.due = now + HOLD_NS
 
     def delays_import(self, partition: int, tasks: Iterable[str], now: int) -> bool:
         """Return whether frozen tasks have to wait for another peer to hand over their twins."""
@@ -86,15 +107,10 @@ class InterruptedCalls:
         frozen = [self._store.frozen[task].task for task in tasks if not local_hint_in(task)]
         if not any(each.accepted.is_awaited and each.end is None for each in frozen):
             return False
-        if partition not in self._own_imports or self._own_imports[partition][0] != term:
-            self._own_imports[partition] = (term, now + HOLD_NS)
-        return now < self._own_imports[partition][1]
-
-    def frozen_twins_imported(self, partition: int, now: int) -> None:
-        """Extend the wait of this peer's own import, because more twins may follow."""
-        term, ends = self._own_imports.get(partition, (0, 0))
-        if now < ends:
-            self._own_imports[partition] = (term, now + HOLD_NS)
+        own = self._own_imports.get(partition)
+        if own is None or own.term != term:
+            own = self._own_imports[partition] = _OwnImport(term, now + HOLD_NS)
+        return now < own.due
 
     def may_have_unseen_twin(self, task: Task, now: int) -> bool:
         """Return whether a call has yet to be checked, and no other leader can be asked first."""

@@ -1,14 +1,18 @@
 """A peer that returns does not go on with the calls that their clients have taken elsewhere."""
 
 import pytest
+from msgspec.structs import replace
 
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import CancelTasks, EmptyLocalStore, SendToTask
 from protocols.tasks.events import CancelAnswered
+from protocols.tasks.messages import ImportChunk
+from protocols.tasks.records import Frozen, TasksKept
 from protocols.tasks.replication.interrupted import HOLD_NS
+from protocols.wire import encode
 from tests.protocols.members import down
 from tests.protocols.tasks.mesh import echo, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import HOSTED, founded
+from tests.protocols.tasks.mesh_with_partitions import HOSTED, founded, keeping
 
 WORK_NS = 20 * SECOND_NS
 LOSSES = [("ab", "a", "b"), ("ab", "b", "a"), ("abc", "a", "b")]
@@ -274,3 +278,62 @@ def test_a_paused_learner_does_not_work_off_a_backlog_that_the_voter_has_finishe
     made.resume("b")
     made.run(WORK_NS)
     assert made.starts(tasks[-1]) == 1
+
+
+def import_of(made, task):
+    """Return an import with which `b` could replace a task that is now in `a`'s local store."""
+    records = [each for each in made["a"].tasks.snapshot() if isinstance(each, TasksKept)]
+    (kept,) = [each for record in records for each in record.tasks if each.accepted.task == task]
+    twin = replace(kept, accepted=replace(kept.accepted, is_awaited=False), history=())
+    data = encode([Frozen(twin)])
+    return ImportChunk(1, 0, 0, len(data), data)
+
+
+def new_call(made):
+    (task,) = made.submit("a", spec(key=made.drawn_key("a")), is_awaited=True)
+    return task
+
+
+def restarted_voter(twins, is_copy, **fields):
+    """Return a mesh, a call that waits at its only voter, and imports of other such calls."""
+    made = founded(echo(WORK_NS), founders="ab", workers="ab", **fields)
+    task, *others = [new_call(made) for _ in range(1 + twins)]
+    made.running(task)
+    chunks = [import_of(made, each) for each in others]
+    made.crash("a")
+    made.start("a", is_copy=is_copy)
+    made.run_with(echo())
+    return made, task, chunks
+
+
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_each_import_that_takes_over_a_waiting_call_extends_the_voters_wait(is_copy):
+    made, task, chunks = restarted_voter(3, is_copy)
+    for chunk in chunks:
+        made.run(HOLD_NS - SECOND_NS)
+        made["a"].receive(made["b"], chunk)
+    made.run(HOLD_NS - SECOND_NS)
+    assert made.starts(task) == 1
+    made.run(3 * SECOND_NS)
+    assert made.starts(task) == 2
+
+
+@pytest.mark.parametrize("is_copy", [False, True])
+@pytest.mark.parametrize("is_forgotten", [False, True])
+def test_a_repeated_import_does_not_extend_the_voters_wait(is_copy, is_forgotten):
+    fields = {"parameters": keeping(SECOND_NS // 10)} if is_forgotten else {}
+    made, task, (chunk,) = restarted_voter(1, is_copy, **fields)
+    for _ in range(3):
+        made.run(SECOND_NS)
+        made["a"].receive(made["b"], chunk)
+        made.run(2 * SECOND_NS)
+    assert made.starts(task) == 2
+
+
+def test_an_import_that_takes_over_a_new_call_does_not_extend_the_voters_wait():
+    made, task, _ = restarted_voter(0, is_copy=False)
+    for _ in range(3):
+        made.run(SECOND_NS)
+        made["a"].receive(made["b"], import_of(made, new_call(made)))
+        made.run(2 * SECOND_NS)
+    assert made.starts(task) == 2
