@@ -25,7 +25,7 @@ NEVER = {
     "recover", "reload", "renew", "replay", "revocation", "schedule.owner", "stop", "strong",
     "token-create", "token-list", "token-resume", "token-revoke", "topics.ready", "topics.retain",
     "topics.unsubscribe", "trust", "reload.member", "upgrade.finalize", "upgrade.status",
-    "restore.resume", "restore.status", "revocation.confirm",
+    "restore.resume", "restore.status", "revocation.confirm", "importing",
 }  # fmt: skip
 HANDLERS_FIELDS = {
     "parent": "t", "depth": 1, "space": "s", "attempt": 1, "places": ["1"], "fresh": True,

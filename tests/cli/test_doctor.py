@@ -4,12 +4,14 @@ import resource
 import socket
 import time
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
 import pytest
 
 from mesh.cli.doctor import folder as folder_checks
+from mesh.cli.doctor import imports as import_checks
 from mesh.cli.doctor import machine as machine_checks
 from mesh.cli.doctor import partitions as partition_checks
 from mesh.cli.doctor import peers as peer_checks
@@ -18,6 +20,7 @@ from mesh.cli.doctor.doctor import doctor, told
 from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.peers import Seen
 from mesh.local import discovery
+from mesh.local.ask import QuestionRefused
 from mesh.local.discovery import NoMesh
 from mesh.runtime.process.peer import noting_damage
 from mesh.storage import authority
@@ -191,6 +194,39 @@ def seen(name: str, **fields: Any) -> Seen:
     status: dict[str, Any] = {"id": name, "members": [], "agents": [], "python": "3.12", "work": {}}
     given = {"pid": 1, "version": "1", "status": {**status, **fields.pop("status", {})}, **fields}
     return Seen(name, name, "", **given)
+
+
+@pytest.mark.parametrize(
+    ("counts", "leader", "reported"),
+    [
+        ([0], "a", 0),
+        ([None], "", 0),
+        ([3, 5, 2], "a", 0),
+        ([3] * 26 + [0], "a", 0),
+        ([3, 4, 0], "", 0),
+        ([3], "a", 3),
+        ([3, 5, 4], "", 4),
+    ],
+    ids=["idle", "earlier release", "busy", "delayed", "failover", "stuck", "no leader"],
+)
+def test_tasks_on_their_way_into_partitions_are_reported_only_if_they_are_stuck(
+    monkeypatch: pytest.MonkeyPatch, counts: list[int | None], leader: str, reported: int
+) -> None:
+    slept: list[float] = []
+
+    def ask(*_: Any) -> dict[str, Any]:
+        count = counts[min(len(slept), len(counts) - 1)]
+        if count is None:
+            raise QuestionRefused("there is no such request")
+        return {"tasks": count}
+
+    clock = SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append)
+    monkeypatch.setattr(import_checks, "time", clock)
+    monkeypatch.setattr("mesh.local.ask.ask", ask)
+    found = list(import_checks.look({"one": Path("unused")}, [{"leader": leader}]))
+    expected = [("one", str(reported))] if reported else []
+    assert [(each.subject, each.found.split()[0]) for each in found] == expected
+    assert len(slept) < len(counts) or reported, "it stops watching as soon as tasks move"
 
 
 def test_what_peers_say_of_each_other_is_judged(folder: MeshFolder) -> None:

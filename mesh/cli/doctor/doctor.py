@@ -51,6 +51,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     """
     from mesh.cli.doctor import folder as folder_checks
     from mesh.cli.doctor import hosts as host_checks
+    from mesh.cli.doctor import imports as import_checks
     from mesh.cli.doctor import machine as machine_checks
     from mesh.cli.doctor import partitions as partition_checks
     from mesh.cli.doctor import pause as pause_checks
@@ -90,6 +91,8 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     if rows is not None:
         yield from partition_checks.findings(rows, compare, peer_checks.down(peers))
         yield from pause_checks.look(sockets)
+    names = [peer.name for peer in answering]
+    yield from import_checks.look(dict(zip(names, sockets, strict=True)), rows)
     if partition_checks.damaged(rows or []):
         for check in ("dead-letters", workflow_checks.CHECK):
             yield Finding(

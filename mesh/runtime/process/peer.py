@@ -689,6 +689,7 @@ class PeerProcess:
             answers={
                 "status": lambda _: self._status(),
                 "ready": lambda _: {"why": self._health.why_not_ready()},
+                "importing": lambda _: {"tasks": self._core.tasks.importing},
                 "peers": lambda _: self._views.peers(),
                 "skills": lambda _: self._views.skills(),
                 "skill": self._views.skill,
