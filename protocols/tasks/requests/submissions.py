@@ -392,7 +392,9 @@ class ClientSubmissions:
             return order.begun + self._parameters.describe_ns
         if not order.command.request:
             return NEVER  # Its client has had its answer, and waits for the end.
-        is_brief = not (order.has_callers_keys or order.is_in_doubt)
+        # A leader that is cut off steps down, so one that still leads has only slow replicas.
+        is_led_here = all(part.partition in self._leaders.terms for part in order.parts)
+        is_brief = not (order.has_callers_keys or order.is_in_doubt or is_led_here)
         return order.since + (DRAWN_PATIENCE_NS if is_brief else self._parameters.unavailable_ns)
 
     # From the leaders.

@@ -63,7 +63,7 @@ def test_work_goes_on_at_a_leader_that_is_cut_off(after_ms, is_busy):
     made.run(after_ms * MILLISECOND_NS)
     begun = made.now
     answer, refused = submit_as_a_client(made, "a")
-    assert made.now - begun <= REDRAWS_LIMIT * 2 * SECOND_NS
+    assert made.now - begun <= 6 * SECOND_NS
     (task,) = answer.tasks
     assert answer.copies == 1
     made.run_until(lambda: task in made["a"].settled, 5 * SECOND_NS)
@@ -86,15 +86,35 @@ def test_work_goes_on_at_a_leader_that_is_about_to_step_down():
 
 
 @pytest.mark.parametrize("after_ms", MOMENTS_MS)
-def test_a_task_without_any_key_is_never_left_in_doubt_by_its_own_peer(after_ms):
+def test_a_task_without_any_key_goes_on_at_a_leader_that_is_cut_off(after_ms):
     made = founded(echo(), workers="a")
     made.isolate("a", is_noticed=False)
     made.run(after_ms * MILLISECOND_NS)
-    answer = made.answer("a", made.offer("a", spec()))
-    if isinstance(answer, events.SubmissionRefused):
-        assert answer.kind == "Unavailable"
-    else:
-        assert answer.copies == 1
+    assert made.answer("a", made.offer("a", spec())).copies == 1
+
+
+@pytest.mark.parametrize("has_drawn_key", [False, True])
+@pytest.mark.parametrize("stall_ms", [2600, 8000])
+def test_a_leader_whose_followers_have_slow_disks_waits_for_them(stall_ms, has_drawn_key):
+    made = founded(echo(), partitions=3)
+    made.run(SECOND_NS)
+    made.stall_disks("bc")
+    made.after(stall_ms * MILLISECOND_NS, made.release_disks)
+    made.offer("b", spec(key=made.key_in(0)))
+    made.run(300 * MILLISECOND_NS)
+    given = drawn(made, "a") if has_drawn_key else spec()
+    assert made.answer("a", made.offer("a", given)).copies == 3
+
+
+def test_a_leader_does_not_take_its_own_answers_for_confirmations():
+    made = founded(echo(), workers="a", partitions=2)
+    keep_busy(made, "a")
+    made.run(100 * MILLISECOND_NS)
+    made.isolate("a", is_noticed=False)
+    # The dry runs of this submission are answered at once, on the last commit's confirmation.
+    made.offer("a", spec(key=made.key_in(0)), spec(key=made.key_in(1)))
+    made.run(200 * MILLISECOND_NS)
+    assert made.answer("a", made.offer("a", drawn(made, "a"))).kind == "Unavailable"
 
 
 @pytest.mark.parametrize("has_calls", [False, True])
