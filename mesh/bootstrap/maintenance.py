@@ -89,7 +89,7 @@ class Maintenance:
         for peer in host.replaces:
             reason = "its volume was replaced"
             (row,) = self._as_root("revoke", peer, "--member-only", "--reason", reason)
-            if row["replicated"] is False:
+            if not row["replicated"]:
                 # The roster must go on naming the peer, or nobody would repeat a lost revocation.
                 raise NotYet(f"no other member has stored the revocation of {peer} yet")
             self._report("revoked", peer)

@@ -140,10 +140,13 @@ def test_a_mislaid_volume_can_return_until_it_is_revoked(founded, prepare, store
     assert "attach that peer's volume" in prepare("a", expect=USAGE)
 
 
-def test_a_revocation_is_repeated_until_another_member_has_stored_it(founded, prepare, maintain):
+@pytest.mark.parametrize("replicated", [False, None])
+def test_a_revocation_is_repeated_until_another_member_has_stored_it(
+    founded, prepare, maintain, replicated
+):
     shutil.rmtree("a")
     second = prepare("a")["id"]
-    step, changes = maintain(alive=[second], electors=[second], replicated=False)
+    step, changes = maintain(alive=[second], electors=[second], replicated=replicated)
     with pytest.raises(NotYet, match="no other member has stored the revocation"):
         step()
     step, changes = maintain(alive=[second], electors=[second])
