@@ -62,6 +62,8 @@ class AsyncTransport:
         self._loop: object = None
         """The event loop that it is open in."""
         self._was_open = self._is_inherited = False
+        self._needs_closing = False
+        """It was opened and not closed, even if its background tasks have ended since."""
         self._sock: socket.socket | None = None
         self._problems = "no peer answers"
         self._ending = CLOSED
@@ -129,28 +131,44 @@ class AsyncTransport:
         Raises:
             RuntimeError: it is open in another event loop.
         """
-        if self._loop is None:
-            self._is_inherited = False  # by a child that has never used it
+        self._is_inherited = False  # by a child that has never used it
+        if self._loop is None and not self._needs_closing:
             return
-        if self._loop is not _running_loop():
+        if self._loop not in (None, _running_loop()):
             raise RuntimeError(ELSEWHERE)
         await self._close(time.monotonic() + limits.CANCELS_S)
 
     async def _close(self, until: float) -> None:
-        scope, ended = self._scope, self._ended
         # The caller is often being cancelled, which is what has interrupted its call.
         with anyio.CancelScope(shield=True):
             try:
-                while self._core.pending_cancels() and time.monotonic() < until:  # noqa: ASYNC110 - nobody rings for it
+                while self._core.pending_cancels() and time.monotonic() < until:
+                    if self._loop is None and not self._restart():
+                        break
                     await anyio.sleep(CANCELS_PAUSE_S)
             finally:
-                limits.warn_of_pending_cancels(self._core)
+                limits.warn_of_unconfirmed_cancels(self._core)
                 self._core.abandon_cancels()
-                scope.cancel()
+                self._needs_closing = False
+                ended = None if self._loop is None else self._ended
+                if ended is not None:
+                    self._scope.cancel()
                 other, self._elsewhere = self._elsewhere, None
                 if other is not None:
                     await other._close(until)  # noqa: SLF001 - it is of this class
-            await ended.wait()
+            if ended is not None:
+                await ended.wait()
+
+    def _restart(self) -> bool:
+        """Starts the background tasks again, which `asyncio.run` cancels with all the others.
+
+        Returns False if the event loop takes no new tasks, as trio does at its very end.
+        """
+        try:
+            self.begin()
+        except RuntimeError:
+            self._loop = None
+        return self._loop is not None
 
     def usable(self) -> "AsyncTransport":
         """This one, where whoever asks may wait here.
@@ -171,7 +189,7 @@ class AsyncTransport:
     def begin(self) -> None:
         """Keeps connected until `close`, and looks for a home first where there is none."""
         self._loop = _running_loop()
-        self._is_inherited, self._was_open = False, True
+        self._is_inherited, self._was_open, self._needs_closing = False, True, True
         self._outgoing, self._delayed, self._ended = anyio.Event(), anyio.Event(), anyio.Event()
         self._waiting: dict[object, anyio.Event] = {}
         self._unsent = bytearray()

@@ -107,6 +107,12 @@ MALFORMED = "Malformed"
 """Why a peer hangs up on what it cannot read."""
 HUNG_UP_MOST = 3
 """After so many in a row, what was sent is refused, and not sent again."""
+CANCEL_REPEATS_LIMIT = 20
+"""How often the cancel of an interrupted call is repeated after a refusal as `UNAVAILABLE`."""
+CANCEL_RETRY_S = 0.5
+"""The pause before such a repeat, unless the peer names one."""
+LOST_CANCELS_LIMIT = 1024
+"""Cancels that can no longer be delivered, and are kept for a warning; the oldest makes room."""
 
 
 class Bell(Protocol):
@@ -274,9 +280,13 @@ class Question:
 
 
 class _Stop(Question):
-    """The cancel of an interrupted call. No caller is left to repeat it if the peer is busy."""
+    """The cancel of an interrupted call. No caller is left to repeat it after a refusal."""
 
-    __slots__ = ()
+    __slots__ = ("repeats",)
+
+    def __init__(self, message: Cancel) -> None:
+        super().__init__(message)
+        self.repeats = 0
 
 
 class Awaited:
@@ -337,6 +347,8 @@ class ClientCore:
         self._by_id: dict[str, list[ClientTask]] = {}
         self._submitted: dict[int, list[ClientTask]] = {}
         self._asked: dict[int, Question] = {}
+        self._lost_cancels: deque[str] = deque(maxlen=LOST_CANCELS_LIMIT)
+        """Describes the tasks whose cancels are no longer tried, and that may still be running."""
         self._followed: dict[int, ClientTask] = {}
         """Tasks whose outcomes were asked for on this connection, by request."""
         self._neighbours: list[weakref.ref[ClientTask]] = []
@@ -391,18 +403,24 @@ class ClientCore:
         return bool(self._asked)
 
     def pending_cancels(self) -> list[str]:
-        """Describes the tasks of interrupted calls whose cancels no peer has answered.
+        """Describes the tasks of interrupted calls whose cancels may still be answered.
 
         That includes those whose cancels cannot be sent until the peer has said their ids.
         """
         # The tables are copied first, because another thread may be changing them.
         asked, submitted = list(self._asked.values()), list(self._submitted.values())
-        sent = [f"task {each.message.task}" for each in asked if isinstance(each, _Stop)]
-        keys = [entry.key for entries in submitted for entry in entries if entry.is_unwanted]
-        return sent + [f"the task with the key {key!r}" for key in keys]
+        sent = [_described(each) for each in asked if isinstance(each, _Stop)]
+        return sent + [
+            _described(each) for chunk in submitted for each in chunk if each.is_unwanted
+        ]
+
+    def unconfirmed_cancels(self) -> list[str]:
+        """Describes the tasks of the pending cancels, and of those that are no longer tried."""
+        return [*self.pending_cancels(), *self._lost_cancels]
 
     def abandon_cancels(self) -> None:
-        """Stops trying to deliver the pending cancels."""
+        """Stops trying to deliver the pending cancels, and forgets the lost ones."""
+        self._lost_cancels.clear()
         self._asked = {n: each for n, each in self._asked.items() if not isinstance(each, _Stop)}
         for entry in itertools.chain.from_iterable(self._submitted.values()):
             entry.is_unwanted = False
@@ -567,7 +585,9 @@ class ClientCore:
         self.abandon([entry for entry in self._live.values() if not entry.id], error)
         asked, self._asked = self._asked, {}
         for question in asked.values():
-            if question.is_repeatable or not question.is_sent:
+            if isinstance(question, _Stop):
+                self._lost_cancels.append(_described(question))
+            elif question.is_repeatable or not question.is_sent:
                 question.was_resent = question.is_sent
                 question.refuse(error)
             else:
@@ -609,6 +629,14 @@ class ClientCore:
         entry.is_unwanted = not entry.is_shared
         if entry.is_unwanted and entry.id:
             self._stop(entry.id, reason)
+        elif not (entry.is_sent and self._is_connected):
+            self._lose_cancel(entry)
+
+    def _lose_cancel(self, entry: ClientTask) -> None:
+        """Notes that no peer will say the id of a task, which is needed to cancel it."""
+        if entry.is_unwanted and (entry.is_sent or entry.is_elsewhere):
+            self._lost_cancels.append(_described(entry))
+            entry.is_unwanted = False
 
     def until(self, entry: ClientTask) -> float | None:
         """When waiting for a task is over, whatever peers say; None for no such time."""
@@ -670,6 +698,7 @@ class ClientCore:
         self._was_forked = True
         self._live.clear()
         self._asked.clear()
+        self.abandon_cancels()
         self.disconnected()
 
     # What is sent.
@@ -688,6 +717,8 @@ class ClientCore:
         """The connection is gone; all that is unfinished waits for the next one."""
         self._is_connected = False
         self._outgoing.clear()
+        for entry in itertools.chain.from_iterable(self._submitted.values()):
+            self._lose_cancel(entry)
         self._submitted.clear()
         self._followed.clear()
         self._to_attach.clear()
@@ -863,9 +894,13 @@ class ClientCore:
             return
         question = self._asked.pop(message.request, None)
         if isinstance(question, _Stop) and message.kind == BUSY and retry_after is not None:
-            question.request = next(self._requests)
-            self._asked[question.request] = question  # A new connection sends it sooner.
-            heapq.heappush(self._delayed, (self.clock() + retry_after, question.request, question))
+            self._repeat_cancel(question, retry_after)
+        elif isinstance(question, _Stop) and message.kind == UNAVAILABLE:
+            if question.repeats < CANCEL_REPEATS_LIMIT:
+                question.repeats += 1
+                self._repeat_cancel(question, retry_after or CANCEL_RETRY_S)
+            else:
+                self._lost_cancels.append(_described(question))
         elif question is not None:
             question.refuse(error)
         elif message.request in self._attaching:
@@ -885,6 +920,11 @@ class ClientCore:
                 if self._hung_up >= HUNG_UP_MOST:
                     self._give_up(error)
 
+    def _repeat_cancel(self, stop: _Stop, seconds: float) -> None:
+        stop.request = next(self._requests)
+        self._asked[stop.request] = stop  # A new connection sends it sooner.
+        heapq.heappush(self._delayed, (self.clock() + seconds, stop.request, stop))
+
     def _give_up(self, error: Refused) -> None:
         """What ends every connection is not sent again, nor what was sent beside it."""
         self._hung_up = 0
@@ -903,6 +943,7 @@ class ClientCore:
             entry.is_sent = False
             if message.kind == UNCONFIRMED and index not in unaccepted:
                 entry.is_elsewhere = True
+            self._lose_cancel(entry)
         if message.kind == DRAINING:
             before = self._turned_away[0] if self._turned_away is not None else []
             self._turned_away = ([*before, *entries], error)
@@ -1137,6 +1178,13 @@ class ClientCore:
 
     def _send(self, message: LocalMessage) -> None:
         self._outgoing.append(pack(message))
+
+
+def _described(unwanted: _Stop | ClientTask) -> str:
+    """Names a task that is to be cancelled, by its key if its id is not known."""
+    if isinstance(unwanted, _Stop):
+        return f"task {unwanted.message.task}"
+    return f"the task with the key {unwanted.key!r}"
 
 
 def _waits_for_rate(entries: list[ClientTask]) -> bool:

@@ -484,15 +484,19 @@ def deliver_all_cancels() -> None:
 def _deliver_cancels(transports: list[Transport]) -> None:
     """Waits up to `CANCELS_S` in all, and then gives up the remaining cancels with a warning."""
     until = time.monotonic() + CANCELS_S
-    transports = [each for each in transports if each.core.pending_cancels()]
+    transports = [each for each in transports if each.core.unconfirmed_cancels()]
+    # A signal's handler cannot read for what it has interrupted.
+    turns = deque(each for each in transports if not each.is_entered)
     try:
-        for each in transports:
-            if not each.is_entered:  # A signal's handler cannot read for what it has interrupted.
-                with contextlib.suppress(MeshError):
-                    each.wait(partial(_has_no_cancels, each.core), until - time.monotonic())
+        while turns and (left := until - time.monotonic()) > 0:
+            share = left / len(turns)  # One busy peer must not use up the time of the others.
+            each = turns.popleft()
+            with contextlib.suppress(MeshError):
+                if not each.wait(partial(_has_no_cancels, each.core), share):
+                    turns.append(each)
     finally:
         for each in transports:
-            warn_of_pending_cancels(each.core)
+            warn_of_unconfirmed_cancels(each.core)
             each.note(each.core.abandon_cancels)
 
 
@@ -500,16 +504,16 @@ def _has_no_cancels(core: ClientCore) -> bool:
     return not core.pending_cancels()
 
 
-def warn_of_pending_cancels(core: ClientCore) -> None:
+def warn_of_unconfirmed_cancels(core: ClientCore) -> None:
     """Logs a warning if a client ends before all of its cancels were answered."""
-    if pending := core.pending_cancels():
+    if tasks := core.unconfirmed_cancels():
         import logging  # Importing it would slow down the start of every command.
 
-        others = f" and {len(pending) - 1} more" if len(pending) > 1 else ""
+        others = f" and {len(tasks) - 1} more" if len(tasks) > 1 else ""
         logging.getLogger("mesh.client").warning(
             "no peer has confirmed the cancel of an interrupted call, so %s%s may still be "
             "running: `mesh tasks` lists tasks, and `mesh cancel` stops them",
-            pending[0],
+            tasks[0],
             others,
         )
 
