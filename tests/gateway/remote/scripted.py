@@ -11,7 +11,18 @@ from websockets.sync.server import serve
 
 from mesh.local.codec import encode_value, for_peer, pack
 from mesh.local.grants import Grant
-from mesh.local.messages import Accepted, Ping, Pong, Refused, Settled, SettledTask, Submit, Welcome
+from mesh.local.messages import (
+    Accepted,
+    Answer,
+    Cancel,
+    Ping,
+    Pong,
+    Refused,
+    Settled,
+    SettledTask,
+    Submit,
+    Welcome,
+)
 from mesh.local.tunnel import PIECE_LIMIT, SUBPROTOCOL
 
 FLOOD_BYTES = 64 * 1024 * 1024
@@ -24,7 +35,8 @@ class Scripted:
     A step is an HTTP response as (status, headers, body), or the name of a peer. The result of a
     task is the peer's name, except that "draining" refuses it, "silent" says nothing, "dying" hangs
     up, "slow" greets only once `ready` is set, and "frozen" does not even answer WebSocket pings.
-    "flooding" sends `FLOOD_BYTES`, and then sets `ready`.
+    "flooding" sends `FLOOD_BYTES`, and then sets `ready`. "busy" never ends a task, and refuses the
+    first cancel.
     """
 
     def __init__(self, *script, tls=None):
@@ -78,15 +90,22 @@ class Scripted:
                     self.heard.append(message)
                     if name == "dying":
                         return
-                    for reply in () if name == "silent" else _replies(name, message):
+                    for reply in () if name == "silent" else _replies(name, message, self.heard):
                         connection.send(pack(reply))
 
 
-def _replies(name, message):
+def _replies(name, message, heard):
     if isinstance(message, Ping):
         yield Pong(request=message.request)
     elif isinstance(message, Submit) and name == "draining":
         yield Refused(request=message.request, kind="Draining", message="it drains")
+    elif isinstance(message, Submit) and name == "busy":
+        yield Accepted(request=message.request, tasks=message.keys)
+    elif isinstance(message, Cancel) and name == "busy":
+        if sum(isinstance(each, Cancel) for each in heard) == 1:
+            yield Refused(request=message.request, kind="Busy", message="later", retry_after_ms=10)
+        else:
+            yield Answer(request=message.request, value=encode_value("cancelled"))
     elif isinstance(message, Submit):
         yield Accepted(request=message.request, tasks=message.keys)
         yield Settled(tasks=[SettledTask(key, "done", encode_value(name)) for key in message.keys])

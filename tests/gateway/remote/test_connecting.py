@@ -4,6 +4,8 @@ import contextlib
 import logging
 import socket
 import ssl
+import subprocess
+import sys
 import threading
 
 import anyio
@@ -13,12 +15,19 @@ from mesh.client import AsyncClient, Client, NoPeer, Refused, Unauthorized, home
 from mesh.client.core import ClientCore
 from mesh.client.remote import gateways, handshake, tunnel
 from mesh.client.routes import route_of
-from mesh.local.messages import Submit
+from mesh.local.messages import Cancel, Submit
 from tests.gateway.remote.certificates import self_signed
 from tests.gateway.remote.scripted import FLOOD_BYTES, Scripted, problem
 from tests.processes.rig import PATIENCE_S, until
 
 TOKEN = "very-secret"
+NEVER_CLOSES = """
+import sys
+from mesh.client import Client
+
+client = Client(url=sys.argv[1], token=sys.argv[2])
+client.submit("who").give_up()
+"""
 
 
 @pytest.fixture
@@ -193,3 +202,12 @@ def test_wrong_arguments_are_refused_before_anything_is_sent(arguments):
 def test_a_token_must_fit_into_a_header(token):
     with pytest.raises(Unauthorized, match="needs a token"):
         AsyncClient(url="http://localhost", token=token)
+
+
+def test_a_cancel_is_repeated_at_exit_before_the_tunnel_is_closed(server):
+    gateway = server("busy")
+    command = [sys.executable, "-c", NEVER_CLOSES, gateway.url, TOKEN]
+    ended = subprocess.run(command, capture_output=True, text=True, timeout=PATIENCE_S, check=True)
+    assert not ended.stderr
+    assert sum(isinstance(each, Cancel) for each in gateway.heard) == 2
+    assert len(gateway.requests) == 1
