@@ -56,6 +56,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     from mesh.cli.doctor import partitions as partition_checks
     from mesh.cli.doctor import pause as pause_checks
     from mesh.cli.doctor import peers as peer_checks
+    from mesh.cli.doctor import skills as skill_checks
     from mesh.cli.doctor import space as space_checks
     from mesh.cli.doctor import targets as target_checks
     from mesh.cli.doctor import workflows as workflow_checks
@@ -94,7 +95,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     names = [peer.name for peer in answering]
     yield from import_checks.look(dict(zip(names, sockets, strict=True)), rows)
     if partition_checks.damaged(rows or []):
-        for check in ("dead-letters", workflow_checks.CHECK):
+        for check in ("dead-letters", workflow_checks.CHECK, skill_checks.CHECK):
             yield Finding(
                 check, "mesh", "warning", "not checked, because a replica is damaged",
                 "this check reads tasks, and a peer stops if it reads a damaged one",
@@ -103,6 +104,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     elif answering:
         yield from peer_checks.dead_letters(folder, answering)
         yield from workflow_checks.look(sockets)
+        yield from skill_checks.look(sockets, rows)
     yield from target_checks.look(path)
 
 
