@@ -193,7 +193,7 @@ def _refuse_costly(entry: Any, statement: bytes, renewed: list[str]) -> None:
 
 def _keep_majorities(entry: Any, peer: str) -> None:
     """Move a peer's replicas away if a majority depends on them, or end the command."""
-    departure = ask_peer(entry, "departure", {"peer": peer})
+    departure = ask_peer(entry, "departure", {"peer": peer, "survey": True})
     if not departure["needed"]:
         return
     if departure["blocked"]:

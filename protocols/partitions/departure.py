@@ -71,9 +71,11 @@ class Departure(msgspec.Struct, frozen=True):
     away: tuple[bytes, ...]
 
 
-def departure_of(peer: bytes, partitions: Iterable[Holders], members: Members) -> Departure:
-    """Work out the consequences of a peer's departure."""
-    up = {each for each in members.eligible() if each not in members.revoked}
+def departure_of(
+    peer: bytes, partitions: Iterable[Holders], members: Members, silent: AbstractSet[bytes]
+) -> Departure:
+    """Work out the consequences of a peer's departure. `silent` members count as down."""
+    up = {each for each in members.eligible() if each not in members.revoked} - silent
     others = up - {peer}
     needed_by, blocked, away = [], [], set[bytes]()
     for holders in partitions:
@@ -111,10 +113,13 @@ def awaited_by(peer: bytes, partitions: Iterable[Holders], members: Members) -> 
 
 
 def needing(
-    peers: AbstractSet[bytes], partitions: Iterable[Holders], members: Members
+    peers: AbstractSet[bytes],
+    partitions: Iterable[Holders],
+    members: Members,
+    silent: AbstractSet[bytes],
 ) -> list[int]:
     """Return the partitions that would lack a majority if all of these peers vanished at once."""
-    others = {each for each in members.up if each not in members.revoked} - peers
+    others = {each for each in members.up if each not in members.revoked} - peers - silent
     return [
         holders.partition
         for holders in partitions

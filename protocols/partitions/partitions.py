@@ -143,12 +143,12 @@ class Partitions:
                 "the command at a peer that may",
             )
 
-    def departure(self, peer: bytes) -> Departure:
-        """Return what it would cost the partitions if a peer left for good."""
+    def departure(self, peer: bytes, silent: AbstractSet[bytes] = frozenset()) -> Departure:
+        """Return what it would cost if a peer left for good. `silent` peers count as down."""
         partitions = self._holders()
         if peer == self._me:  # This peer knows that it holds no replica of an unknown partition.
             partitions = [each for each in partitions if each.voters]
-        return departure_of(peer, partitions, self._members)
+        return departure_of(peer, partitions, self._members, silent)
 
     def awaited_by(self, peer: bytes) -> list[bytes]:
         """Return the peers that are down, and that a peer's evacuation needs for a second copy."""
@@ -162,9 +162,11 @@ class Partitions:
         """Return whether this peer holds every partition, and no other peer has a replica."""
         return all(each.peers == {self._me} for each in self._holders())
 
-    def needing(self, peers: AbstractSet[bytes]) -> list[int]:
-        """Return the partitions that would lack a majority without all of these peers."""
-        return needing(peers, self._holders(), self._members)
+    def needing(
+        self, peers: AbstractSet[bytes], silent: AbstractSet[bytes] = frozenset()
+    ) -> list[int]:
+        """Return the partitions that need these peers for a majority, if `silent` ones are down."""
+        return needing(peers, self._holders(), self._members, silent)
 
     def route(self, partition: int) -> Route | None:
         """Return the latest route of a partition that this peer has heard."""

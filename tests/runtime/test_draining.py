@@ -10,6 +10,7 @@ import trio
 
 from mesh.runtime.membership.departures import Departures
 from mesh.runtime.membership.draining import Draining
+from mesh.runtime.membership.surveys import Surveys
 from protocols.errors import Refused
 from protocols.gossip.commands import Leave
 from protocols.partitions.commands import Evacuate
@@ -39,11 +40,11 @@ class Steps:
             is_listed=lambda _: self.is_listed,
             awaited_by=lambda _: self.awaited,
             status=lambda: ["a replica"],
-            departure=lambda _: self.departure,
+            departure=lambda *_: self.departure,
             is_only_holder=lambda: self.is_only_holder,
         )
         core: Any = SimpleNamespace(peer=ME, tasks=self.tasks, partitions=partitions)
-        self.departures = Departures(self, core, NAMES.__getitem__)
+        self.departures = Departures(self, core, Surveys(self, core), NAMES.__getitem__)
         self.blobs: Any = SimpleNamespace(
             obstacle="", stage="", left_behind=0, hand_over=AsyncMock(return_value=True)
         )

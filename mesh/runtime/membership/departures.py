@@ -3,6 +3,7 @@
 import contextlib
 import copy
 from collections.abc import Callable, Sequence
+from collections.abc import Set as AbstractSet
 from typing import Annotated, Any
 
 import msgspec
@@ -11,6 +12,7 @@ import trio
 from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.membership.surveys import Surveys
 from protocols.errors import Refused
 from protocols.gossip.commands import ConfirmRevocation
 from protocols.identity import peer_of_text, text_id
@@ -31,6 +33,8 @@ LOOK_S = 0.02
 class _Wanted(msgspec.Struct):
     peer: str
     timeout_s: Annotated[float, msgspec.Meta(ge=0)] = 0.0
+    survey: bool = False
+    """Only the members that answer now count as up."""
 
     @property
     def id(self) -> bytes:
@@ -60,13 +64,14 @@ class Departures:
     hears = (Evacuated,)
 
     def __init__(
-        self, driver: CommandSink, core: PeerCore, name_of: Callable[[bytes], str]
+        self, driver: CommandSink, core: PeerCore, surveys: Surveys, name_of: Callable[[bytes], str]
     ) -> None:
-        """Take the driver, the core, which is only read, and a way to name peers."""
+        """Take the driver, the core, which is only read, and ways to ask and to name peers."""
         self._driver = driver
         self._me = core.peer
         self._partitions = core.partitions
         self._core = core
+        self._surveys = surveys
         self._name_of = name_of
         self._awaited: dict[bytes, trio.Event] = {}
 
@@ -85,9 +90,9 @@ class Departures:
         self._driver.submit(Evacuate(peer))
         return self._awaited.setdefault(peer, trio.Event())
 
-    def why_blocked(self, peer: bytes) -> str:
+    def why_blocked(self, peer: bytes, silent: AbstractSet[bytes] = frozenset()) -> str:
         """Say why some of a peer's replicas cannot be moved away, or return "" if all can."""
-        departure = self._partitions.departure(peer)
+        departure = self._partitions.departure(peer, silent)
         if not departure.blocked:
             return ""
         name = self._name_of(peer)
@@ -171,7 +176,16 @@ class Departures:
         gossip = self._core.gossip
         return bool(gossip.alive() or gossip.unmet() or gossip.remembered_names())
 
-    def _weigh_revocation(self, arguments: Any) -> dict[str, str]:
+    async def _silent(self, leaving: AbstractSet[bytes]) -> AbstractSet[bytes]:
+        """Return the other members that do not answer, although gossip still reports them as up.
+
+        Gossip needs seconds to notice a lost member, and a revocation cannot be taken back.
+        """
+        if self._partitions.lacks_right(self._me):
+            return frozenset()  # It may not ask.
+        return (await self._surveys.ask(excused=leaving)).silent
+
+    async def _weigh_revocation(self, arguments: Any) -> dict[str, str]:
         """Say which majorities a revocation would cost by ending credentials. Nothing changes."""
         revoking = checked(arguments, _Revoking)
         gossip = self._core.gossip
@@ -183,7 +197,7 @@ class Departures:
             if member is not None and text_id(member.peer) not in revoking.renewed
             if trust.refusal(member.credential) is not None
         }
-        needing = self._partitions.needing(ended)
+        needing = self._partitions.needing(ended, await self._silent(ended))
         if not needing:
             return {"blocked": ""}
         names = ", ".join(sorted(map(self._name_of, ended)))
@@ -192,11 +206,12 @@ class Departures:
             "majority: first drain those peers, or give them other credentials with `mesh renew`"
         }
 
-    def _describe(self, arguments: Any) -> dict[str, Any]:
+    async def _describe(self, arguments: Any) -> dict[str, Any]:
         """Say whether a majority depends on a peer, and why its replicas cannot move, if so."""
-        peer = checked(arguments, _Wanted).id
-        is_needed = bool(self._partitions.departure(peer).needed_by)
-        return {"needed": is_needed, "blocked": self.why_blocked(peer)}
+        wanted = checked(arguments, _Wanted)
+        silent = await self._silent({wanted.id}) if wanted.survey else frozenset()
+        is_needed = bool(self._partitions.departure(wanted.id, silent).needed_by)
+        return {"needed": is_needed, "blocked": self.why_blocked(wanted.id, silent)}
 
     async def _evacuate(self, arguments: Any) -> dict[str, bool]:
         """Move a peer's replicas away, and say whether that ended in time."""

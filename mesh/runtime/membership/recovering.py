@@ -5,7 +5,6 @@ requests are repeated until every partition has a majority again, or the time is
 """
 
 import contextlib
-import itertools
 from collections.abc import Callable
 from typing import Any
 
@@ -15,10 +14,11 @@ import trio
 from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.membership.surveys import Surveys
 from mesh.storage.folder import MeshFolder
 from mesh.storage.missed_recovery import Recovery, note_recovery
 from protocols.errors import Refused
-from protocols.partitions.commands import Recover, SurveyReplicas
+from protocols.partitions.commands import Recover
 from protocols.partitions.events import ReplicasSurveyed
 from protocols.partitions.layout import read_founding
 from protocols.partitions.parameters import DEFAULT_PARTITIONS
@@ -32,8 +32,6 @@ from protocols.partitions.recovery import (
 from protocols.partitions.routes import FIRST_GENERATION, peer_of
 from protocols.partitions.store import Store
 
-SURVEY_S = 5.0
-"""How long a survey waits for the members that are up."""
 INSPECT_S = 20.0
 """How long the members have to check the replicas that would be recovered from."""
 INSPECT_PAUSE_S = 0.02
@@ -49,12 +47,11 @@ class _Wanted(msgspec.Struct):
 class Recovering:
     """Answers the verb ``recover``, one request at a time."""
 
-    hears = (ReplicasSurveyed,)
-
     def __init__(
         self,
         driver: CommandSink,
         core: PeerCore,
+        surveys: Surveys,
         name_of: Callable[[bytes], str],
         folder: MeshFolder,
         store: Store,
@@ -62,22 +59,13 @@ class Recovering:
         """Take the parts of the peer. The core and the store are only read."""
         self._driver = driver
         self._core = core
+        self._surveys = surveys
         self._name_of = name_of
         self._folder = folder
         self._store = store
         self._one_at_a_time = trio.Lock()
-        self._requests = itertools.count(1)
-        self._request = 0
         self._answers: dict[bytes, ReplicasSurveyed] = {}
-        self._answered = trio.Event()
-
-    def notify(self, event: msgspec.Struct) -> None:
-        """Take one member's answer to a survey."""
-        assert isinstance(event, ReplicasSurveyed)
-        if event.request == self._request:
-            self._answers[event.peer] = event
-            if not self._silent():
-                self._answered.set()
+        """The answers to the last survey."""
 
     async def recover(self, arguments: Any) -> list[dict[str, Any]]:
         """Recover the partitions that have no majority, and describe each of them.
@@ -137,11 +125,9 @@ class Recovering:
             await trio.sleep(INSPECT_PAUSE_S)
 
     async def _survey_once(self) -> list[LostPartition]:
-        self._request, self._answers, self._answered = next(self._requests), {}, trio.Event()
-        self._driver.submit(SurveyReplicas(self._request))
-        with trio.move_on_after(SURVEY_S):
-            await self._answered.wait()
-        if silent := self._silent():
+        survey = await self._surveys.ask()
+        self._answers = survey.answers
+        if silent := survey.silent:
             raise Refused(
                 "Unavailable",
                 f"{', '.join(sorted(map(self._name_of, silent)))} did not answer, and may hold the "
@@ -150,11 +136,6 @@ class Recovering:
         answers = self._answers.values()
         count = max(answer.partitions for answer in answers) or DEFAULT_PARTITIONS
         return lost_partitions(count, [each for answer in answers for each in answer.replicas])
-
-    def _silent(self) -> set[bytes]:
-        partitions = self._core.partitions
-        asked = {peer for peer in partitions.members_up if not partitions.lacks_right(peer)}
-        return {self._core.peer, *asked} - self._answers.keys()
 
     def _recovery(self) -> Recovery | None:
         """Return the generations in the last survey, if any partition has ever been recovered."""

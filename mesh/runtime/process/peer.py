@@ -88,6 +88,7 @@ from mesh.runtime.membership.issuer import Issuer
 from mesh.runtime.membership.membership import Membership
 from mesh.runtime.membership.recovering import Recovering
 from mesh.runtime.membership.renewal import Renewal
+from mesh.runtime.membership.surveys import Surveys
 from mesh.runtime.membership.token_admin import TokenAdmin
 from mesh.runtime.memory import return_free_memory
 from mesh.runtime.partitions import Leaderships, PeerStore
@@ -424,9 +425,15 @@ class PeerProcess:
         self._teller = Teller(
             tell, self._core.tasks, self._driver, self._questions.shown, self._show
         )
-        self._departures = Departures(self._driver, self._core, self._views.name_of)
+        self._surveys = Surveys(self._driver, self._core)
+        self._departures = Departures(self._driver, self._core, self._surveys, self._views.name_of)
         self._recovering = Recovering(
-            self._driver, self._core, self._views.name_of, self._folder, self._store.reader
+            self._driver,
+            self._core,
+            self._surveys,
+            self._views.name_of,
+            self._folder,
+            self._store.reader,
         )
         self._draining = Draining(self._driver, self._core, self._departures, self._blobs.copies)
         self._health = OwnHealth(self._draining, self._membership, self._workers, self._core)
@@ -466,7 +473,7 @@ class PeerProcess:
             self._clones,
             self._draining, self._membership, self._invitations, self._ballots, self._board,
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
-            self._teller, self._leaderships, self._departures, self._recovering, self._reports,
+            self._teller, self._leaderships, self._departures, self._surveys, self._reports,
             self._activity, self._ended_runs, self._leaders, self._versions, self._reloads,
             self._listing,
             self._backup_source, self._backups, self._blobs.copies,
