@@ -92,6 +92,38 @@ def test_commands_that_would_cost_a_majority_are_refused(tmp_path: Path) -> None
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("by_serial", [False, True])
+def test_a_revocation_does_not_count_on_a_peer_that_has_just_stopped_answering(
+    tmp_path: Path, by_serial: bool
+) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        serial = decode_chain(mesh.folder.peer_folder("peer-2").credential.read_bytes())[2].serial
+        subject = ["--serial", str(serial)] if by_serial else ["peer-2"]
+        mesh.signal("peer-3", signal.SIGSTOP)
+        try:
+            assert "no majority" in mesh.cli("revoke", *subject, expect=FAILED).err
+        finally:
+            mesh.signal("peer-3", signal.SIGCONT)
+        assert not ask(mesh.socket("peer-1"), "trust", timeout_s=PATIENCE_S)["revocations"]
+
+
+@pytest.mark.slow
+def test_doctor_says_how_to_go_on_after_a_voter_was_revoked(tmp_path: Path) -> None:
+    with local_mesh(tmp_path, 3) as mesh:
+        revoked = mesh.cli("revoke", "peer-3").row["id"]
+        until(lambda: all(row["silent"] for row in mesh.cli("partitions").rows), "its silence")
+        for row in mesh.cli("partitions").rows:
+            assert row["revoked"] == [row["names"][revoked]]
+        findings = mesh.cli("doctor", expect=None).rows
+        (remedy,) = {row["remedy"] for row in findings if row["check"] == "copies"}
+        assert remedy.startswith("add a peer")
+        assert "`mesh remove" in remedy
+        until(lambda: mesh.folder.peer_folder("peer-3").running_pid() is None, "it to stop")
+        mesh.cli("remove", "peer-3")
+        assert {len(row["voters"]) for row in mesh.cli("partitions").rows} == {1}
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("command", ["revoke peer-3", "remove peer-3 --force"])
 def test_a_drain_that_waits_for_a_lost_peer_names_a_command_that_ends_the_wait(
     tmp_path: Path, command: str

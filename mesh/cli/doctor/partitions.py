@@ -78,7 +78,7 @@ def _leaders(rows: list[Row]) -> Iterator[Finding]:
         leaders = ", ".join(f"{name} leads {count}" for name, count in sorted(counts.items()))
         yield Finding("partitions", "mesh", "ok", f"{counted(len(rows), 'partition')}: {leaders}")
         return
-    away = sorted({name for row in leaderless for name in row["silent"]})
+    away = _startable(leaderless)
     yield Finding(
         "partitions", _named(leaderless), "problem",
         "no leader with a majority" + (f"; no answer from {', '.join(away)}" if away else ""),
@@ -96,15 +96,11 @@ def _copies(rows: list[Row], down: Sequence[str]) -> Iterator[Finding]:
         if row["leader"] and not row["healthy"] and (row["silent"] or not has_own_finding):
             groups.setdefault((row["copies"], row["why"]), []).append(row)
     for (copies, why), group in groups.items():
-        away = ", ".join(sorted({name for row in group for name in row["silent"]}))
         lag = max(lag for row in group for lag in row["lag"].values())
         yield Finding(
             "copies", _named(group), "warning",
             f"on {disks(copies)}, with a lag of up to {lag}: {why}",
-            "the loss of another peer could stop them",
-            f"start {away} again (`mesh up`), or add a peer (`mesh up -n`, `mesh invite`), which "
-            "takes over the replicas after a minute" if away else
-            "wait for the replicas to catch up: `mesh partitions` shows their lag",
+            "the loss of another peer could stop them", _remedy_for_copies(group),
         )  # fmt: skip
     # A partition counts as healthy if it has as many copies as the running peers allow.
     single = [row for row in rows if row["healthy"] and row["copies"] == 1]
@@ -121,6 +117,27 @@ def _copies(rows: list[Row], down: Sequence[str]) -> Iterator[Finding]:
         lag = max(lag for row in rows for lag in row["lag"].values())
         found = f"each partition is on {disks(copies)}, with a lag of up to {lag}"
         yield Finding("copies", "mesh", "ok", found)
+
+
+def _startable(rows: list[Row]) -> list[str]:
+    """Name the silent peers of these partitions, except those that were revoked."""
+    revoked = {name for row in rows for name in row.get("revoked", ())}
+    return sorted({name for row in rows for name in row["silent"]} - revoked)
+
+
+def _remedy_for_copies(rows: list[Row]) -> str:
+    if away := _startable(rows):
+        return (
+            f"start {', '.join(away)} again (`mesh up`), or add a peer (`mesh up -n`, `mesh "
+            "invite`), which takes over the replicas after a minute"
+        )
+    if any(row["silent"] for row in rows):
+        return (
+            "add a peer (`mesh up -n`, `mesh invite`) to take over the replicas of the peer that "
+            "was revoked. To go on with fewer voters instead, run `mesh remove PEER` for it, if it "
+            "is in this mesh folder"
+        )
+    return "wait for the replicas to catch up: `mesh partitions` shows their lag"
 
 
 def _damage(rows: list[Row]) -> Iterator[Finding]:

@@ -1,7 +1,7 @@
 """Partitions as plain values for clients, and the rule for what counts as healthy."""
 
 from collections import Counter
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Container
 from typing import Any
 
 from mesh.local.replication import ROWS_DIFFER
@@ -35,6 +35,7 @@ def partition_row(
     alive: Collection[bytes],
     name_of: NameOf,
     left: Collection[bytes] = (),
+    revoked: Container[bytes] = (),
 ) -> dict[str, Any]:
     """Describe a partition as `mesh partitions` prints it.
 
@@ -46,6 +47,7 @@ def partition_row(
         alive: The peers that this peer takes to be alive, and that may hold replicas.
         name_of: Gives a peer's name, which must differ from those of the others.
         left: The peers that have said goodbye. A leader notices that only after a timeout.
+        revoked: The peers that have been revoked.
     """
 
     def names(replicas: Collection[bytes]) -> list[str]:
@@ -69,10 +71,12 @@ def partition_row(
         "behind": [],
         "checksums": None,
         "damaged": [],
+        "revoked": [],
         "why": "no leader answers",
     }
     if route is None:
         return row
+    row["revoked"] = names([it for it in route.replicas if peer_of(it) in revoked])
     if report is None:
         return row | {"silent": names([it for it in route.replicas if peer_of(it) not in alive])}
     # A peer that lost its store has two replicas for a while. The voter is listed first.

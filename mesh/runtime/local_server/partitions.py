@@ -105,6 +105,7 @@ class PartitionService:
                 peers,
                 lambda peer: names.get(peer) or self._views.name_of(peer),
                 left,
+                self._gossip.trust.outcasts,
             )
             | {"separate": separate}
             for partition, route in enumerate(routes)
