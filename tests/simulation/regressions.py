@@ -216,6 +216,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("actors", 146019001),
     # A peer is evacuated while it seems to be down, and offers replicas just before it leaves.
     ("partitions-pair", 148110737),
+    # A turn that has released its key awaits a one-way call of the actor that waits for it.
+    ("actors", 150300134),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (

@@ -587,6 +587,41 @@ def test_a_turn_that_awaits_its_own_one_way_call_does_not_hang(agent, desk):
         mesh.client.call(stuck, user="ann")
 
 
+def test_a_released_turn_that_awaits_a_one_way_call_of_its_caller_does_not_hang(agent, desk):
+    @desk.handler
+    async def outer(ctx: Context, user: str) -> None:
+        await ctx.call(inner, user="bob")
+
+    @desk.handler
+    async def inner(ctx: Context, user: str) -> None:
+        async with ctx.actor.released():
+            await (await ctx.submit("say", user="ann", text="back"))
+
+    with local_mesh([agent]) as mesh, pytest.raises(TaskFailed, match=r"ActorDeadlock.*ann.*ann"):
+        mesh.client.submit(outer, user="ann").result(600)
+
+
+def test_the_time_that_a_released_turn_awaited_a_call_does_not_count_as_a_wait_for_its_key(
+    agent, desk
+):
+    @desk.handler
+    async def outer(ctx: Context, user: str) -> None:
+        await ctx.call(inner, user="bob")
+
+    @desk.handler
+    async def nap(ctx: Context, user: str, seconds: int) -> None:
+        await ctx.sleep(seconds)
+
+    @desk.handler
+    async def inner(ctx: Context, user: str) -> None:
+        async with ctx.actor.released():
+            await ctx.submit(nap, user="bob", seconds=80)
+            await (await ctx.submit(nap, user="cy", seconds=50))
+
+    with local_mesh([agent]) as mesh:
+        mesh.client.submit(outer, user="ann").result(600)
+
+
 @pytest.mark.parametrize("how", ["deadline", "gives up"])
 def test_a_long_wait_for_a_key_is_not_always_taken_for_a_deadlock(agent, desk, how):
     @desk.handler

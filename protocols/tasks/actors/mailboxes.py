@@ -139,7 +139,8 @@ class Mailboxes:
             if actor.holder:
                 actors = self._partitions.change(task.partition).actors
                 ticket = actors.enqueue(turn_in(task).address, actor, task.id)
-                self._gate.note_turn(task, ticket=ticket)
+                # A released turn may have had a timer for the calls that it awaited.
+                self._gate.note_turn(task, ticket=ticket, until_wall_ns=0)
             else:
                 self._grant(task, actor, now)
             self.save(task, actor, now)
@@ -170,7 +171,7 @@ class Mailboxes:
             self._leave_reader(task, now)
         elif task.turn.holds_key and _has_acquired_to_fail(task):
             self._release_for_retry(task, now)
-        elif task.turn.holds_key or (task.bounds.chain and not task.turn.has_arrived):
+        elif chain_below(task) and not task.turn.ticket:
             self._watch_holder(task, now)
         elif task.state in UNDECIDED and (until := task.turn.until_wall_ns):
             if now.wall_ns < until:
@@ -179,7 +180,7 @@ class Mailboxes:
             self._end_deadlock(task, task.bounds.chain, now)
 
     def _watch_holder(self, task: Task, now: Now) -> None:
-        """Limit the wait of a holder, or of a workflow below one, for turns that do not know it."""
+        """Limit the wait of a holder, or of any task below one, for turns that do not know it."""
         steps, until = steps_of(task), task.turn.until_wall_ns
         awaited = [steps.by_place.get(place) for place in steps.awaited[:AWAITED_LIMIT]]
         children = [step.child for step in awaited if step is not None and step.child]
