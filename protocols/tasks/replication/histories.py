@@ -68,7 +68,8 @@ class HistoryReader:
             for key, value in page:
                 size += len(value)
                 if not tables.is_further_piece(key):
-                    self._unplaced.append(tables.step_decoder.decode(self._whole(key, value)))
+                    whole = self._whole(key, value)
+                    self._unplaced.append(tables.read_step(self.prefix, key, whole))
                     self.ranks[key] = self._unplaced[-1][0]
 
     def _whole(self, key: bytes, first: bytes) -> bytes:

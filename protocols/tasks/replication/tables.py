@@ -187,6 +187,18 @@ def grouped(rows: Iterable[Row]) -> Iterator[tuple[bytes, dict[bytes, bytes]]]:
     yield from tasks.items()
 
 
+def read_step(prefix: bytes, key: bytes, value: bytes) -> tuple[int, KeptStep]:
+    """Return the rank and the step or message in a row.
+
+    Raises:
+        msgspec.MsgspecError: The key names another step; or another of `UNREADABLE`.
+    """
+    rank, step = step_decoder.decode(value)
+    if step.kind != MAIL and key != step_key(prefix, step.place, is_letter=False):
+        raise msgspec.ValidationError("the stored row belongs to another step")
+    return rank, step
+
+
 def read_task(prefix: bytes, rows: Mapping[bytes, bytes]) -> StoredTask:
     """Put a task together from its rows.
 
@@ -203,7 +215,9 @@ def read_task(prefix: bytes, rows: Mapping[bytes, bytes]) -> StoredTask:
         state, parts = _values.decode(rows[VALUES])
         whole = replace(whole, state=state, parts=parts)
     steps = {
-        key: step_decoder.decode(row) for key, row in rows.items() if key[:1] in (STEP, LETTER)
+        key: read_step(prefix, prefix + key, row)
+        for key, row in rows.items()
+        if key[:1] in (STEP, LETTER)
     }
     if steps:
         ranked = sorted(steps.values(), key=lambda each: each[0])

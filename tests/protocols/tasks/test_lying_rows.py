@@ -108,6 +108,13 @@ def test_a_row_that_cannot_be_read_is_reported_and_kept(key: bytes) -> None:
     assert key in made.rows()
 
 
+def test_a_second_row_for_a_finished_step_is_reported(tables: Any) -> None:
+    copies = {key + b"9": value for key, value in tables[1].items() if b"\0s" in key}
+    assert copies
+    made = go_on(tables[1] | copies)
+    assert any("cannot be read" in blame.offence for blame in made.blamed)
+
+
 def swapped(value: Any, old: Any, new: Any) -> Any:
     """With another value wherever one stands."""
     if isinstance(value, list):
