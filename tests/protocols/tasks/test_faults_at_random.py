@@ -8,6 +8,7 @@ import pytest
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
+from protocols.tasks.following import CLIENTS, LEFT
 from tests.protocols.tasks.mesh import echo, skill, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.scripts import Scripts
@@ -58,6 +59,8 @@ class History:
                     self.accepted[task] = expected
             case events.TasksSettled(settled) | events.ChildrenSettled(settled):
                 for end in settled:
+                    if end.error_kind == LEFT and event.custodian != CLIENTS:
+                        continue  # This only ends the wait of an attempt that has ended.
                     _, known = self.ends.setdefault(end.task, (self.made.now, end))
                     assert (end.state, end.value) == (known.state, known.value), (known, end)
             case events.TaskLookedUp(request, view) if request in self.lookups:
