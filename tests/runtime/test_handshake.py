@@ -133,7 +133,7 @@ async def test_a_newer_release_that_knows_the_old_version_is_welcome() -> None:
         newer.send(hello(anna.authority.chain(PEER, keys.public), oldest=1, newest=9))
         answer = await newer.answer()
         assert isinstance(answer, Accepted)
-        assert answer.version == 8
+        assert answer.version == 9
 
 
 async def test_a_peer_that_is_ignored_after_a_refusal_still_says_why(monkeypatch):
