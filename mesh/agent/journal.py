@@ -37,6 +37,7 @@ from mesh.agent.places import (
     BRANCH,
     LANE,
     STEP,
+    UNDO,
     Branch,
     branch_of,
     is_added,
@@ -67,6 +68,8 @@ REPLACED = ("Superseded", "Stopped")
 """Refusals which say that this attempt is over."""
 COMPENSATING = "Compensating"
 """The refusal of a step once the undo steps are due."""
+FATAL_SINCE = 9
+"""The mesh version from which a strict run cannot catch a refusal that protects replay."""
 INSTEAD = (
     "give the step its own limit, as in `ctx.ask(…, timeout=60)` or `ctx.options(timeout=60)`, or "
     "write `await ctx.first(step, ctx.sleep(60))`"
@@ -78,7 +81,10 @@ class Journal:
 
     Attributes:
         thread: that of its loop.
+        mesh_version: the one in which the history began, or 0 before version 9. It is the same in
+            every attempt, so it decides whatever would change the steps that a handler records.
         failure: what the attempt ends with, whatever the handler makes of it.
+        refusal: the same error, if it is a refusal at which a replay would end too.
         abandoned: the places of the steps that this attempt has stopped waiting for.
         abandoned_functions: those of them that are functions.
         revived: the places of withdrawn steps that the handler has waited for in vain.
@@ -111,6 +117,7 @@ class Journal:
         progress = job.workflow
         is_redriven = progress is not None and progress.is_redriven
         self.history = History(job.task, is_strict=is_strict, is_redriven=is_redriven)
+        self.mesh_version = progress.mesh_version if progress else 0
         self.causes = Causes()
         self._listener = Listener(
             self._read_ends, self._abandoned, self._send_withdrawals, self._stuck, may_leave,
@@ -120,6 +127,7 @@ class Journal:
             self.history, host, self._listener, progress.seen if progress else 0
         )
         self.failure: Exception | None = None
+        self.refusal: Refused | None = None
         self.abandoned: set[str] = set()
         self.abandoned_functions: set[str] = set()
         self.revived: list[str] = []
@@ -248,7 +256,7 @@ class Journal:
             yield place
             return
         if branch.under_way:
-            raise Refused(
+            self.refuse(
                 "Concurrent",
                 f"{what} begins while {branch.under_way} is still running, so a replay could "
                 "start them in a different order: write `await ctx.gather(…)`, or give each a "
@@ -270,25 +278,60 @@ class Journal:
             Refused: this is in a step.
             Cancelled: the handler, or this branch of it, is to end.
         """
-        if self.scheduler.error is not None:
-            raise self.scheduler.error
+        self._check_running()
         if self.asking.is_cancelled:
             raise Cancelled(
                 f"{what} begins in a branch that was cancelled, and cleanup code there cannot use "
                 "ctx"
             )
         if self.has_lost_key:
-            raise Refused(
+            self.refuse(
                 "InRace",
                 f"{what} would run beside another turn, because the wait for the actor's key was "
                 "cut short: put the time limit inside `async with ctx.actor.released():`",
             )
         if STEP.get():
-            raise Refused(
+            self.refuse(
                 "InStep",
                 f"{what} begins in a function that is a step itself, so a replay would skip it "
                 "when it returns that step's recorded result: do it in the handler",
             )
+
+    def _check_running(self) -> None:
+        if self.scheduler.error is not None:
+            raise self.scheduler.error
+        if self.refusal is not None and self.failure is self.refusal:
+            self.stop(self.refusal)  # Another thread has raised it.
+
+    # Refusals that protect replay. Any thread may call these.
+
+    def refuse_or_warn(self, refusal: Refused) -> None:
+        """Stop a strict run that does what a replay could get wrong, and warn in any other run.
+
+        Strict runs that began before this rule only warn, because they may have passed this point
+        already. So do undo steps, because one of them must not keep the others from running.
+
+        Raises:
+            Refused: the attempt ends with this error, even if the handler catches it.
+        """
+        is_undoing = self.scheduler.root.place.startswith(UNDO)
+        if self.history.is_strict and self.mesh_version >= FATAL_SINCE and not is_undoing:
+            self.stop(refusal)
+        self.history.warn(f"{refusal.kind}: {refusal.message}")
+
+    def refuse(self, kind: str, message: str) -> NoReturn:
+        """As `refuse_or_warn`, for what no run can do: one that only warns gets the error too."""
+        refusal = Refused(kind, message)
+        self.refuse_or_warn(refusal)
+        raise refusal
+
+    def stop(self, refusal: Refused) -> NoReturn:
+        """End the attempt with a refusal, whether or not the workflow is strict."""
+        if self.scheduler.error is None:
+            self.failure = self.refusal = refusal
+        if get_ident() == self.thread:
+            self.fail(refusal)
+        raise refusal
 
     # What is on record.
 
@@ -301,11 +344,18 @@ class Journal:
         """
         self.has_sensitive_values |= request.fingerprint.is_sensitive
         if request.place[0] in ":=":
-            self.history.label(request)
+            self._label(request)
         try:
             return self.history.claim(request, self.scheduler.released)
         except WorkflowChanged as error:
             self.fail(error)
+
+    def _label(self, request: Request) -> None:
+        try:
+            self.history.label(request)
+        except Refused as refusal:
+            self.refuse_or_warn(refusal)
+            raise
 
     def check_new(self, requests: Iterable[Request]) -> None:
         """Work is about to start: make sure that it was not done before, at another place.
@@ -398,7 +448,7 @@ class Journal:
         step = self.claim(request)
         is_limited = patience == "long" and self._has_deadline() and LANE.get() is None
         if step is None and is_limited and seconds >= time_until(self.host.deadline()):
-            raise Refused(
+            self.refuse(
                 "LoopTimeout",
                 f"{request} is inside a cancel scope with a deadline, and that deadline would "
                 f"restart whenever the workflow is replayed: {INSTEAD}",
@@ -445,7 +495,7 @@ class Journal:
     def check_not_abandoned(self, request: Request) -> None:
         """Refuse a step under a key whose earlier step this attempt has cancelled."""
         if request.place in self.abandoned:
-            raise Refused(
+            self.refuse(
                 "KeyConflict",
                 f"{request} was cancelled, and cannot be resumed with the same key: give each try "
                 "a key of its own, or `ctx.submit` it once and wait for that handle again",
@@ -472,8 +522,7 @@ class Journal:
             Refused: it cannot be recorded.
             WorkflowChanged: another step is on record there.
         """
-        if self.scheduler.error is not None:
-            raise self.scheduler.error
+        self._check_running()
         place, kind, label, fingerprint, _ = request
         known = self.history.steps.get(place)
         began = self.host.clock()
@@ -591,7 +640,7 @@ class Journal:
     async def split(self, place: str, functions: list[Callable[[], Awaitable[bool]]]) -> None:
         """Run functions as branches of a step. One that returns True cancels the others."""
         if place[0] in ":=":
-            self.history.label(Request(place, "branches of", "ctx.gather or ctx.first"))
+            self._label(Request(place, "branches of", "ctx.gather or ctx.first"))
         branches = [branch_of(place, number + 1) for number in range(len(functions))]
         for branch in branches:
             branch.opened_at = len(self.causes.deeds)
@@ -607,7 +656,7 @@ class Journal:
         for option in (name for name, is_set in options.items() if is_set):
             said = f"the option `{option}` has no effect on {what}: {instead}"
             if self.history.is_strict:
-                raise Refused("InvalidOption", said)
+                self.refuse("InvalidOption", said)
             self.history.warn(said)
 
     def needs_withdrawal(self, what: str) -> None:
@@ -803,7 +852,7 @@ class Journal:
         """A time limit of the event loop runs while the handler waits for a step."""
         said = "the workflow sets an event loop timeout around a step"
         if self.history.is_strict:
-            self.fail(
+            self.stop(
                 Refused("LoopTimeout", f"{said}, which a strict workflow must not do: {INSTEAD}")
             )
         self.history.warn(

@@ -191,7 +191,7 @@ class LiveBranch(Feed):
                 f"a wait for {self._what} was cancelled after its first part, and a replay could "
                 "not stop at the same part: put the timeout around the whole loop"
             )
-            self._journal.fail(Refused("LoopTimeout", text))
+            self._journal.stop(Refused("LoopTimeout", text))
         if self._scheduler.current is not root:
             await super()._wait()
             return

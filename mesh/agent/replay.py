@@ -86,11 +86,12 @@ async def replay_history(
         raise Refused("NoWorkflow", f"{skill.name}@{skill.version} is not a workflow")
     attempt = max(1, history.attempts)
     steps = _as_of_attempt((step.kept() for step in history.steps), attempt)
+    progress = WorkflowProgress(is_redriven=history.is_redriven, mesh_version=history.mesh_version)
     job = LocalJob(
         job=0, task=history.task, attempt=attempt, skill=skill.name, version=skill.version,
         input=history.input.raw, parent=history.parent, steps=1 + len(steps),
         state=history.go_on_state.raw, budget=history.budget, scheduled_ms=history.scheduled_ms,
-        workflow=WorkflowProgress(is_redriven=history.is_redriven), event=history.event,
+        workflow=progress, event=history.event,
     )  # fmt: skip
     context = _Replaying(job, ReplayPort(steps, read_blob, secret))
     seen = _Watched(history.task, is_strict=False, is_redriven=history.is_redriven)

@@ -112,7 +112,7 @@ class Turn:
                 'busy="steer"',
             )
         if RACE.get() is not None:
-            raise Refused(
+            steps.journal.refuse(
                 "InRace",
                 "a branch of ctx.first or fail_fast cannot take steering messages, because they "
                 "would be lost if it were cancelled: call ctx.actor.steering() after the race",
@@ -141,7 +141,7 @@ class Turn:
                 "`ctx.actor.released()`",
             )
         if RACE.get() is not None:
-            raise Refused(
+            steps.journal.refuse(
                 "InRace",
                 "a branch of ctx.first or fail_fast cannot release the actor's key, because it "
                 "could not take the key back if it were cancelled: put the whole race inside "

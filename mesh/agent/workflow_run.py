@@ -131,7 +131,7 @@ class WorkflowRun:
         journal.on_stuck = stuck
         await host.run_all([forward], stop)
         failure, journal.failure = journal.failure, None
-        if isinstance(failure, Refused) and failure.kind == "LoopTimeout":
+        if failure is not None and failure is journal.refusal:
             return None, failure  # The first run ended there, too.
         if failure is not None:
             raise failure

@@ -364,12 +364,14 @@ class WorkflowProgress(msgspec.Struct, frozen=True, omit_defaults=True):
         parts: how many parts of its stream are stored.
         is_redriven: some steps were made anew, so the order of the history has changed.
         memory: a snapshot of its actor's memory, if the attempt may defer its memory steps.
+        mesh_version: the mesh version in which its history began, or 0 if that was before 9.
     """
 
     seen: int = 0
     parts: int = 0
     is_redriven: bool = False
     memory: bytes = b""
+    mesh_version: int = 0
 
 
 class WorkflowReport(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -120,6 +120,7 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
         budget: The run's budget limit for each unit, or None if it has no budget.
         scheduled_ms: The time for which a schedule started the run, in ms since 1970, or 0.
         event: The event of a topic that the run handles, or None.
+        mesh_version: The mesh version in which the history began, or 0 if that was before 9.
         input: The workflow's inputs.
         go_on_state: How often the run has continued as new and with which state, or nil if it never
             has. A fork adds the id from which its random numbers are drawn.
@@ -142,6 +143,7 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     budget: Amounts | None = None
     scheduled_ms: Count = 0
     event: TopicEvent | None = None
+    mesh_version: Count = 0
     input: Value
     go_on_state: Value = NO_VALUE
     result: Value = NO_VALUE

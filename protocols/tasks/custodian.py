@@ -107,6 +107,7 @@ from protocols.tasks.workflows.step_replies import StepReplies
 from protocols.tasks.workflows.step_requests import UNREPLICATED, StepRequests
 from protocols.tasks.workflows.withdrawals import Withdrawals
 from protocols.trust import Trust
+from protocols.versions import ActiveVersion
 
 
 class Custodian:
@@ -127,12 +128,14 @@ class Custodian:
         may_submit: Callable[[str], bool],
         outbox: CustodianOutbox,
         standby_has: StandbyHas,
+        version: ActiveVersion,
     ) -> None:
         """`may_submit` says whether tasks are accepted from a handler, or from a client ("")."""
         self.peer = me = keyring.peer
         self.keyring, self.trust = keyring, trust
         self._parameters = parameters
         self.catalogue = catalogue
+        self.version = version
         self.outbox = self._outbox = outbox
         self._boots: dict[bytes, int] = {}
         self._sweep_at = NEVER
@@ -163,7 +166,7 @@ class Custodian:
         )
         self.interrupted = InterruptedCalls(me, leaders, store, gate, promotion)
         self._direct = DirectTasks(parameters, catalogue, store, pools, self.backlog, outcomes)
-        self.versions = Versions(catalogue, pools, gate, outbox)
+        self.versions = Versions(catalogue, pools, gate, outbox, version)
         self.mailboxes = Mailboxes(catalogue, self)
         turn_steps = TurnSteps(store, partitions, gate, self.mailboxes)
         self.attempts = Attempts(
@@ -175,7 +178,7 @@ class Custodian:
         ids = Ids(me, boot, drawn)
         self.submissions = Submissions(
             me, parameters, ids, leaders, store, partitions, pools, gate, outcomes, promotion,
-            timers, catalogue, outbox, may_submit,
+            timers, catalogue, outbox, may_submit, version,
         )  # fmt: skip
         self.redrives = Redrives(
             store, partitions, pools, gate, exclusion, outcomes, self.submissions, promotion,

@@ -69,12 +69,14 @@ class WorkflowProgress(msgspec.Struct, frozen=True, array_like=True):
         parts: how many parts of its stream the custodian has stored.
         is_redriven: a redrive has reset some steps, so the order of the history has changed.
         memory: a snapshot of its actor's memory, if the attempt may defer its memory steps.
+        mesh_version: see `Envelope.mesh_version`.
     """
 
     seen: CountField = 0
     parts: CountField = 0
     is_redriven: bool = False
     memory: Annotated[bytes, msgspec.Meta(max_length=DEFERRED_BYTES)] = b""
+    mesh_version: CountField = 0
 
 
 class WorkflowReport(msgspec.Struct, frozen=True, array_like=True):
@@ -1009,6 +1011,7 @@ class RunSummary(msgspec.Struct, frozen=True, array_like=True):
     budget: Amounts | None
     scheduled_ms: CountField
     event: TopicEvent | None = None
+    mesh_version: CountField = 0
 
 
 class HistoryPage(msgspec.Struct, frozen=True, array_like=True):

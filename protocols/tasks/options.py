@@ -21,6 +21,7 @@ from protocols.tasks.messages import KeyField, TagsField, VersionField
 from protocols.tasks.parameters import EXCLUSIVE_LIMIT
 from protocols.tasks.skills import LABEL_LIMIT, REQUIRES_LIMIT, fault_of_backoff
 from protocols.trace_context import TRACESTATE_LIMIT
+from protocols.versions import ActiveVersion
 from protocols.wire import NAME_LIMIT, CountField, NameField
 
 Target = TypeVar("Target", bound=msgspec.Struct)
@@ -154,6 +155,13 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     """How long it is kept after its end, or 0 for the mesh's default."""
     submitted_by: str = ""
     """The person and the token that started its run, or "" if no token did."""
+    mesh_version: int = 0
+    """The mesh version in which a workflow's history began, or 0 if that was before version 9."""
+
+
+def version_of_new_history(version: ActiveVersion) -> int:
+    """Return the `Envelope.mesh_version` of a task that begins now."""
+    return version.number if version.allows("protocols.tasks.options.Envelope:mesh_version") else 0
 
 
 def converter(source: type[msgspec.Struct], target: type[Target]) -> Callable[..., Target]:

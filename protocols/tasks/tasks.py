@@ -109,6 +109,7 @@ class Tasks:
             version: the mesh version, by default the newest.
             standby_has: reads the replicas of partitions whose only voter is another peer.
         """
+        version = version or ActiveVersion(NEWEST_VERSION)
         self._me = me = keyring.peer
         self._outbox = outbox = TaskOutbox(boot)
         self._catalogue = catalogue = Catalogue(me, parameters, compile_schema, outbox, trust)
@@ -120,7 +121,7 @@ class Tasks:
         self._custodian = custodian = Custodian(
             keyring, trust, boot, parameters, catalogue, leaders, following, self._cache,
             compile_schema, rng, self._may_submit, CustodianOutbox(boot, outbox.forsaken),
-            standby_has,
+            standby_has, version,
         )  # fmt: skip
         self._store = store = custodian.store
         self._answering = Answering(keyring, leaders, custodian)
@@ -136,7 +137,6 @@ class Tasks:
         )  # fmt: skip
         self._lookups = Lookups(keyring, parameters, catalogue, leaders, store, outbox)
         self._requests = LeaderRequests(parameters, leaders, outbox)
-        version = version or ActiveVersion(NEWEST_VERSION)
         self._surveys = Surveys(me, parameters, catalogue, leaders, self._lookups, outbox, version)
         self._streams = Streams(me, catalogue, self._worker, store, custodian.partitions, outbox)
         self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)

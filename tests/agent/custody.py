@@ -34,6 +34,7 @@ from mesh.local.messages import (
     Submit,
     WorkflowProgress,
 )
+from protocols.versions import NEWEST_VERSION
 
 encode = msgspec.msgpack.encode
 decode = msgspec.msgpack.decode
@@ -66,6 +67,8 @@ class Custody:
         """What the handler logged."""
         self.state = NIL
         self.attempts = 0
+        self.mesh_version = NEWEST_VERSION
+        """Set it to 0 for a run that an earlier release began."""
         self.page = 3
         """Steps of a history in one answer."""
         self.delays: dict[str, float] = {}
@@ -130,7 +133,7 @@ class Custody:
         return LocalJob(
             job=1, task="t", attempt=self.attempts, skill=self.skill.name, version="1",
             input=raw(inputs), steps=1 + len(self.steps), state=self.state,
-            workflow=WorkflowProgress(),
+            workflow=WorkflowProgress(mesh_version=self.mesh_version),
         )  # fmt: skip
 
     def attempt_in_worker(self, loop: LoopHost, **inputs: Any) -> JobEnd:

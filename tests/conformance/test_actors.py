@@ -55,8 +55,8 @@ FROZEN = [
     ),
     (
         Start("t", "s", ENVELOPE, SEVEN, key="k", weight_us=1, accepted_by=b"p"),
-        "98a57374617274a174a173dc001aa173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c2"
-        "c0c2a09000a007a16b01c40170",
+        "98a57374617274a174a173dc001ba173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c2"
+        "c0c2a09000a00007a16b01c40170",
     ),
     (Cancel("t", "s", "why"), "95a663616e63656ca174a173a3776879c2"),
     (Check("t", "s"), "93a5636865636ba174a173"),

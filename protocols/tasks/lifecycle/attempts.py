@@ -754,7 +754,9 @@ def job_of(task: Task, attempt: Attempt, wall: int, term: int, memory: bytes = b
     steps, progress = task.steps, None
     if envelope.is_workflow:
         seen, parts = (0, 0) if steps is None else (steps.status.seen, len(steps.parts))
-        progress = WorkflowProgress(seen, parts, task.redriven_wall > 0, memory)
+        progress = WorkflowProgress(
+            seen, parts, task.redriven_wall > 0, memory, envelope.mesh_version
+        )
     return Job(
         task.id, term, attempt.number, task.input,
         envelope.timeout_ms, deadline_ms,

@@ -57,6 +57,7 @@ from protocols.tasks.options import (
     envelope_of,
     fault_of_options,
     likeness_of,
+    version_of_new_history,
 )
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.placement.gate import Gate
@@ -76,6 +77,7 @@ from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED, Task
 from protocols.tasks.state.timers import Timers
 from protocols.trace_context import is_sampled
+from protocols.versions import ActiveVersion
 
 STRATEGIES = ("auction", "board", "direct", "least_loaded")
 BUSY_RETRY_NS = 100 * MILLISECOND_NS
@@ -141,6 +143,7 @@ class Submissions:
         catalogue: Catalogue,
         outbox: CustodianOutbox,
         may_submit: Callable[[str], bool],
+        version: ActiveVersion,
     ) -> None:
         self._me = me
         self.ids = ids
@@ -154,7 +157,7 @@ class Submissions:
         self._timers = timers
         self._catalogue = catalogue
         self._outbox = outbox
-        self.checks = Checks(parameters, store, catalogue, may_submit)
+        self.checks = Checks(parameters, store, catalogue, may_submit, version)
 
     def accept_locally(
         self, command: SubmitTasks, groups: list[Group], hint: str, now: Now
@@ -433,12 +436,14 @@ class Checks:
         store: TaskStore,
         catalogue: Catalogue,
         may_submit: Callable[[str], bool],
+        version: ActiveVersion,
     ) -> None:
         """`may_submit(parent)` is False for calls that a draining peer refuses."""
         self._parameters = parameters
         self._store = store
         self._catalogue = catalogue
         self._may_submit = may_submit
+        self._version = version
 
     def plan(self, command: SubmitTasks, now: Now, has_ids: bool = True) -> list[Group] | bytes:
         """Return the validated tasks of a submission, or the digest of a spec that is missing.
@@ -705,6 +710,7 @@ class Checks:
             is_workflow=known.is_workflow,
             retention_ms=known.retention_ms,
             bounds=self._bounds(spec, known, now),
+            mesh_version=version_of_new_history(self._version),
         )
 
     def _bounds(self, spec: TaskSpec, known: KnownSkill, now: Now) -> Bounds | None:

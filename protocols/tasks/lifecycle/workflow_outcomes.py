@@ -103,7 +103,9 @@ class WorkflowOutcomes:
         if outcome.status == AWAY:
             self._suspend(task, outcome.value, report, now)
             return
-        envelope = self._versions.envelope_for(task, report.version or task.envelope.version)
+        envelope = self._versions.envelope_to_continue(
+            task, report.version or task.envelope.version
+        )
         task.steps = steps_of(task)
         move = partial(self._versions.move, task, envelope, now)
         self._outcomes.begin_anew(task, outcome.value.copy(), now, move)

@@ -16,6 +16,7 @@ from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.messages import NIL
+from protocols.tasks.options import version_of_new_history
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool
@@ -23,6 +24,7 @@ from protocols.tasks.records import Envelope, StepsRecorded
 from protocols.tasks.skills import KnownSkill, fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.task import WAITING, Task
+from protocols.versions import ActiveVersion
 
 LATEST = "latest"
 
@@ -31,12 +33,18 @@ class Versions:
     """Moves one custodian's tasks between the versions of their skills."""
 
     def __init__(
-        self, catalogue: Catalogue, pools: Pools, gate: Gate, outbox: CustodianOutbox
+        self,
+        catalogue: Catalogue,
+        pools: Pools,
+        gate: Gate,
+        outbox: CustodianOutbox,
+        version: ActiveVersion,
     ) -> None:
         self._catalogue = catalogue
         self._pools = pools
         self._gate = gate
         self._outbox = outbox
+        self._mesh_version = version
 
     def envelope_for(self, task: Task, version: str, inputs: msgspec.Raw | None = None) -> Envelope:
         """Return the envelope that a task would have in a version, or in the `LATEST` one.
@@ -78,6 +86,11 @@ class Versions:
             retention_ms=new.retention_ms,
             is_version_open=follows_deployments(task),
         )
+
+    def envelope_to_continue(self, task: Task, version: str) -> Envelope:
+        """As `envelope_for`, for a workflow that continues as new with an empty history."""
+        began_in = version_of_new_history(self._mesh_version)
+        return replace(self.envelope_for(task, version), mesh_version=began_in)
 
     def move(self, task: Task, envelope: Envelope, now: Now) -> None:
         """Give a task that is in no queue a new envelope, and record the change."""

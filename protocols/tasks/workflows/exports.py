@@ -117,6 +117,7 @@ def _summary_of(task: Task) -> RunSummary:
         attempt is not None and attempt.status in RAISED, task.attempts, task.redriven_wall > 0,
         envelope.parent, task.bounds.limits,
         scheduled_wall_ns(task) // MILLISECOND_NS if task.key else 0, task.bounds.event,
+        envelope.mesh_version,
     )  # fmt: skip
 
 

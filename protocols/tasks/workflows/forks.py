@@ -187,7 +187,9 @@ def _as_fork(group: Group, original: Task) -> Group:
         bounds = replace(bounds or UNBOUND, event=original.bounds.event)
     if bounds is not None:
         bounds = replace(bounds, skill=replace(bounds.skill, cache_ms=0))
-    return replace(group, envelope=replace(group.envelope, bounds=bounds))
+    # The inherited steps have to be replayed by the rules under which they were recorded.
+    began_in = original.envelope.mesh_version
+    return replace(group, envelope=replace(group.envelope, bounds=bounds, mesh_version=began_in))
 
 
 def _history(original: Task, inherited: list[KeptStep], now: Now) -> Steps:
