@@ -16,6 +16,7 @@ PYTEST_ARGS ?=
 LOCK_ARGS ?=
 PICTURES_ARGS ?=
 TORTURE_ARGS ?=
+SWEEP_ARGS ?=
 COMPILE := env -u PIP_FIND_LINKS CUSTOM_COMPILE_COMMAND="make lock" $(BIN)/pip-compile --quiet \
 	--generate-hashes --allow-unsafe --strip-extras --no-emit-options
 
@@ -74,6 +75,10 @@ unasync: $(STAMP) ## generate the synchronous modules from the async ones
 .PHONY: bench
 bench: $(STAMP) ## run benchmarks; BENCH_ARGS="rivals --rivals FOLDER" adds JetStream and Ray
 	$(BIN)/python -m tests.benchmarks $(BENCH_ARGS)
+
+.PHONY: sweep
+sweep: $(STAMP) ## simulate 2,000 fresh seeds over all scenarios; Ctrl-C stops, and a rerun resumes
+	@$(BIN)/python -m tests.simulation.fresh_seeds --jobs $(JOBS) $(SWEEP_ARGS)
 
 .PHONY: mutants
 mutants: $(STAMP) ## remove safety checks one at a time, and test that the simulator notices

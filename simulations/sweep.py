@@ -7,7 +7,7 @@ interrupted at any time; what has ended by then counts.
 import multiprocessing
 import signal
 from collections import Counter
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from concurrent.futures.process import BrokenProcessPool
 
@@ -69,15 +69,20 @@ def sweep(scenario: Scenario, seeds: Sequence[int], jobs: int) -> Generator[Outc
     Raises:
         WorkerDied: a process ended that should not have.
     """
+    return run_all(((scenario, seed) for seed in seeds), jobs)
+
+
+def run_all(runs: Iterable[tuple[Scenario, int]], jobs: int) -> Generator[Outcome, None, None]:
+    """Run pairs of a scenario and a seed, in the same way as `sweep`."""
     if jobs <= 1:
-        for seed in seeds:
+        for scenario, seed in runs:
             yield run_seed(scenario, seed)
         return
     others = multiprocessing.active_children()
     fresh = multiprocessing.get_context("spawn")
-    with ProcessPoolExecutor(min(jobs, len(seeds)), fresh, _deaf_to_interrupts) as pool:
+    with ProcessPoolExecutor(jobs, fresh, _deaf_to_interrupts) as pool:
         try:
-            yield from _spread(pool, scenario, seeds, jobs)
+            yield from _spread(pool, runs, jobs)
         except BrokenProcessPool:
             raise WorkerDied("a process of the sweep was killed; out of memory?") from None
         except BaseException:
@@ -89,13 +94,13 @@ def sweep(scenario: Scenario, seeds: Sequence[int], jobs: int) -> Generator[Outc
 
 
 def _spread(
-    pool: ProcessPoolExecutor, scenario: Scenario, seeds: Sequence[int], jobs: int
+    pool: ProcessPoolExecutor, runs: Iterable[tuple[Scenario, int]], jobs: int
 ) -> Iterator[Outcome]:
     under_way: set[Future[Outcome]] = set()
-    left = iter(seeds)
+    left = iter(runs)
     while True:
-        while len(under_way) < jobs * AHEAD and (seed := next(left, None)) is not None:
-            under_way.add(pool.submit(run_seed, scenario, seed))
+        while len(under_way) < jobs * AHEAD and (run := next(left, None)) is not None:
+            under_way.add(pool.submit(run_seed, *run))
         if not under_way:
             return
         ended, under_way = wait(under_way, return_when=FIRST_COMPLETED)

@@ -193,7 +193,7 @@ def sweep(
     tally, interrupted = Tally(), False
     each = outcomes(chosen, range(seed_base, seed_base + seeds), jobs or os.cpu_count() or 1)
     try:
-        with _stops_by_signal(), closing(each), Progress("seeds", seeds) as progress:
+        with stops_by_signal(), closing(each), Progress("seeds", seeds) as progress:
             for outcome in each:
                 tally.add(outcome)
                 if outcome.failure is not None and len(tally.failed) <= SHOWN_FAILURES:
@@ -219,7 +219,7 @@ def sweep(
 
 
 @contextmanager
-def _stops_by_signal() -> Iterator[None]:
+def stops_by_signal() -> Iterator[None]:
     """SIGTERM ends like Ctrl-C, and so does SIGINT where a shell's background ignores it."""
     numbers = (signal.SIGINT, signal.SIGTERM)
     before = {number: signal.signal(number, signal.default_int_handler) for number in numbers}
