@@ -76,7 +76,7 @@ class _Lookup:
         numbers: Each phase asks under a new number. Only the last one can say where to go on.
         leader: The peer that was asked as the leader under the last number, or no bytes.
         asked: The peers that were asked, which alone may answer.
-        searched: The keepers that were asked for their local stores.
+        searched: The keepers that were asked for their local stores, and were not lost meanwhile.
         absent: The keepers that were away when the others were asked.
         reported: The keepers that the asked peers have named.
         silent: The peers that have not said yet whether their local stores have the task.
@@ -422,7 +422,9 @@ class Lookups:
             elif lookup.due <= now:
                 self._fail(lookup, self._leaders.why_unavailable(self._partition(lookup)))
             elif lookup.phase_ends <= now:
-                lookup.silent = dict.fromkeys(filter(self._catalogue.is_here, lookup.silent))
+                for gone in [peer for peer in lookup.silent if not self._catalogue.is_here(peer)]:
+                    del lookup.silent[gone]
+                    lookup.searched.discard(gone)  # It may return before the verdict.
                 self._go_on(lookup, now)
             elif lookup.again_at <= now:
                 self._ask(lookup, now)

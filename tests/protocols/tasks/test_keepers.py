@@ -7,7 +7,7 @@ from protocols.partitions.parameters import PartitionParameters
 from protocols.signals import DepartureLearned, MemberForgotten, MembersRemembered
 from protocols.tasks import commands, events
 from protocols.tasks.ids import hint_for, was_drawn_for_local_store
-from protocols.tasks.messages import FindTask, FollowTasks
+from protocols.tasks.messages import FindTask, FollowTasks, ImportChunk
 from tests.protocols.members import down
 from tests.protocols.tasks.attempt import Attempt, give_answer, questions
 from tests.protocols.tasks.handlers import ask
@@ -246,3 +246,17 @@ def test_a_member_that_has_left_is_missed_only_for_ids_that_name_it():
     made, task = with_a_call_that_moved_to_a_peer_without_replicas()
     made["b"].command(DepartureLearned(made["w"].id))
     assert not made.look_up("b", task).unavailable
+
+
+def test_a_keeper_that_was_lost_during_a_search_is_asked_again_when_it_is_back():
+    made, task, _ = with_a_question_at_a_peer_that_is_cut_off()
+    made.drop = lambda sender, to, message: sender.name == "w"
+    made.heal()
+    request = made.send("b", commands.LookUpTask, task)
+    made.run(SECOND_NS)
+    made.isolate("w")
+    made.drop = lambda sender, to, message: isinstance(message, FindTask)
+    made.run(2 * SECOND_NS)
+    made.drop = lambda sender, to, message: isinstance(message, ImportChunk)
+    made.heal()
+    assert made.answer("b", request, events.TaskLookedUp).view is not None
