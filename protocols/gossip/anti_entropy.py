@@ -196,6 +196,9 @@ class AntiEntropy:
         start = self._rng.randrange(len(members)) if members else 0
         for member in members[start:] + members[:start]:
             if member.peer == link:
+                if link in theirs and theirs[link].incarnation < member.incarnation:
+                    # Its disk is an older copy, and only its own record makes it go higher.
+                    self._outbox.send(link, member.envelope)
                 continue
             for envelope in self._lacking(member, theirs.get(member.peer), now):
                 if budget <= 0:

@@ -3,6 +3,7 @@
 import pytest
 
 from protocols.gossip.commands import Join, Leave
+from protocols.gossip.messages import Digest, MemberVersion
 from protocols.gossip.parameters import ACQUAINTANCES_LIMIT, GossipParameters
 from protocols.gossip.records import AcquaintanceMade
 from protocols.machine import SECOND_NS
@@ -135,3 +136,14 @@ def test_a_departed_member_on_an_older_disk_is_shown_its_newer_record_at_its_new
     assert (one.state(1), one.gossip.contact(peer_id(1)).door) == ("left", "tcp://elsewhere:1")
     one.hear(1, record(1, 6, door="tcp://later:1"), link=2)
     assert (one.state(1), one.gossip.contact(peer_id(1)).door) == ("alive", "tcp://later:1")
+
+
+@pytest.mark.parametrize(("incarnation", "records"), [(2, 1), (5, 0)])
+def test_a_live_member_on_an_older_disk_gets_its_newer_record_for_its_digest(incarnation, records):
+    one = One(members=1)
+    one.hear(1, record(1, 5))
+    versions = (
+        MemberVersion(peer_id(0), one.incarnation, 0),
+        MemberVersion(peer_id(1), incarnation, 0),
+    )
+    assert len(sent(one.plain(1, Digest(versions, True)), Signed, 1)) == records
