@@ -99,6 +99,8 @@ class Kept:
         """Who started that attempt."""
         self.spent = 0
         """The newest attempt that ended with a child's error which no retry can help."""
+        self.raised: set[int] = set()
+        """The attempts whose handlers failed. A leader that crashes may never report that."""
         self.started_at: Instant = 0
         self.ends: dict[int, str] = {}
         """How attempts ended that brought no result."""
@@ -174,6 +176,8 @@ class ChildrenFollow:
                     kept.peer, kept.leader = event.peer, peer
             case JobFinished() if event.status == SPENT:
                 self._of(event.task).spent = event.attempt
+            case JobFinished() if event.status in OWN_ENDS:
+                self._of(event.task).raised.add(event.attempt)
             case AttemptsFailed():
                 for task, attempt, status, _, _ in event.attempts:
                     self._of(task).ends[attempt] = status
@@ -353,7 +357,8 @@ class ChildrenFollow:
                 self._workflow_had_reason(world, task, name)
                 continue
             latest = [each for each in parent.called if each.attempt == parent.attempt]
-            if all(each.child != task for each in latest) or parent.attempt in parent.ends:
+            has_failed = parent.attempt in parent.ends or parent.attempt in parent.raised
+            if has_failed or all(each.child != task for each in latest):
                 continue
             if parent.state == DONE and not kept.is_shared:
                 if not any(self._is_ending(world, each) for each in self._lineage(name)):

@@ -177,6 +177,17 @@ def test_who_stops_what_a_handler_left_behind_is_caught() -> None:
         family.stage.world.run(SECOND_NS)
 
 
+@pytest.mark.parametrize(("attempt", "status"), [(1, "failed"), (2, "failed"), (2, "ok")])
+def test_only_the_failure_of_the_attempt_that_called_a_child_excuses_stopping_it(attempt, status):
+    family = Family(CREW)
+    family.fail(1, "lost")
+    family.call(2, "a")
+    family.stage.tell(JobFinished(family.me, "t", attempt, status), settled("a", "cancelled"))
+    is_excused = (attempt, status) == (2, "failed")
+    with nullcontext() if is_excused else pytest.raises(Violation, match="shared-stops-last"):
+        family.stage.world.run(SECOND_NS)
+
+
 def test_who_stops_a_child_that_another_awaits_is_caught() -> None:
     family = Family(CREW)
     family.call(1, "a", key="k")
