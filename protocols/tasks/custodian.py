@@ -364,6 +364,7 @@ class Custodian:
             self._sweep_at = NEVER
             self.attempts.sweep(now)
         self.store.forget_old(mono)
+        self.store.adoptions.wake(mono)
         self._direct.wake(now)
         self.breakers.wake(mono)
         self.pools.wake(mono)
@@ -508,7 +509,7 @@ class Custodian:
             self.open_steps.deadline(), self.stopping.deadline(), self.step_requests.deadline(),
             self.promotion.deadline(), self.register_rows.due, self.channels.due,
             self.mailboxes.deadline(), self.cleaning.deadline(),
-            self._outbox.due, self.interrupted.due,
+            self._outbox.due, self.interrupted.due, self.store.adoptions.due,
             self.deliveries.deadline(), self.retention.due, self.token_expiry.due,
             0 if self.gate.touched or self.settlements.ready else self.gatekeeper.due,
         )  # fmt: skip

@@ -144,7 +144,7 @@ class Imports:
             del self._store.frozen[task]
         self._outbox.persist(TasksCopiedRecorded(transfer.tasks, is_certain=True))
         self._followers.moved(transfer.tasks)
-        self._store.may_have_moved(now)
+        self._store.adoptions.restart(now)
 
     # Receiving.
 

@@ -574,8 +574,8 @@ class Tasks:
         """Note that tasks may have moved, because a peer came or went or a leader changed."""
         if not self._leaders.is_standalone:
             # A denial ends without an event, so it does not count here.
-            self._store.unsure_until = 0 if self._leaders.are_all_reachable(NEVER) else NEVER
-            self._store.may_have_moved(now.monotonic_ns)
+            self._store.adoptions.lacks_leader = not self._leaders.are_all_reachable(NEVER)
+            self._store.adoptions.restart(now.monotonic_ns)
         self._ask_again(now, peer, partition)
 
     def _ask_again(self, now: Now, peer: bytes, partition: int = LOCAL) -> None:

@@ -218,6 +218,14 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("partitions-pair", 148110737),
     # A turn that has released its key awaits a one-way call of the actor that waits for it.
     ("actors", 150300134),
+    # A keeper is lost while a search waits for it, and is back before the leader's verdict.
+    ("workflows", 918273661),
+    # A peer with an older disk and a new address is never declared dead by one member.
+    ("workflows", 918273762),
+    # A leader commits the failure of a parent's attempt, and crashes before it reports that.
+    ("cut-off", 918273761),
+    # A former leader reads a result right after a pause, while its partition has no leader.
+    ("topics", 150300159),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (

@@ -339,7 +339,7 @@ class Attempts:
         for outcome in message.outcomes:
             task = tasks.get(outcome.task)
             if task is None:
-                is_for_another |= self._store.may_lack(outcome.task, now.monotonic_ns)
+                is_for_another |= self._store.may_lack(outcome.task)
                 is_replicated = True  # It may have been paged out before its end was committed.
                 continue
             is_replicated = is_replicated or task.partition != LOCAL

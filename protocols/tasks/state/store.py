@@ -20,11 +20,12 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from protocols.machine import SECOND_NS, Now
+from protocols.machine import Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import CALL, DONE, NIL, OPEN
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import Frozen, KeptStep, Redriven, WorkflowStatus
+from protocols.tasks.state.adoption_window import AdoptionWindow
 from protocols.tasks.state.steps import Steps, ended_call, is_stray, is_undo
 from protocols.tasks.state.task import (
     ACCEPTED,
@@ -44,8 +45,6 @@ CLIENT = ("", "")
 """The asker that stands for a client. It never withdraws."""
 Asker = tuple[str, str]
 """The (task, place) of a step that refers to a child. The place is "" if no step does now."""
-ADOPTION_NS = 5 * SECOND_NS
-"""How long a new leader may take to adopt the attempts that are out."""
 NOT_UNDONE = ("the undo step ", "its undo steps ")
 """The prefixes of the warnings which say that work was not undone."""
 
@@ -118,7 +117,7 @@ class TaskStore:
         frozen: tasks that have left the local store, and are not known to be imported yet.
         importing: the partitions to which such tasks are being sent.
         reserved: the ids of stand-ins that may be made in a moment.
-        unsure_until: until then a worker may not have heard yet that another peer has adopted an
+        adoptions: while it is open, a worker may not have heard that another peer has adopted an
             attempt, so a task that is not here may go on elsewhere.
     """
 
@@ -129,7 +128,7 @@ class TaskStore:
         self.frozen: dict[str, Frozen] = {}
         self.importing: dict[int, None] = {}
         self.reserved: dict[str, None] = {}
-        self.unsure_until = 0
+        self.adoptions = AdoptionWindow()
         self.interrupted: dict[Task, None] = {}
         """The calls that are held back after a restart (`replication/interrupted.py`)."""
         self.tasks: dict[str, Task] = {}
@@ -150,13 +149,9 @@ class TaskStore:
         """Dead letters; they keep their inputs."""
         self._runs = Shelf(parameters.runs_tasks, parameters.runs_bytes, parameters.runs_age_ns)
 
-    def may_lack(self, task: str, now: int) -> bool:
+    def may_lack(self, task: str) -> bool:
         """Whether another peer may be about to adopt the attempts at a task that is not here."""
-        return now < self.unsure_until or task in self.frozen
-
-    def may_have_moved(self, now: int) -> None:
-        """Note that tasks may have just moved to another leader."""
-        self.unsure_until = max(self.unsure_until, now + ADOPTION_NS)
+        return self.adoptions.is_open or task in self.frozen
 
     def touch(self, task: Task | None) -> None:
         """Mark a task as changed, so that its rows are written with this step if it has any."""

@@ -133,7 +133,7 @@ class StepRequests:
         task = self._current(link, message.task, message.attempt)
         if task is None:
             self._parked.pop(key, None)
-            self._supersede(link, message, now)
+            self._supersede(link, message)
             return
         places: list[str] | None
         try:
@@ -165,7 +165,7 @@ class StepRequests:
         """Send an attempt one page of its task's recorded steps."""
         task = self._current(link, message.task, message.attempt)
         if task is None:
-            self._supersede(link, message, now)
+            self._supersede(link, message)
             return
         steps = steps_of(task)
         if steps.asked is None:
@@ -195,9 +195,9 @@ class StepRequests:
             return None
         return task
 
-    def _supersede(self, link: bytes, message: StepsWanted | HistoryWanted, now: Now) -> None:
+    def _supersede(self, link: bytes, message: StepsWanted | HistoryWanted) -> None:
         task = self._store.tasks.get(message.task)
-        if task is None and self._store.may_lack(message.task, now.monotonic_ns):
+        if task is None and self._store.may_lack(message.task):
             return  # its new leader is about to adopt the attempt
         text = "another attempt has taken over, or the task has ended"
         self._refuse(task, link, message, Refused("Superseded", text), -1)

@@ -441,3 +441,26 @@ def test_values_that_take_several_rows_are_read_by_the_next_leader(monkeypatch):
     flow.end(value="r" * 2000)
     made.lead("c")
     assert made.view(task).value == raw("r" * 2000)
+
+
+@pytest.mark.parametrize("pause_s", [4, 20])
+def test_a_former_leader_does_not_count_a_pause_as_time_for_adoptions(pause_s):
+    made = founded(echo(SECOND_NS))
+    (task,) = made.submit("a", spec(value=7))
+    worker, _ = made.running(task)
+    made.drop = lambda sender, to, message: isinstance(message, Adopt)
+    made.lead("b")
+    made.pause("a", is_noticed=False)
+    made.run(pause_s * SECOND_NS)
+    made.resume("a")
+    made.run(2 * SECOND_NS)
+    result = next(message for _, _, message in made.sent if isinstance(message, Results))
+
+    def is_acknowledged():
+        made["a"].receive(worker, result)
+        made.run(100 * MILLISECOND_NS)
+        return any(name == "a" and isinstance(each, ResultsAck) for name, _, each in made.sent)
+
+    assert not is_acknowledged()
+    made.run(5 * SECOND_NS)
+    assert is_acknowledged()

@@ -1,0 +1,45 @@
+"""The time that new leaders get to adopt running attempts, after tasks may have moved.
+
+While the window is open, this peer neither acknowledges nor refuses results and steps of tasks that
+it does not hold, because their workers would then drop what the new leader still needs.
+
+Only time in which this peer runs counts. After a pause, its view of the leaders is out of date, and
+workers' messages may be read before the news. So the window is closed by a timer that ticks, and a
+late tick starts it again.
+"""
+
+from protocols.machine import SECOND_NS
+from protocols.tasks.parameters import LATE_NS, NEVER
+
+ADOPTION_NS = 5 * SECOND_NS
+"""How long a new leader may take to adopt the attempts that are out."""
+
+
+class AdoptionWindow:
+    """One peer's window.
+
+    Attributes:
+        lacks_leader: Some partition has no reachable leader, which keeps the window open.
+        due: When to call `wake`.
+    """
+
+    def __init__(self) -> None:
+        self.lacks_leader = False
+        self.due = NEVER
+        self._closes_at = 0
+
+    @property
+    def is_open(self) -> bool:
+        """Whether a leader may still be about to adopt an attempt that reports to this peer."""
+        return self.lacks_leader or self.due != NEVER
+
+    def restart(self, now: int) -> None:
+        """Note that tasks may have just moved to another leader."""
+        self._closes_at, self.due = now + ADOPTION_NS, now + LATE_NS
+
+    def wake(self, now: int) -> None:
+        """Close the window if its time has passed without a pause."""
+        if now - self.due > LATE_NS:
+            self.restart(now)
+        elif now >= self.due:
+            self.due = min(now + LATE_NS, self._closes_at) if now < self._closes_at else NEVER
