@@ -17,6 +17,7 @@ from base64 import b64decode, b64encode
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection
 from contextvars import ContextVar
+from functools import partial
 from itertools import takewhile
 from operator import eq
 from typing import Any, NamedTuple
@@ -28,8 +29,10 @@ from mesh.agent.places import STEP
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.failures import is_transient
+from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.nodes import TOOL_CALL, id_of_node, position
 from mesh.integrations.langgraph.records import RecordSteps, StrictSerializer
+from mesh.patching import Function
 
 RECORD_BYTES = 2 * 1024 * 1024
 """Chunks are recorded together up to this size, before compression."""
@@ -134,27 +137,23 @@ class Chunks:
         """Follows a new LangGraph loop. The first one of a leg is that of the graph itself."""
         if not self._is_tapped:
             self._is_tapped = True
-            queue = loop.stream.__call__.__self__
-            put = queue._put  # noqa: SLF001
-            queue._put = lambda chunk: put(self._taken(chunk))  # noqa: SLF001
+            patches.tap_chunks(loop, self._taken)
         around = _surrounding(position()[0])
 
         def own(method: str, owner: Callable[..., str]) -> None:
-            original = getattr(loop, method)
-
-            def owned(*given: Any, **named: Any) -> Any:
+            def owned(original: Function, /, *given: Any, **named: Any) -> Any:
                 reset = _OWNERS.set([owner(*given), *around])
                 try:
                     return original(*given, **named)
                 finally:
                     _OWNERS.reset(reset)
 
-            setattr(loop, method, owned)
+            patches.wrap_loop_method(loop, method, lambda original: partial(owned, original))
 
-        own("_first", lambda: START)
-        own("tick", lambda: owners_of_checkpoint(loop.checkpoint["id"], None)[0])
-        own("after_tick", lambda: owners_of_checkpoint("", loop.checkpoint["id"])[1])
-        own("output_writes", lambda task, *_: task)
+        own(patches.LOOP_START, lambda: START)
+        own(patches.LOOP_TICK, lambda: owners_of_checkpoint(loop.checkpoint["id"], None)[0])
+        own(patches.LOOP_AFTER_TICK, lambda: owners_of_checkpoint("", loop.checkpoint["id"])[1])
+        own(patches.LOOP_OUTPUT, lambda task, *_: task)
 
     async def request(self, send: Callable[[], Awaitable[Any]]) -> Any:
         """Sends a model request, and records its tokens before its outcome is recorded."""

@@ -5,13 +5,12 @@ from typing import Any
 
 from langchain_core.runnables import RunnableConfig
 from langgraph.checkpoint.base import CheckpointTuple
-from langgraph.pregel._task_status import read_task_statuses
-from langgraph.pregel._utils import is_xxh3_128_hexdigest
 from langgraph.types import Command, Interrupt
 
 from mesh.agent import Refused
 from mesh.integrations.langgraph.checkpoints import Checkpoints
 from mesh.integrations.langgraph.log import Log
+from mesh.integrations.langgraph.patches import is_interrupt_id, read_task_statuses
 from mesh.integrations.langgraph.threads import Thread
 
 ADDRESS = ("checkpoint_id", "checkpoint_map", "checkpoint_ns")
@@ -69,7 +68,7 @@ def _answers(resume: Any, newest: CheckpointTuple | None) -> list[tuple[Interrup
     statuses = read_task_statuses((newest.pending_writes if newest else None) or [])
     pending = {each.id: each for status in statuses.values() for each in status.pending_interrupts}
     ids = list(resume) if isinstance(resume, dict) else []
-    if ids and all(isinstance(id, str) and is_xxh3_128_hexdigest(id) for id in ids):
+    if ids and all(isinstance(id, str) and is_interrupt_id(id) for id in ids):
         if pending.keys() >= set(ids):
             return [(pending[id], resume[id]) for id in ids]
     elif len(pending) == 1:

@@ -10,10 +10,8 @@ import hashlib
 import json
 from contextvars import ContextVar
 from itertools import count
-from types import FunctionType
 from typing import Any
 
-from langgraph import types
 from langgraph.errors import GraphInterrupt
 from langgraph.types import Interrupt
 
@@ -21,8 +19,10 @@ from mesh.agent import Refused
 from mesh.agent.wording import shortened
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.descriptions import fingerprint
+from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.nodes import Nodes, position
 from mesh.integrations.langgraph.questions import Expected, InvalidAnswer
+from mesh.patching import Function
 
 INVALID_ANSWERS_LIMIT = 10
 """How many answers to one interrupt may be invalid before the run fails."""
@@ -169,13 +169,11 @@ def running_interrupts() -> Interrupts | None:
 
 
 def wrap_interrupt() -> None:
-    """Routes LangGraph's `interrupt` through this module; to be called once.
+    """Routes LangGraph's `interrupt` through this module; to be called once."""
+    patches.redirect_interrupt(_interrupt)
 
-    Programs have usually imported the function by name already, so its code is replaced.
-    """
-    function: Any = types.interrupt
-    original = FunctionType(function.__code__, function.__globals__)
 
+def _interrupt(original: Function) -> Function:
     def interrupt(value: Any, response_schema: Any) -> Any:
         if (interrupts := running_interrupts()) is not None:
             return interrupts.answer_to(value, response_schema)
@@ -186,13 +184,7 @@ def wrap_interrupt() -> None:
                 around.separate.update(each.id for each in raised.args[0])
             raise
 
-    function.__globals__["_mesh_interrupt"] = interrupt
-    function.__code__ = _redirected.__code__
-
-
-def _redirected(value: Any, *, response_schema: Any = None) -> Any:
-    # This runs with the globals of LangGraph's module.
-    return globals()["_mesh_interrupt"](value, response_schema)
+    return interrupt
 
 
 def _id(name: str) -> str:

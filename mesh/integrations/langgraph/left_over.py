@@ -5,15 +5,15 @@ results come at once. The earlier work has had its effects, and the node's resul
 The check comes just before that result is kept, so a redrive runs into it again.
 """
 
-from functools import wraps
 from typing import Any, Literal
 
 from langgraph.errors import ParentCommand
-from langgraph.pregel._runner import PregelRunner
 
 from mesh.agent import WorkflowChanged
 from mesh.agent.journal import Journal
+from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.nodes import Started, id_of_node, name_of_node
+from mesh.patching import Function
 
 Kind = Literal["calling the task", "starting the subgraph"]
 INSTEAD = (
@@ -80,12 +80,12 @@ class LeftOver:
 
 def wrap_node_ends() -> None:
     """Wraps the method that takes the end of a node, which has no hook; to be called once."""
-    runner_class: Any = PregelRunner
-    original = runner_class.commit
+    patches.NODE_END.apply(_commit)
 
-    @wraps(original)
+
+def _commit(original: Function) -> Function:
     def commit(runner: Any, task: Any, exception: BaseException | None) -> None:
-        loop = getattr(runner.put_writes(), "__self__", None)
+        loop = patches.loop_of(runner)
         left_over: LeftOver | None = getattr(loop, "mesh_left_over", None)
         if left_over is not None and isinstance(exception, ParentCommand | None):
             node = task.config["configurable"]["checkpoint_ns"]
@@ -94,4 +94,4 @@ def wrap_node_ends() -> None:
             left_over.end(node)
         original(runner, task, exception)
 
-    runner_class.commit = commit
+    return commit

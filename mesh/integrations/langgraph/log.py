@@ -16,7 +16,6 @@ from itertools import takewhile
 from typing import Any, TypeVar
 
 from langgraph.checkpoint.serde.types import ERROR, INTERRUPT
-from langgraph.pregel._task_status import CONTROL_WRITES
 from langgraph.types import Interrupt
 
 from mesh.agent import Refused
@@ -25,6 +24,7 @@ from mesh.integrations.durable.failures import noted_error
 from mesh.integrations.langgraph.chunks import Chunks, owners_of_checkpoint
 from mesh.integrations.langgraph.left_over import LeftOver
 from mesh.integrations.langgraph.nodes import Started, id_of_node
+from mesh.integrations.langgraph.patches import CONTROL_WRITES
 from mesh.integrations.langgraph.records import RecordSteps, StrictSerializer
 from mesh.integrations.langgraph.run_threads import RunThreads
 from mesh.integrations.langgraph.stateful import StatefulCalls

@@ -4,12 +4,10 @@ They keep their meaning: an interrupt ends the run, and ``Command(resume=…)`` 
 """
 
 from collections.abc import Callable
-from functools import wraps
 from typing import Any
 
-from langgraph.pregel import Pregel
-
 from mesh.agent import Refused
+from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.log import LOG
 from mesh.integrations.langgraph.running import Graph, Run, types_of
 from mesh.integrations.langgraph.saver import MeshSaver
@@ -19,14 +17,10 @@ Method = Callable[..., Any]
 
 def wrap_graph_methods() -> None:
     """Wraps the methods of LangGraph's graphs that start a run or use a thread. Call this once."""
-    for name, wrapper in (
-        ("ainvoke", _ainvoke),
-        ("astream", _astream),
-        ("astream_events", _astream_events),
-        ("_state_checkpointer", _state_checkpointer),
-    ):
-        original = getattr(Pregel, name)
-        setattr(Pregel, name, wraps(original)(wrapper(original)))
+    patches.GRAPH_AINVOKE.apply(_ainvoke)
+    patches.GRAPH_ASTREAM.apply(_astream)
+    patches.GRAPH_ASTREAM_EVENTS.apply(_astream_events)
+    patches.GRAPH_CHECKPOINTER.apply(_state_checkpointer)
 
 
 def _starts_a_run(graph: Graph) -> bool:

@@ -9,7 +9,7 @@ import json
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, aclosing, closing, contextmanager
 from contextvars import ContextVar
-from functools import partial, wraps
+from functools import partial
 from itertools import chain
 from typing import Any
 
@@ -28,6 +28,7 @@ from mesh.integrations.durable import units
 from mesh.integrations.durable.clients import Sending, sending
 from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.durable.metering import Meter, is_limited
+from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.log import LOG, blocking, is_on_loop
 from mesh.integrations.langgraph.open_calls import with_calls_closed
 from mesh.models.bounds import prompt_bound
@@ -54,10 +55,10 @@ _IS_METERED = ContextVar("mesh_is_metered", default=False)
 
 def wrap_chat_models() -> None:
     """Wraps the request methods of `BaseChatModel` to meter and record them. Call this once."""
-    for wrapper in (_generate, _agenerate, _stream, _astream):
-        name = wrapper.__name__.removeprefix("_")
-        original = getattr(BaseChatModel, name)
-        setattr(BaseChatModel, name, wraps(original)(wrapper(original)))
+    patches.MODEL_GENERATE.apply(_generate)
+    patches.MODEL_AGENERATE.apply(_agenerate)
+    patches.MODEL_STREAM.apply(_stream)
+    patches.MODEL_ASTREAM.apply(_astream)
 
 
 class _Request:
@@ -143,7 +144,7 @@ class _Request:
         identity = json.dumps(self._sent(), sort_keys=True)
         named = {key: each for key, each in self._named.items() if key not in UNSENT}
         # The first positional argument is `stop`; callbacks follow it.
-        details = fingerprint([self._original._identifying_params, given[:1], named])  # noqa: SLF001
+        details = fingerprint([patches.settings_of(self._original), given[:1], named])
         label = f"{self._name}.request"
         answers, output = await units.kept_request(label, identity, body, details=details)
         generations: Any = [[_generation(*answer) for answer in each] for each in answers]

@@ -6,9 +6,9 @@ from threading import Lock
 from typing import Any, NamedTuple
 
 from langchain_core.runnables.config import var_child_runnable_config
-from langgraph._internal._constants import CONFIG_KEY_SCRATCHPAD
 
 from mesh.agent.places import Branch, below
+from mesh.integrations.langgraph.patches import CONFIG_KEY_SCRATCHPAD
 
 TOOL_CALL: ContextVar[tuple[str, str]] = ContextVar("mesh_tool_call", default=("", ""))
 """Within a `ToolNode`: the namespace of that node, and what identifies the call in it."""

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from itertools import pairwise
 
 from langchain_core.messages import AIMessage, BaseMessage, ToolMessage, convert_to_messages
-from langgraph.prebuilt import chat_agent_executor
 
 from mesh.integrations.durable.conversations import INTERRUPTED, NOT_STARTED
+from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.log import LOG
 
 
@@ -31,9 +31,7 @@ def with_calls_closed(messages: Sequence[BaseMessage]) -> Sequence[BaseMessage]:
 
 def wrap_history_check() -> None:
     """Lets `create_react_agent` accept the calls that will be closed. Call this once."""
-    names = vars(chat_agent_executor)
-    if check := names.get("_validate_chat_history"):
-        names["_validate_chat_history"] = lambda messages: check(with_calls_closed(messages))
+    patches.HISTORY_CHECK.apply(lambda check: lambda messages: check(with_calls_closed(messages)))
 
 
 def _missing_results(answer: BaseMessage, *following: BaseMessage) -> list[ToolMessage]:

@@ -14,10 +14,8 @@ from typing import Any
 
 from langchain_core.runnables import RunnableConfig
 from langchain_core.runnables.config import merge_configs
-from langgraph._internal._serde import build_serde_allowlist
 from langgraph.checkpoint.serde.types import INTERRUPT
 from langgraph.pregel import Pregel
-from langgraph.pregel.main import _output
 
 from mesh.agent import Refused
 from mesh.agent.live import Emit, live
@@ -33,6 +31,7 @@ from mesh.integrations.langgraph.log import LOG, Log
 from mesh.integrations.langgraph.models import wrap_chat_models
 from mesh.integrations.langgraph.nodes import RUN, Nodes, id_of_node
 from mesh.integrations.langgraph.open_calls import wrap_history_check
+from mesh.integrations.langgraph.patches import build_serde_allowlist, formatted_chunk
 from mesh.integrations.langgraph.questions import Refusal, ask
 from mesh.integrations.langgraph.saver import MeshSaver
 from mesh.integrations.langgraph.subgraphs import SUBGRAPHS, Subgraphs, wrap_loops
@@ -131,11 +130,10 @@ class Run:
         graph, options = self._graph, self._options
         mode = options.pop("stream_mode", None) or graph.stream_mode
         shape = (bool(options.get("subgraphs")), options.pop("version", "v1"))
-        mappers = (graph._output_mapper, graph._state_mapper)  # noqa: SLF001
 
         async def run(emit: Emit) -> None:
             def formatted(chunk: Any) -> None:
-                emit(*_output(mode, (), shape[0], [chunk].pop, IndexError, shape[1], *mappers))
+                emit(formatted_chunk(graph, chunk, mode, *shape))
 
             self._chunks = Chunks(self._serde, [mode] if isinstance(mode, str) else mode, formatted)
             try:

@@ -11,9 +11,8 @@ may have made it.
 
 from typing import Any, NamedTuple
 
-from langgraph._internal._constants import CONFIG_KEY_RESUMING, CONFIG_KEY_TASK_ID
-
 from mesh.integrations.langgraph.nodes import id_of_node, position
+from mesh.integrations.langgraph.patches import CONFIG_KEY_RESUMING, CONFIG_KEY_TASK_ID
 
 CALL = "__mesh_call"
 """Among the configurable values of a subgraph: which call this is, or "" if it is not stateful."""

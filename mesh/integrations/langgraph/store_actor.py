@@ -11,13 +11,13 @@ from struct import pack, unpack
 from typing import Any
 
 from langgraph.store.base import MatchCondition
-from langgraph.store.memory import _compare_values, _does_match
 from msgspec import Struct
 from msgspec.msgpack import decode, encode
 
 from mesh.agent import Context, Refused
 from mesh.integrations.langgraph.actor_memory import OwnMemory
 from mesh.integrations.langgraph.digests import name_digest
+from mesh.integrations.langgraph.patches import matches_filter, matches_namespace
 from mesh.local.sensitive import InternalPayload
 
 WRITES_LIMIT = 500
@@ -146,7 +146,7 @@ async def _search(memory: OwnMemory, search: Search) -> list[Stored]:
 
 def _matches(item: Stored, filter: dict[str, Any]) -> bool:
     try:
-        return all(_compare_values((item.value or {}).get(key), filter[key]) for key in filter)
+        return all(matches_filter((item.value or {}).get(key), filter[key]) for key in filter)
     except TypeError:  # The item lacks a field that is compared with a number.
         return False
     except ValueError as error:
@@ -160,7 +160,7 @@ async def _namespaces(memory: OwnMemory, asked: Namespaces) -> list[Namespace]:
     found = {
         namespace[: asked.depth]
         for namespace, _ in (decode(each, type=tuple[Namespace, int]) for each in counts if each)
-        if all(_does_match(MatchCondition(*each), namespace) for each in asked.conditions)
+        if all(matches_namespace(MatchCondition(*each), namespace) for each in asked.conditions)
     }
     return sorted(found)[asked.offset : asked.offset + asked.limit]
 

@@ -24,17 +24,16 @@ import sys
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextvars import Context, ContextVar, copy_context
-from functools import partial, wraps
+from functools import partial
 from threading import Lock
 from types import FrameType
 from typing import Any, NamedTuple
 
 from langchain_core.runnables.config import var_child_runnable_config
-from langgraph._internal._constants import CONFIG_KEY_RUNTIME, CONFIG_KEY_SCRATCHPAD
-from langgraph.pregel._loop import AsyncPregelLoop, SyncPregelLoop
 
 from mesh.agent import WorkflowChanged
 from mesh.integrations.durable import units
+from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.digests import GENERATED_SETTINGS, digest_of
 from mesh.integrations.langgraph.log import Log
 from mesh.integrations.langgraph.nodes import (
@@ -45,10 +44,15 @@ from mesh.integrations.langgraph.nodes import (
     name_of_node,
     position,
 )
+from mesh.integrations.langgraph.patches import (
+    CONFIG_KEY_RUNTIME,
+    CONFIG_KEY_SCRATCHPAD,
+    SyncPregelLoop,
+)
 from mesh.integrations.langgraph.saver import MeshSaver
 from mesh.integrations.langgraph.stateful import CALL, is_stateful, with_call, without_call
 
-SCHEDULERS = ("asyncio.", "concurrent.", "threading", "langgraph.pregel._retry")
+SCHEDULERS = ("asyncio.", "concurrent.", "threading", patches.NODE_CALLER)
 """Modules that call the first function of a task, a thread or a node."""
 FRAMEWORKS = ("langgraph.", "langchain_core.", "mesh.integrations.")
 CONSEQUENCE = ", so it continues from the checkpoints of the earlier one"
@@ -220,13 +224,11 @@ SUBGRAPHS: ContextVar[Subgraphs | None] = ContextVar("mesh_subgraphs", default=N
 
 def wrap_loops() -> None:
     """Wraps the constructors of LangGraph's two loop classes. Call this once."""
-    classes: tuple[Any, ...] = (SyncPregelLoop, AsyncPregelLoop)
-    for each in classes:
-        each.__init__ = _wrapped(each.__init__)
+    for each in patches.LOOP_CONSTRUCTORS:
+        each.apply(_wrapped)
 
 
 def _wrapped(original: Callable[..., None]) -> Callable[..., None]:
-    @wraps(original)
     def init(loop: Any, input: Any, **given: Any) -> None:
         subgraphs = SUBGRAPHS.get()
         if subgraphs is None or not isinstance(given.get("checkpointer"), MeshSaver):
@@ -252,7 +254,7 @@ def _prepare_unkept(loop: Any) -> None:
     # It inherits `durability="sync"`, and so waits for a write although it makes none.
     done: Any = Future() if isinstance(loop, SyncPregelLoop) else asyncio.Future()
     done.set_result(None)
-    loop._put_checkpoint_fut = done  # noqa: SLF001
+    patches.set_last_write(loop, done)
 
 
 def _namespace(node: str, number: int) -> str:

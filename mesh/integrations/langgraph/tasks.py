@@ -12,22 +12,22 @@ recorded something and has not been made again. It is an error if it is made aft
 import sys
 from collections.abc import Callable
 from contextvars import ContextVar
-from functools import partial, wraps
+from functools import partial
 from threading import Lock
 from typing import Any, NamedTuple
 
-from langgraph._internal._constants import CONFIG_KEY_SCRATCHPAD
 from langgraph.checkpoint.serde.types import ERROR
-from langgraph.func import _TaskFunction
-from langgraph.pregel._loop import PregelLoop
 
 from mesh.agent import WorkflowChanged
 from mesh.integrations.durable import units
 from mesh.integrations.durable.failures import rebuilt
+from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.digests import digest_of
 from mesh.integrations.langgraph.log import Log, is_on_loop
 from mesh.integrations.langgraph.nodes import RUN, Started, name_of_node, position
+from mesh.integrations.langgraph.patches import CONFIG_KEY_SCRATCHPAD
 from mesh.integrations.langgraph.saver import MeshSaver
+from mesh.patching import Function
 
 INSTEAD = (
     "make each concurrent chain of calls a task of its own, and compute what changes in the "
@@ -170,13 +170,12 @@ def wrap_task_calls() -> None:
     LangGraph has no hook for the first two, and tells a checkpointer of an error only when the
     caller may have gone on already.
     """
-    loop_class: Any = PregelLoop
-    accept, put = loop_class.accept_push, loop_class.put_writes
+    patches.TASK_CALL.apply(_make_call)
+    patches.TASK_ACCEPT.apply(_accept_push)
+    patches.TASK_WRITES.apply(_put_writes)
 
-    function_class: Any = _TaskFunction
-    make = function_class.__call__
 
-    @wraps(make)
+def _make_call(make: Function) -> Function:
     def make_call(function: Any, /, *args: Any, **kwargs: Any) -> Any:
         reset = _HANDLING.set(sys.exception())
         try:
@@ -184,7 +183,10 @@ def wrap_task_calls() -> None:
         finally:
             _HANDLING.reset(reset)
 
-    @wraps(accept)
+    return make_call
+
+
+def _accept_push(accept: Function) -> Function:
     def accept_push(loop: Any, task: Any, write_idx: int, call: Any = None) -> Any:
         calls = TASK_CALLS.get()
         if calls is None or call is None or not isinstance(loop.checkpointer, MeshSaver):
@@ -194,12 +196,14 @@ def wrap_task_calls() -> None:
             calls.log.task_errors.handling[pushed.id] = error
         return pushed
 
-    @wraps(put)
+    return accept_push
+
+
+def _put_writes(put: Function) -> Function:
     def put_writes(loop: Any, task_id: str, writes: Any, **how: Any) -> None:
         log: Log | None = getattr(loop, "mesh_log", None)
         if log is not None and isinstance(error := dict(writes).get(ERROR), Exception):
             log.note_error(task_id, error)
         put(loop, task_id, writes, **how)
 
-    loop_class.accept_push, loop_class.put_writes = accept_push, put_writes
-    function_class.__call__ = make_call
+    return put_writes

@@ -7,7 +7,7 @@ same thread always takes the same steps, so a replay finds them.
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from langgraph._internal._constants import TASKS
+from langgraph.checkpoint.serde.types import TASKS
 from langgraph.constants import START
 from msgspec import Struct
 from msgspec.msgpack import encode

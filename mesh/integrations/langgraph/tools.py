@@ -9,7 +9,7 @@ this, so three internal methods of the class are wrapped.
 import hashlib
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import partial, wraps
+from functools import partial
 from typing import Any
 
 from langgraph.errors import GraphInterrupt
@@ -19,6 +19,7 @@ from mesh.agent import Refused
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.descriptions import fingerprint
+from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.interrupts import running_interrupts
 from mesh.integrations.langgraph.log import Log, current_log
 from mesh.integrations.langgraph.nodes import LASTING_CALL, TOOL_CALL, Nodes, position
@@ -27,16 +28,10 @@ Method = Callable[..., Any]
 
 
 def wrap_tool_node() -> None:
-    """Wraps three methods of LangGraph's `ToolNode` to record each tool call. Call this once.
-
-    Raises:
-        ImportError: this version of LangGraph lacks one of them.
-    """
-    for wrapper in (_run_one, _arun_one, _combine_tool_outputs):
-        original = getattr(ToolNode, wrapper.__name__, None)
-        if original is None:
-            raise ImportError(f"this version of langgraph has no ToolNode.{wrapper.__name__}")
-        setattr(ToolNode, wrapper.__name__, wraps(original)(wrapper(original)))
+    """Wraps three methods of LangGraph's `ToolNode` to record each tool call. Call this once."""
+    patches.TOOL_RUN.apply(_run_one)
+    patches.TOOL_ARUN.apply(_arun_one)
+    patches.TOOL_OUTPUTS.apply(_combine_tool_outputs)
 
 
 class _Call:

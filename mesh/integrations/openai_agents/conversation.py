@@ -2,15 +2,14 @@
 
 from collections.abc import Awaitable, Callable
 from contextvars import ContextVar
-from functools import wraps
 from typing import Any, NamedTuple
 
 from agents import ItemHelpers, TResponseInputItem
-from agents.run_internal.run_steps import NextStepHandoff, NextStepRunAgain
 
 from mesh.agent.places import Branch
 from mesh.integrations.durable import units
 from mesh.integrations.durable.conversations import Steer, steering_messages
+from mesh.integrations.openai_agents import patches
 from mesh.integrations.openai_agents.models import ORIGIN
 from mesh.integrations.openai_agents.session import MeshSession
 
@@ -44,13 +43,11 @@ def own_conversation() -> Conversation | None:
 def steered(turn: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
     """Wraps a function that ends a round of tool calls, so that new messages follow it."""
 
-    @wraps(turn)
     async def with_new_items(*given: Any, **named: Any) -> Any:
         result = await turn(*given, **named)
-        goes_on = isinstance(result.next_step, NextStepRunAgain | NextStepHandoff)
+        goes_on = isinstance(result.next_step, patches.CONTINUING_STEPS)
         if goes_on and (conversation := own_conversation()):
-            # The SDK checks pending input with the guardrails, and adds it to the session.
-            named["run_state"]._pending_input += await conversation.new_items()  # noqa: SLF001
+            patches.add_input(named["run_state"], await conversation.new_items())
         return result
 
     return with_new_items

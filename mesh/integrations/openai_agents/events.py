@@ -5,14 +5,17 @@ A delta that only continues the event before it is recorded as its text alone.
 
 from typing import Any
 
-from openai._models import construct_type
+from openai import BaseModel
 from openai.types.responses import ResponseStreamEvent
+
+from mesh.integrations.openai_agents import patches
 
 _ATTACHED = "mesh_attached"
 """The key for the private attributes that the SDK and its client set on a response."""
-_ATTRIBUTES = (
-    "_request_id", "_agents_sdk_raw_usage", "_agents_sdk_request_completed_without_usage"
-)  # fmt: skip
+
+
+class _Envelope(BaseModel):
+    event: ResponseStreamEvent
 
 
 class EventCodec:
@@ -25,12 +28,10 @@ class EventCodec:
         """Returns the chunk for the next event."""
         data = event.to_dict(mode="json", warnings=False)
         data.pop("obfuscation", None)  # This is random padding.
-        if (response := getattr(event, "response", None)) is not None:
+        if getattr(event, "response", None) is not None:
             # These repeat the request, which is not recorded and may hold credentials.
             data["response"] |= {"instructions": None, "tools": []}
-            data[_ATTACHED] = {
-                name: getattr(response, name) for name in _ATTRIBUTES if hasattr(response, name)
-            }
+            data[_ATTACHED] = patches.marks_of(event)
         delta = data.get("delta")
         chunk = delta if isinstance(delta, str) and data == self._continued(delta) else data
         self._previous = data
@@ -40,10 +41,8 @@ class EventCodec:
         """Returns the event for the next chunk, as leniently as OpenAI's client reads it."""
         data = self._previous = self._continued(chunk) if isinstance(chunk, str) else chunk
         attached = data.pop(_ATTACHED, {})
-        event: Any = construct_type(type_=ResponseStreamEvent, value=data)
-        for name in _ATTRIBUTES:
-            if name in attached:
-                object.__setattr__(event.response, name, attached[name])
+        event = _Envelope.construct(event=data).event
+        patches.restore_marks(event, attached)
         return event
 
     def _continued(self, delta: str) -> dict[str, Any]:

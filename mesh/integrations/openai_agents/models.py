@@ -6,11 +6,9 @@ import json
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Iterator
 from contextlib import aclosing, contextmanager
 from contextvars import ContextVar
-from functools import wraps
 from typing import Any
 
 from agents import Agent, FunctionTool, Model, ModelResponse, ModelSettings, RunConfig, Usage
-from agents.run_internal.turn_preparation import get_model
 from openai.types.responses import Response
 from pydantic import TypeAdapter
 
@@ -20,6 +18,7 @@ from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.durable.metering import Meter
+from mesh.integrations.openai_agents import patches
 from mesh.integrations.openai_agents.events import EventCodec
 from mesh.models.bounds import prompt_bound
 
@@ -50,7 +49,6 @@ def sent_by(origin: str) -> Iterator[None]:
 def naming_requests(run: Callable[..., Any]) -> Callable[..., Any]:
     """Wraps a guardrail's run method, so that its model requests carry the guardrail's name."""
 
-    @wraps(run)
     async def named(guardrail: Any, *given: Any, **how: Any) -> Any:
         with sent_by(f"guardrail {guardrail.get_name()}"):
             return await run(guardrail, *given, **how)
@@ -60,7 +58,7 @@ def naming_requests(run: Callable[..., Any]) -> Callable[..., Any]:
 
 def find_model(agent: Agent[Any], run_config: RunConfig) -> Any:
     """Returns an agent's model. Inside a handler, it is wrapped to meter and record requests."""
-    model, ctx = get_model(agent, run_config), current_context()
+    model, ctx = patches.get_model(agent, run_config), current_context()
     return model if ctx is None else _Proxy(model, agent.name, ctx)
 
 
@@ -68,6 +66,10 @@ class _Proxy:
     def __init__(self, model: Model, agent: str, ctx: Context) -> None:
         self._model, self._agent, self._ctx = model, agent, ctx
         self._name = str(getattr(model, "model", type(model).__name__))
+
+    @property  # type: ignore[misc]
+    def __class__(self) -> Any:
+        return type(self._model)  # The SDK treats some models specially, by `isinstance`.
 
     def __getattr__(self, name: str) -> Any:
         return getattr(self._model, name)
@@ -199,8 +201,11 @@ def _spend(meter: Meter, usage: Any) -> None:
 
 
 def _dumped(response: ModelResponse) -> dict[str, Any]:
+    items = patches.whole_output(response)
+    decisions = {name: getattr(response, name, None) for name in ("checkpoint_reason", "end_turn")}
     return {
-        "output": [item.to_dict(mode="json", warnings=False) for item in response.output],
+        **{name: each for name, each in decisions.items() if each is not None},
+        "output": [item.to_dict(mode="json", warnings=False) for item in items],
         "usage": USAGE.dump_python(response.usage, mode="json"),
         "response_id": response.response_id,
         "request_id": response.request_id,
@@ -212,4 +217,5 @@ def _loaded(record: dict[str, Any]) -> ModelResponse:
     # As leniently as OpenAI's client reads them: providers leave out fields.
     output = Response.construct(output=record["output"]).output
     usage = USAGE.validate_python(record["usage"])
-    return ModelResponse(**{**record, "output": output, "usage": usage})
+    response: ModelResponse = patches.build_response(**{**record, "output": output, "usage": usage})
+    return response

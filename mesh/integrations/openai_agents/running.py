@@ -1,10 +1,4 @@
-"""Runs an OpenAI Agents SDK agent in a workflow, and asks people when it needs an approval.
-
-The SDK has no interface for durable engines: its hooks can watch a request or a tool call, but
-not answer it. So the internal functions by which its run loop finds models, calls tools and takes
-turns are wrapped, and the extra names the versions that have them. That reaches handoffs, agents as
-tools, guardrails and the tools of MCP servers, without copies of the user's agents.
-"""
+"""Runs an OpenAI Agents SDK agent in a workflow, and asks people when it needs an approval."""
 
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import nullcontext
@@ -12,19 +6,15 @@ from typing import Any, TypeVar
 
 from agents import (
     Agent,
-    InputGuardrail,
     ItemHelpers,
     ModelBehaviorError,
-    OutputGuardrail,
     Runner,
     RunResult,
     RunResultStreaming,
     StreamEvent,
     ToolApprovalItem,
     TResponseInputItem,
-    run,
 )
-from agents.run_internal import run_loop, tool_execution
 from pydantic_core import to_json
 
 from mesh.agent import Refused
@@ -34,6 +24,7 @@ from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.approvals import ToolCall, approved
 from mesh.integrations.durable.conversations import Steer
 from mesh.integrations.durable.runs import durable_run
+from mesh.integrations.openai_agents import patches
 from mesh.integrations.openai_agents.conversation import CONVERSATION, Conversation, steered
 from mesh.integrations.openai_agents.models import (
     IN_TOOL,
@@ -47,19 +38,12 @@ from mesh.integrations.openai_agents.tools import call_tool
 
 Result = TypeVar("Result", bound=RunResult | RunResultStreaming)
 
-for _module, _name, _wrapper in (
-    (run_loop, "get_model", find_model),
-    (tool_execution, "_invoke_function_tool_with_metadata", call_tool),
-    (run, "run_single_turn", steered(run_loop.run_single_turn)),
-    (run, "resolve_interrupted_turn", steered(run_loop.resolve_interrupted_turn)),
-    (run_loop, "run_single_turn_streamed", steered(run_loop.run_single_turn_streamed)),
-    (run_loop, "resolve_interrupted_turn", steered(run_loop.resolve_interrupted_turn)),
-    (InputGuardrail, "run", naming_requests(InputGuardrail.run)),
-    (OutputGuardrail, "run", naming_requests(OutputGuardrail.run)),
-):
-    if not hasattr(_module, _name):
-        raise ImportError(f"this version of openai-agents has no {_module.__name__}.{_name}")
-    setattr(_module, _name, _wrapper)
+patches.GET_MODEL.apply(lambda _: find_model)
+patches.INVOKE_TOOL.apply(lambda _: call_tool)
+for _patch in patches.TURNS:
+    _patch.apply(steered)
+for _patch in patches.GUARDRAILS:
+    _patch.apply(naming_requests)
 
 
 async def run_agent(

@@ -9,8 +9,6 @@ from types import UnionType
 from typing import Any
 
 from agents import FunctionTool
-from agents.tool import _FunctionToolInvocationResult as Invoked
-from agents.tool import _invoke_function_tool_with_metadata as invoke
 from agents.tool_context import ToolContext
 from pydantic import TypeAdapter
 from pydantic_core import to_json, to_jsonable_python
@@ -18,20 +16,21 @@ from pydantic_core import to_json, to_jsonable_python
 from mesh.integrations.durable import units
 from mesh.integrations.openai_agents.conversation import own_conversation
 from mesh.integrations.openai_agents.models import IN_TOOL, USAGE, sent_by
+from mesh.integrations.openai_agents.patches import Invoked, invoke, is_agent_tool
 from mesh.integrations.openai_agents.session import note_call
 
 
 async def call_tool(
-    *, function_tool: FunctionTool, context: ToolContext[Any], arguments: str
-) -> Invoked:
+    *, function_tool: FunctionTool, context: ToolContext[Any], arguments: str, **how: Any
+) -> Any:
     """Calls a function tool as the SDK does, and records its output if the run is durable."""
-    call = partial(invoke, function_tool=function_tool, context=context, arguments=arguments)
+    call = partial(invoke, function_tool=function_tool, context=context, arguments=arguments, **how)
     if not units.in_run():
         return await call()
     if (conversation := own_conversation()) and conversation.session is not None:
         await note_call(conversation.session, function_tool.name, context.tool_call_id, arguments)
     identity = f"{context.tool_call_id}/{arguments}"
-    if function_tool._is_agent_tool:  # noqa: SLF001
+    if is_agent_tool(function_tool):
         # Its run may stop for approval, which no output tells. It is replayed from its own steps.
         with units.lane(f"{function_tool.name}/{identity}"):
             return await call()

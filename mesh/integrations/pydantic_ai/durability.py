@@ -21,7 +21,6 @@ from pydantic_ai.agent import AbstractAgent, EventStreamHandler
 from pydantic_ai.capabilities import ValidatedToolArgs, WrapRunHandler, WrapToolExecuteHandler
 from pydantic_ai.durable_exec import (
     JSON_CODEC,
-    BaseDurabilityCapability,
     DurabilityEngineSpec,
     DurableOperationId,
     JournalCallableOperationBackend,
@@ -32,7 +31,7 @@ from pydantic_ai.durable_exec import (
     record_durable_unit,
     replay_scope,
 )
-from pydantic_ai.models import Model, ModelRequestContext
+from pydantic_ai.models import Model
 from pydantic_ai.tools import AgentDepsT
 
 from mesh.agent import WorkflowChanged, current_context
@@ -43,6 +42,7 @@ from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.approvals import ToolCall, approved
 from mesh.integrations.durable.descriptions import described
 from mesh.integrations.durable.runs import durable_run
+from mesh.integrations.pydantic_ai import patches
 from mesh.integrations.pydantic_ai.models import as_json, details_of, metered
 from mesh.integrations.pydantic_ai.streaming import LiveModel, kept_events, record_events
 
@@ -52,7 +52,7 @@ ADDED_USAGE = "mesh_usage"
 """The key in the record of a tool call for what the call added to its run's usage."""
 
 
-class MeshDurability(BaseDurabilityCapability[AgentDepsT]):
+class MeshDurability(patches.StreamingDurability[AgentDepsT]):
     """A pydantic-ai capability that makes an agent's runs durable inside a mesh workflow.
 
     Model requests and tool calls are recorded as steps, and each tool approval becomes a question
@@ -134,14 +134,13 @@ class MeshDurability(BaseDurabilityCapability[AgentDepsT]):
         ctx = current_context()
         return None if ctx is None else metered(model, ctx)
 
-    async def _build_durable_model(
-        self, ctx: RunContext[AgentDepsT], request_context: ModelRequestContext
-    ) -> Any:
-        model = await super()._build_durable_model(ctx, request_context)
+    def wrap_durable_model(self, model: Model) -> Model:
+        """Makes the durable model's streams live, unless an event handler reads them."""
         return LiveModel(model) if self._is_live else model
 
-    def _model_stream_event_handler(self) -> EventStreamHandler[AgentDepsT] | None:
-        return record_events if self._is_live else super()._model_stream_event_handler()
+    def get_event_recorder(self) -> EventStreamHandler[AgentDepsT] | None:
+        """Returns the function that records the events of live streams."""
+        return record_events if self._is_live else None
 
     async def durable_sleep(self, seconds: float) -> None:
         """Sleeps as a recorded workflow step, so that a replay does not wait again."""

@@ -31,9 +31,7 @@ from pydantic_ai import (
     ToolDefinition,
     ToolReturnPart,
     UserPromptPart,
-    _agent_graph,
 )
-from pydantic_ai._tool_execution import build_tool_return_part
 from pydantic_ai.capabilities import AbstractCapability, ValidatedToolArgs, WrapToolExecuteHandler
 from pydantic_ai.messages import repair_messages
 from pydantic_ai.models import ModelRequestContext
@@ -51,6 +49,8 @@ from mesh.integrations.durable.conversations import (
     Transcript,
     steering_messages,
 )
+from mesh.integrations.pydantic_ai import patches
+from mesh.patching import Function
 
 _FINAL_RESULTS: ContextVar[list[ModelRequest]] = ContextVar("mesh_final_tool_results")
 """The results of the tool calls in a run's last answer, which `run_stream` shows to no hook."""
@@ -172,7 +172,7 @@ class _RunHistory(AbstractCapability[Any]):
         except ApprovalRequired:
             await self._note(call, ModelRequest([_closed(call, NOT_STARTED)]))
             raise
-        part, *_ = build_tool_return_part(result, call=call, tool_kind=call.tool_kind)
+        part, *_ = patches.build_tool_return_part(result, call=call, tool_kind=call.tool_kind)
         with suppress(Refused):  # A result that is too large must not stop the other calls.
             await self._note(call, ModelRequest([part]))
         return result
@@ -281,11 +281,13 @@ def _without_content(message: dict[str, Any], shorten: Shorten) -> dict[str, Any
     return message
 
 
-def _noting_final_results(*given: Any, **named: Any) -> ModelRequest:
-    request = _final_results_request(*given, **named)
-    _FINAL_RESULTS.get([]).append(request)
-    return request
+def _noting_final_results(original: Function) -> Function:
+    def final_results(*given: Any, **named: Any) -> Any:
+        request = original(*given, **named)
+        _FINAL_RESULTS.get([]).append(request)
+        return request
+
+    return final_results
 
 
-_final_results_request = _agent_graph.final_tool_results_request
-_agent_graph.final_tool_results_request = _noting_final_results
+patches.FINAL_RESULTS.apply(_noting_final_results)

@@ -5,10 +5,11 @@ the answer in one piece. Here that model runs beside the run. Its step passes ea
 records it, so a replay sees the same events.
 """
 
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Callable
+from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator
 from contextlib import aclosing, asynccontextmanager
 from contextvars import ContextVar
 from dataclasses import replace
+from functools import partial
 from typing import Any
 
 from pydantic import ConfigDict, TypeAdapter
@@ -19,20 +20,19 @@ from pydantic_ai import (
     PartDeltaEvent,
     RunContext,
     TextPartDelta,
-    _utils,
 )
 from pydantic_ai.messages import ModelResponseStreamEvent
 from pydantic_ai.models import (
-    CompletedStreamedResponse,
     Model,
     ModelRequestParameters,
     StreamedResponse,
 )
-from pydantic_ai.models.wrapper import WrapperModel
 from pydantic_core import to_json
 
 from mesh.agent.live import Emit, Feed
 from mesh.integrations.durable import units
+from mesh.integrations.pydantic_ai import patches
+from mesh.patching import Function
 
 GROUP_LIMIT = 8
 """The most events that debouncing joins."""
@@ -67,7 +67,7 @@ async def kept_events(label: str, identity: str, send: units.Body, **how: Any) -
     return stream.value
 
 
-class LiveModel(WrapperModel):
+class LiveModel(patches.OutermostModel):
     """Wraps pydantic-ai's durable model, so that its streams start with their first event."""
 
     @asynccontextmanager
@@ -100,33 +100,26 @@ class LiveModel(WrapperModel):
                 if journal.scheduler.error is None and not journal.asking.is_cancelled:
                     await feed.finish()
 
-    def _with_serving_wrapper(self, wrap: Callable[[Model], Model]) -> Model:
-        # Wrappers such as the meter belong inside the step, where the durable model puts them.
-        return LiveModel(self.wrapped._with_serving_wrapper(wrap))  # noqa: SLF001
 
-
-class _LiveResponse(CompletedStreamedResponse):
+class _LiveResponse(patches.RelayedResponse):
     def __init__(
         self, model: Model, parameters: ModelRequestParameters, first: Any, feed: Feed
     ) -> None:
         unfinished = ModelResponse([], model_name=model.model_name, provider_name=model.system)
         super().__init__(unfinished, model_request_parameters=parameters, replay_events=[])
-        self._event_iterator = self._events(first, feed)
+        self.relay(self._events(first, feed))
 
     async def _events(self, event: Any, feed: Feed) -> AsyncIterator[ModelResponseStreamEvent]:
         while event is not None:
             if self.cancelled:
                 return
-            self._parts_manager.apply_event(event)
+            self.add_event(event)
             yield event
             event = await anext(feed, None)
         self.response = feed.value.get()
         async for _ in feed.value:  # This raises the error that ended the stream, if any.
             pass
-        self._finished = True
-
-    def get(self) -> ModelResponse:
-        return self.response if self._finished else super().get()
+        self.mark_finished()
 
 
 def _dumped(event: ModelResponseStreamEvent) -> Any:
@@ -147,12 +140,12 @@ def _loaded(chunk: Any) -> ModelResponseStreamEvent:
 
 @asynccontextmanager
 async def _debounced(
-    aiterable: AsyncIterable[Any], soft_max_interval: float | None
+    by_time: Function, aiterable: AsyncIterable[Any], soft_max_interval: float | None
 ) -> AsyncGenerator[AsyncIterable[list[Any]]]:
     """Groups the events of a durable run by count, because a replay gets them all at once."""
     is_counted = soft_max_interval is not None and units.in_run()
     async with (
-        _group_by_time(aiterable, None if is_counted else soft_max_interval) as groups,
+        by_time(aiterable, None if is_counted else soft_max_interval) as groups,
         aclosing(_counted(groups)) as counted,
     ):
         yield counted if is_counted else groups
@@ -170,5 +163,4 @@ async def _counted(singles: AsyncIterable[list[Any]]) -> AsyncGenerator[list[Any
         yield group
 
 
-_group_by_time = _utils.group_by_temporal
-_utils.group_by_temporal = _debounced
+patches.DEBOUNCE.apply(lambda original: partial(_debounced, original))

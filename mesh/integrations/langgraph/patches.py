@@ -1,0 +1,139 @@
+"""All that the integration patches in LangGraph and LangChain, and every internal that it uses.
+
+Checkpoints, the store and serialisation use public interfaces. Each comment below says why no
+public one will do, and names the module that has the wrappers.
+"""
+
+from collections.abc import Callable
+from types import FunctionType
+from typing import Any
+
+from mesh.patching import Function, Library, Patch
+
+_core, _graph = Library("langchain-core"), Library("langgraph")
+_checkpoint, _prebuilt = Library("langgraph-checkpoint"), Library("langgraph-prebuilt")
+
+# methods.py: a checkpointer is told neither when a run starts and ends, nor which graph uses it.
+_PREGEL = "langgraph.pregel:Pregel"
+GRAPH_AINVOKE = _graph.patch(f"{_PREGEL}.ainvoke", "input config stream_mode version ...")
+GRAPH_ASTREAM = _graph.patch(f"{_PREGEL}.astream", "input config durability ...")
+GRAPH_ASTREAM_EVENTS = _graph.patch(f"{_PREGEL}.astream_events", "...")
+GRAPH_CHECKPOINTER = _graph.patch(f"{_PREGEL}._state_checkpointer", "self config")
+
+# models.py: callbacks can neither limit an answer nor supply one, and a model may bypass a cache.
+_MODEL = "langchain_core.language_models:BaseChatModel"
+MODEL_GENERATE = _core.patch(f"{_MODEL}.generate", "messages stop ...")
+MODEL_AGENERATE = _core.patch(f"{_MODEL}.agenerate", "messages stop ...")
+MODEL_STREAM = _core.patch(f"{_MODEL}.stream", "input ...")
+MODEL_ASTREAM = _core.patch(f"{_MODEL}.astream", "input ...")
+
+# tools.py: only the code that builds a node can give it a `wrap_tool_call`.
+_TOOLS = "langgraph.prebuilt:ToolNode"
+TOOL_RUN = _prebuilt.patch(f"{_TOOLS}._run_one", "self call input_type tool_runtime")
+TOOL_ARUN = _prebuilt.patch(f"{_TOOLS}._arun_one", "self call input_type tool_runtime")
+TOOL_OUTPUTS = _prebuilt.patch(f"{_TOOLS}._combine_tool_outputs", "outputs ...")
+
+# open_calls.py: `create_react_agent` refuses an unanswered call before the model is reached.
+HISTORY_CHECK = _prebuilt.patch(
+    "langgraph.prebuilt.chat_agent_executor:_validate_chat_history", "messages"
+)
+
+# subgraphs.py and tasks.py: LangGraph numbers subgraphs and calls in the order in which they start.
+_LOOPS = "langgraph.pregel._loop"
+_LOOP = f"{_LOOPS}:PregelLoop"
+LOOP_CONSTRUCTORS = [
+    _graph.patch(f"{_LOOPS}:{name}.__init__", "input config nodes checkpointer ...")
+    for name in ("SyncPregelLoop", "AsyncPregelLoop")
+]
+TASK_CALL = _graph.patch("langgraph.func:_TaskFunction.__call__", "...")
+TASK_ACCEPT = _graph.patch(f"{_LOOP}.accept_push", "self task write_idx call")
+
+# tasks.py and left_over.py: a checkpointer hears of an end only when the graph may have gone on.
+TASK_WRITES = _graph.patch(f"{_LOOP}.put_writes", "task_id writes ...")
+NODE_END = _graph.patch("langgraph.pregel._runner:PregelRunner.commit", "self task exception")
+
+# chunks.py: a chunk does not say which work made it. These are wrapped on a streamed run's loops.
+LOOP_START = _graph.patch(f"{_LOOP}._first", "...").name
+LOOP_TICK = _graph.patch(f"{_LOOP}.tick", "self").name
+LOOP_AFTER_TICK = _graph.patch(f"{_LOOP}.after_tick", "self").name
+LOOP_OUTPUT = _graph.patch(f"{_LOOP}.output_writes", "task_id ...").name
+
+# interrupts.py: LangGraph hands out answers by their order.
+_interrupt = _graph.find("langgraph.types:interrupt", "value response_schema")
+
+_CONSTANTS = "langgraph._internal._constants"
+CONFIG_KEY_RESUMING: str = _graph.find(f"{_CONSTANTS}:CONFIG_KEY_RESUMING")
+CONFIG_KEY_RUNTIME: str = _graph.find(f"{_CONSTANTS}:CONFIG_KEY_RUNTIME")
+CONFIG_KEY_SCRATCHPAD: str = _graph.find(f"{_CONSTANTS}:CONFIG_KEY_SCRATCHPAD")
+CONFIG_KEY_TASK_ID: str = _graph.find(f"{_CONSTANTS}:CONFIG_KEY_TASK_ID")
+CONTROL_WRITES: frozenset[str] = _graph.find("langgraph.pregel._task_status:CONTROL_WRITES")
+NODE_CALLER: str = _graph.find("langgraph.pregel._retry:run_with_retry").__module__
+SyncPregelLoop = _graph.find(f"{_LOOPS}:SyncPregelLoop")
+build_serde_allowlist = _graph.find(
+    "langgraph._internal._serde:build_serde_allowlist", "schemas channels ..."
+)
+is_interrupt_id = _graph.find("langgraph.pregel._utils:is_xxh3_128_hexdigest")
+read_task_statuses = _graph.find("langgraph.pregel._task_status:read_task_statuses")
+matches_filter = _checkpoint.find(
+    "langgraph.store.memory:_compare_values", "item_value filter_value"
+)
+matches_namespace = _checkpoint.find("langgraph.store.memory:_does_match", "match_condition key")
+_output = _graph.find(
+    "langgraph.pregel.main:_output",
+    "stream_mode print_mode stream_subgraphs getter empty_exc version output_mapper state_mapper",
+)
+
+_core.expect_attributes(_MODEL, "_identifying_params")
+_graph.expect_attributes(_PREGEL, "_output_mapper _state_mapper")
+_graph.expect_attributes(
+    _LOOP, "_put_checkpoint_fut checkpoint checkpointer checkpointer_put_writes config stream"
+)
+_graph.expect_attributes("langgraph.pregel._runner:PregelRunner", "put_writes")
+_graph.expect_attributes("langgraph._internal._queue:AsyncQueue", "_put")
+_graph.expect_attributes(
+    "langgraph._internal._scratchpad:PregelScratchpad", "call_counter subgraph_counter"
+)
+
+
+def redirect_interrupt(wrapper: Callable[[Function], Function]) -> None:
+    """Wraps `interrupt` by replacing its code, because programs have imported it by name."""
+    original = FunctionType(_interrupt.__code__, _interrupt.__globals__)
+    _interrupt.__globals__["_mesh_interrupt"] = wrapper(original)
+    _interrupt.__code__ = _redirected.__code__
+
+
+def _redirected(value: Any, *, response_schema: Any = None) -> Any:
+    # This runs with the globals of LangGraph's module.
+    return globals()["_mesh_interrupt"](value, response_schema)
+
+
+def wrap_loop_method(loop: Any, name: str, wrapper: Callable[[Function], Function]) -> None:
+    """Wraps a method of one loop, and leaves its class alone."""
+    Patch(loop, name).apply(wrapper)
+
+
+def tap_chunks(loop: Any, tap: Callable[[Any], Any]) -> None:
+    """Passes each chunk through `tap` as it enters the queue of a loop's stream."""
+    Patch(loop.stream.__call__.__self__, "_put").apply(lambda put: lambda chunk: put(tap(chunk)))
+
+
+def set_last_write(loop: Any, future: Any) -> None:
+    """Sets the future that a loop waits for after each of its steps."""
+    loop._put_checkpoint_fut = future
+
+
+def loop_of(runner: Any) -> Any:
+    """Returns the loop whose nodes a runner executes, or None if that loop is gone."""
+    return getattr(runner.put_writes(), "__self__", None)
+
+
+def formatted_chunk(graph: Any, chunk: Any, mode: Any, subgraphs: bool, version: str) -> Any:
+    """Returns a chunk in the form in which `astream` yields it with these options."""
+    mappers = graph._output_mapper, graph._state_mapper
+    (formatted,) = _output(mode, (), subgraphs, [chunk].pop, IndexError, version, *mappers)
+    return formatted
+
+
+def settings_of(model: Any) -> Any:
+    """Returns the settings that identify a chat model."""
+    return model._identifying_params

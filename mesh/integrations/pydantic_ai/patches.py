@@ -1,0 +1,83 @@
+"""All that the integration patches in pydantic-ai, and every internal that it uses.
+
+Requests, tool calls and approvals use the public `pydantic_ai.durable_exec` and capabilities. That
+interface hands a run a streamed answer only when it is complete, so live streams need internals.
+The base classes below give public names to the internal methods that they override.
+"""
+
+from abc import abstractmethod
+from collections.abc import AsyncIterator, Callable
+from typing import Any
+
+from pydantic_ai import ModelResponse
+from pydantic_ai.agent import EventStreamHandler
+from pydantic_ai.durable_exec import BaseDurabilityCapability
+from pydantic_ai.models import CompletedStreamedResponse, Model
+from pydantic_ai.models.wrapper import WrapperModel
+from pydantic_ai.tools import AgentDepsT
+
+from mesh.patching import Library
+
+_library = Library("pydantic-ai-slim")
+
+# streaming.py: events are debounced by the clock, which a replay cannot repeat.
+DEBOUNCE = _library.patch("pydantic_ai._utils:group_by_temporal", "aiterable soft_max_interval")
+
+# history.py: `run_stream` shows the results of its last tool calls to no hook.
+FINAL_RESULTS = _library.patch("pydantic_ai._agent_graph:final_tool_results_request", "...")
+
+build_tool_return_part = _library.find(
+    "pydantic_ai._tool_execution:build_tool_return_part", "call tool_kind ..."
+)
+_DURABILITY = "pydantic_ai.durable_exec:BaseDurabilityCapability"
+_library.find(f"{_DURABILITY}._build_durable_model")
+_library.find(f"{_DURABILITY}._model_stream_event_handler", "self")
+_library.find("pydantic_ai.models:Model._with_serving_wrapper", "self wrap")
+_library.expect_attributes(
+    "pydantic_ai.models:CompletedStreamedResponse", "_event_iterator _finished _parts_manager"
+)
+
+
+class StreamingDurability(BaseDurabilityCapability[AgentDepsT]):
+    """A durability capability that can wrap its durable model, and read that model's events."""
+
+    @abstractmethod
+    def wrap_durable_model(self, model: Model) -> Model:
+        """Returns the model that the run uses in place of the durable one."""
+
+    @abstractmethod
+    def get_event_recorder(self) -> EventStreamHandler[AgentDepsT] | None:
+        """Returns what reads a request's events inside its step, or None for the default."""
+
+    async def _build_durable_model(self, *given: Any, **named: Any) -> Any:
+        return self.wrap_durable_model(await super()._build_durable_model(*given, **named))
+
+    def _model_stream_event_handler(self) -> EventStreamHandler[AgentDepsT] | None:
+        return self.get_event_recorder() or super()._model_stream_event_handler()
+
+
+class OutermostModel(WrapperModel):
+    """Wraps a durable model, and lets that put other wrappers, such as the meter, in its step."""
+
+    def _with_serving_wrapper(self, wrap: Callable[[Model], Model]) -> Model:
+        return type(self)(self.wrapped._with_serving_wrapper(wrap))
+
+
+class RelayedResponse(CompletedStreamedResponse):
+    """A streamed response whose events have been prepared by another response."""
+
+    def relay(self, events: AsyncIterator[Any]) -> None:
+        """Sets the events that the response yields."""
+        self._event_iterator = events
+
+    def add_event(self, event: Any) -> None:
+        """Adds an event to the partial answer."""
+        self._parts_manager.apply_event(event)
+
+    def mark_finished(self) -> None:
+        """Notes that the attribute `response` is the whole answer."""
+        self._finished = True
+
+    def get(self) -> ModelResponse:
+        """Returns the answer so far."""
+        return self.response if self._finished else super().get()
