@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from mesh.agent import RetryAfter as RetryAfter
     from mesh.agent import StepFailed as StepFailed
     from mesh.agent import Unanswered as Unanswered
+    from mesh.agent import UnreadMessage as UnreadMessage
     from mesh.agent import Vote as Vote
     from mesh.agent import WorkflowChanged as WorkflowChanged
     from mesh.client import AsyncClient as AsyncClient
@@ -85,6 +86,7 @@ _HOMES = {
     "StreamPart": "mesh.local.resumed_streams",
     "TaskFailed": "mesh.local.errors",
     "Unanswered": "mesh.agent",
+    "UnreadMessage": "mesh.agent",
     "Unauthorized": "mesh.local.errors",
     "WorkflowChanged": "mesh.agent",
 }

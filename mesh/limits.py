@@ -17,6 +17,8 @@ try:
 except ImportError:  # an agent's own environment needs msgspec and anyio alone
     msgpack = None
 
+RECEIPT_MESSAGE = "mesh.a2a.answer"
+"""The name of messages that only claim their key. No handler gets them, and none is unread."""
 UNITS = {"tokens": 1, "usd": 10**9, "calls": 1, "seconds": 1000}
 """What budgets count, in the order in which it travels, and in how many parts of each."""
 AMOUNT_LIMIT = 2**53

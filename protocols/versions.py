@@ -21,6 +21,11 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.options.Envelope:mesh_version": 9,
     "protocols.tasks.messages.WorkflowProgress:mesh_version": 9,
     "protocols.tasks.messages.RunSummary:mesh_version": 9,
+    "mailbox.close": 9,
+    "protocols.tasks.records.WorkflowStatus:mailbox_closed_at": 9,
+    "protocols.tasks.replication.index.PagedOut:mailbox": 9,
+    "protocols.tasks.state.mailbox.Summary": 9,
+    "tasks.details:is_for_unread": 9,
 }
 """The version that introduced each format after `FIRST_VERSION`.
 

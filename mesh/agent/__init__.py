@@ -5,6 +5,7 @@ from mesh.agent.agent import Agent, Skill
 from mesh.agent.combining import Answer, Best, Deliberate, Vote
 from mesh.agent.context import ChildHandle, Context
 from mesh.agent.current import current_context
+from mesh.agent.mailbox import UnreadMessage
 from mesh.agent.memory import Memory, MemoryBatch
 from mesh.agent.outcome import (
     Cancelled,
@@ -54,6 +55,7 @@ __all__ = [
     "TaskFailed",
     "Turn",
     "Unanswered",
+    "UnreadMessage",
     "Vote",
     "WorkflowChanged",
     "current_context",

@@ -18,6 +18,7 @@ from mesh.agent.notes import (
     ASK,
     BEGIN,
     CALL,
+    CLOSE,
     MEMORY,
     NOTE,
     OPEN,
@@ -41,7 +42,7 @@ ARGUMENTS_SHOWN = 100
 _WORDS = {
     CALL: "a call of", NOTE: "the step", BEGIN: "the step", SLEEP: "a", ASK: "the question",
     RECEIVE: "a message", MEMORY: "the memory step", RELEASE: "the step", ACQUIRE: "the step",
-    STEER: "the step",
+    STEER: "the step", CLOSE: "the closing of the",
 }  # fmt: skip
 
 

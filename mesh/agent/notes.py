@@ -10,6 +10,7 @@ from mesh.local.messages import NIL, KeptStep
 from mesh.local.values import decode_value
 
 CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE = "call", "note", "begin", "sleep", "ask", "receive"
+CLOSE = "close"
 MEMORY, RELEASE, ACQUIRE, STEER = "memory", "release", "acquire", "steer"
 """The steps that only the turns of actors take."""
 WITHDRAW, AWAIT = "withdraw", "await"

@@ -24,9 +24,11 @@ from mesh.agent.functions import Timeout, name_of_function, outcome_of
 from mesh.agent.history import Request
 from mesh.agent.journal import SHORT_SLEEP_S, Journal
 from mesh.agent.kept_blobs import KeptBlobs
+from mesh.agent.mailbox import UnreadMessage, messages_in
 from mesh.agent.memory import Memory, as_undo_step
 from mesh.agent.notes import (
     ASK,
+    CLOSE,
     DONE,
     LABEL_LIMIT,
     NOTE,
@@ -69,8 +71,8 @@ P = ParamSpec("P")
 
 Duration = float | timedelta
 InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
-UNANSWERED = ("Unanswered", "Expired")
-"""Kinds of steps that ended because their time was up."""
+UNANSWERED = ("Unanswered", "Expired", "MailboxClosed")
+"""Kinds of steps that ended because their time was up, or no message could come."""
 VERSION_LIMIT = 32
 NOT_STARTED: Any = object()
 """What stands for the value of a function that was no longer wanted when it got its thread."""
@@ -249,7 +251,7 @@ class Steps(Shared):
             type: The type to convert the message's value to.
 
         Raises:
-            Unanswered: No message arrived in time.
+            Unanswered: No message arrived in time, or the mailbox is closed.
         """
         self._workflow("receive")
         self._check_timeout("receive", timeout)
@@ -258,6 +260,28 @@ class Steps(Shared):
         step = await self._kept(RECEIVE, _message_name(name), body, fingerprint=fingerprint)
         return self._value_of(step, type)
 
+    async def close_mailbox(self, types: Mapping[str, Any] | None = None) -> list[UnreadMessage]:
+        """Returns all messages that have not been received, oldest first, and refuses later ones.
+
+        Both happen in one recorded step, so each sender either has its message returned here or is
+        refused as ``MailboxClosed``. The mailbox stays closed, also after `go_on` or a redrive.
+
+        Args:
+            types: The types to convert the values to, by the names of the messages.
+
+        Raises:
+            StepFailed: The messages are too large for one step. `receive` still returns them.
+        """
+        journal, types = self._workflow("close_mailbox"), dict(types or {})
+        fingerprint = Fingerprint(is_sensitive=any(map(is_sensitive_type, types.values())))
+        # A refusal is not recorded, so a replay could not follow a handler that has caught one.
+        with journal.fatal(Refused):
+            step = await self._kept(CLOSE, "mailbox", NIL, "soon", fingerprint)
+        if step.state != DONE:
+            error = StepFailed(step.label, step.error_kind, step.error_message)
+            raise journal.blame(error, step.place)
+        return messages_in(step.value, types)
+
     async def send(self, task: str, name: str, value: Any = None) -> None:
         """Sends a message to a workflow, which reads it with `receive`. It is delivered once.
 
@@ -265,8 +289,8 @@ class Steps(Shared):
         limit.
 
         Raises:
-            Refused: The task does not exist or has ended. If `outcome_unknown` is set, no leader
-                has confirmed the message, but it may have arrived.
+            Refused: The task does not exist or has ended, or its mailbox is full or closed. If
+                `outcome_unknown` is set, no leader has confirmed it, but it may have arrived.
         """
         self._workflow("send")
         message = {"task": typed("task", task, str), "name": _message_name(name)}
@@ -731,7 +755,7 @@ class Steps(Shared):
                 return await keep(self._job, "", kind, label, body, fingerprint.text)
         what = f"receive {label}" if kind == RECEIVE else label
         with journal.step(
-            what, options.key, options.name, is_harmless=kind != RECEIVE, may_retry=True
+            what, options.key, options.name, is_harmless=kind in (ASK, SLEEP), may_retry=True
         ) as place:
             request = Request(place, kind, label, fingerprint, is_exact=True)
             return await journal.kept(request, body, patience, seconds)

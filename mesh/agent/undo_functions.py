@@ -13,7 +13,18 @@ FUNCTIONS_LIMIT = 512
 """Functions that are searched for a mention of `compensate`."""
 UNDOING = ("call", "map", "publish", "send", "step")
 """The methods of a context that may be registered as undo steps."""
-_STEPS = (*UNDOING, "ask", "receive", "submit", "stream", "gather", "first", "compensate", "memory")
+_STEPS = (
+    *UNDOING,
+    "ask",
+    "receive",
+    "submit",
+    "stream",
+    "gather",
+    "first",
+    "compensate",
+    "memory",
+    "close_mailbox",
+)
 
 
 def check_undo(function: Callable[..., Any], arguments: Sequence[Any], context: type) -> None:

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple
 
 from mesh.agent.functions import Timeout
 from mesh.agent.journal import IN_VAIN_S, Journal
+from mesh.agent.mailbox import stop_receiving
 from mesh.agent.notes import AWAIT, BEGIN, CALL, NOTE, OPEN
 from mesh.agent.outcome import Cancelled, OutcomeUnknown
 from mesh.agent.places import UNDO, is_added
@@ -76,6 +77,7 @@ class WorkflowRun:
             if journal.failure is not None and journal.failure is not error:
                 raise journal.failure from None
             raise
+        stop_receiving(journal)
         self._deferred = journal.take_deferred()
         journal.scheduler.let_go()
         await journal.finish_chores()

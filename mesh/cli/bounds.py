@@ -31,6 +31,10 @@ def bounds_lines(task: Mapping[str, Any]) -> list[str]:
         lines.append(f"submitted by {task['submitted_by']}")
     if task.get("redriven_by"):
         lines.append(f"redriven by {task['redriven_by']}")
+    if task.get("mailbox_closed"):
+        lines.append("its mailbox is closed")
+    if task.get("unread"):
+        lines.append(f"unread messages: {task['unread']:,}")
     if task.get("limited_ms"):
         lines.append(f"waited {task['limited_ms'] / 1000:.3f} s for rate limits")
     if task.get("cached"):

@@ -20,6 +20,10 @@ def steps(
     place: Annotated[
         str, typer.Option("--place", help="Show only the step at this place, and show it in full.")
     ] = "",
+    unread: Annotated[
+        bool,
+        typer.Option("--unread", help="Show its unread messages instead, with unmasked values."),
+    ] = False,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -32,6 +36,9 @@ def steps(
 
     with connect(folder) as client:
         try:
+            if unread:
+                _print_messages(client.unread(task_id), as_json=as_json)
+                return
             if not as_json and not place:
                 print(line_of(_heading(client.task(task_id))))
             found = client.steps(task_id, place)
@@ -44,6 +51,17 @@ def steps(
             print_json(step)
         else:
             print(*map(line_of, _lines(step, is_whole=bool(place))), sep="\n")
+
+
+def _print_messages(messages: list[dict[str, Any]], *, as_json: bool) -> None:
+    if not (messages or as_json):
+        print("no messages are unread")
+    for message in messages:
+        if as_json:
+            print_json(message)
+        else:
+            by = f", sent by {message['by']}" if message["by"] else ""
+            print(line_of(f"{message['name']}{by}: {json_text(message['value'], None)}"))
 
 
 def _heading(task: dict[str, Any]) -> str:

@@ -14,6 +14,7 @@ from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, ParamSpec, Self, TypeVar, overload
 
 import anyio.lowlevel
+import msgspec
 
 from mesh import local
 from mesh.client.async_batches import submit_all
@@ -32,6 +33,7 @@ from mesh.client.outcome import Outcome, outcome_of, value_of
 from mesh.limits import DRAWN_MARK
 from mesh.local.actors import ActorPage, page_wanted
 from mesh.local.codec import encode_arguments
+from mesh.local.conversion import read_sent
 from mesh.local.deciding import Decision, decision_of, wanted
 from mesh.local.errors import (
     UNREACHABLE,
@@ -1149,6 +1151,28 @@ class AsyncCalls(AsyncTopicCalls):
             steps.all_masked = steps.all_masked or page["all_masked"]
         return steps
 
+    async def unread(self, task: str) -> list[dict[str, Any]]:
+        """Lists the messages that a task has accepted and not received, the oldest first.
+
+        They are kept for as long as the task is, also after its end.
+
+        Returns:
+            A dict for each message, with its ``name``, ``value`` and ``key``, when it was ``sent``
+            and ``by`` whom. No receiver has declared a type for these values, so none is masked.
+
+        Raises:
+            Refused: ``UnknownTask``, ``Unavailable``, or ``Forbidden`` for a client with a token.
+        """
+        wanted = {"task": typed("task", task, str), "unread": True}
+        found: dict[str, dict[str, Any]] = {}
+        after = [0, ""]
+        while after:
+            page = await self.ask("steps", {**wanted, "after": after})
+            for each in page["messages"]:
+                found[each["key"]] = {**each, "value": read_sent(msgspec.Raw(each["value"]))}
+            after = page["next"]
+        return list(found.values())
+
     async def fork(
         self,
         task: str,
@@ -1367,11 +1391,11 @@ class AsyncCalls(AsyncTopicCalls):
             value: The message's payload.
 
         Raises:
-            Refused: ``UnknownTask``, ``Ended``, or ``KeyConflict`` if the key was used for a
-                message with another name or value. If `outcome_unknown` is set, usually with the
-                kind ``Unreachable``, the message may still arrive. This client then reuses the key
-                when it next sends an equal message, so that it arrives once. Other clients need the
-                key that the error names.
+            Refused: ``UnknownTask``, ``Ended``, ``MailboxClosed``, ``Busy`` if the mailbox is full,
+                or ``KeyConflict`` if the key was used for a message with another name or value. If
+                `outcome_unknown` is set, usually with the kind ``Unreachable``, the message may
+                still arrive. This client then reuses the key when it next sends an equal message,
+                so that it arrives once. Other clients need the key that the error names.
         """
         await self._deliver(id, name, value)
 

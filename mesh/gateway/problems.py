@@ -28,7 +28,7 @@ _KINDS = {
     404: "NotFound UnknownSkill UnknownTask UnknownQuestion UnknownBlob NoHolder",
     405: "MethodNotAllowed",
     408: "RequestTimeout",
-    409: "ActorBusy AnsweredAlready Ended NotRedrivable QuestionEnded",
+    409: "ActorBusy AnsweredAlready Ended MailboxClosed NotRedrivable QuestionEnded",
     413: "TooLarge",
     415: "UnsupportedMediaType",
     429: "Busy RateLimited",

@@ -57,6 +57,8 @@ class Task(TaskState):
     accepted: float | None
     settled: float | None
     result: Any = None
+    unread: int = 0
+    mailbox_closed: bool = False
 
 
 class TaskPage(Struct):

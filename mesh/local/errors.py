@@ -200,7 +200,7 @@ def may_have_arrived(refused: Refused, *, was_unconfirmed: bool) -> bool:
 
     Only a leader that has looked for the message's key rules out an unconfirmed earlier try.
     """
-    if refused.kind in ("Ended", "KeyConflict"):
+    if refused.kind in ("Ended", "MailboxClosed", "KeyConflict"):
         return False
     return was_unconfirmed or refused.kind == UNREACHABLE or refused.outcome_unknown
 

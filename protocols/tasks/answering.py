@@ -21,6 +21,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.state.schedule import is_schedule
 from protocols.tasks.state.task import Task
+from protocols.tasks.stored.mail import stored_mailbox
 from protocols.tasks.stored.reading import peek
 
 Survey = messages.TasksTold | messages.RedriveTold | messages.QuestionsFound | messages.KeeperFound
@@ -43,6 +44,8 @@ class Answering:
         """
         partitions = self._custodian.partitions
         if type(message) is messages.FindTask and self._show_paged_out(link, message, now):
+            return
+        if type(message) is messages.MessageGiven and self._mail_paged_out(link, message, now):
             return
         found = partitions.locate(message.task, message.partition, now, can_wait=True)
         if not isinstance(found, Task):
@@ -74,6 +77,15 @@ class Answering:
             view = custodian.queries.shown(peeked.task, now, peeked.paged_out)
             self._outbox.send(link, TaskFound(message.request, view))
         return peeked is not None
+
+    def _mail_paged_out(self, link: bytes, message: messages.MessageGiven, now: Now) -> bool:
+        """Take a message without paging its task in, and return whether that was possible."""
+        custodian = self._custodian
+        if message.task in custodian.store.tasks or custodian.loader.is_reading(message.task):
+            return False
+        if (stored := stored_mailbox(custodian.partitions, message)) is not None:
+            custodian.answers.message(link, message, now, stored)
+        return stored is not None
 
     def _carry_out(self, link: bytes, message: AboutOne, task: Task, now: Now) -> None:
         custodian = self._custodian

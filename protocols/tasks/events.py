@@ -414,6 +414,9 @@ class TaskView(msgspec.Struct, frozen=True):
     """For an actor's turn that a handler has called, the stand-in in that handler's run."""
     inside: tuple[str, str] | None = None
     """`actor`, or for a principal's task that of the nearest turn above it."""
+    unread: int = 0
+    """How many messages it has accepted and not received."""
+    is_mailbox_closed: bool = False
 
 
 class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):

@@ -393,7 +393,9 @@ CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE = "call", "note", "begin", "sleep", "ask"
 MEMORY, RELEASE, ACQUIRE, STEER = "memory", "release", "acquire", "steer"
 TURN_KINDS = (MEMORY, RELEASE, ACQUIRE, STEER)
 """The steps that only the turns of actors have: docs/protocols/actors.md."""
-STEP_KINDS = (CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE, *TURN_KINDS)
+CLOSE = "close"
+"""The step that closes a workflow's mailbox, and takes the messages that are left."""
+STEP_KINDS = (CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE, CLOSE, *TURN_KINDS)
 SPEND, LIMIT = "spend", "limit"
 """Requested like steps, one at a time, but not part of the history: docs/protocols/bounds.md."""
 WITHDRAW, AWAIT = "withdraw", "await"
@@ -422,7 +424,7 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
     - `RECEIVE`: the timeout in milliseconds, 0 for none.
     - `WITHDRAW`: a `Withdrawal`.
     - `MEMORY`: `Operations`.
-    - `AWAIT`, `RELEASE`, `ACQUIRE` and `STEER`: nothing.
+    - `AWAIT`, `CLOSE`, `RELEASE`, `ACQUIRE` and `STEER`: nothing.
     """
 
     place: PlaceField
@@ -879,6 +881,8 @@ class DetailsWanted(Message, frozen=True, array_like=True, tag="tasks.details"):
     after: tuple[CountField, PlaceField] = (0, "")
     """When the last step of the previous page began, and its place."""
     partition: AskedField = LOCAL
+    is_for_unread: bool = False
+    """It asks for the unread messages instead, whose places are their ids."""
 
 
 class ForkWanted(Message, frozen=True, array_like=True, tag="tasks.fork"):

@@ -43,6 +43,8 @@ REQUESTS_LIMIT = 131_072
 waiting for rate limits."""
 PAGE_BYTES = 1024 * 1024
 """Steps are sent in messages of about this size. A larger step is sent alone."""
+MAIL_BYTES = 8 * 1024 * 1024
+"""The size of a task's unread messages. All of them have to fit into the value of one step."""
 MAIL_LIMIT = 10_000
 """The maximum number of messages that are waiting for a task. The ids of as many received messages
 are remembered."""

@@ -171,6 +171,8 @@ class WorkflowStatus(msgspec.Struct, frozen=True, array_like=True):
         undo_failures: the places of the undo steps that failed; None until all have been tried.
         undo_attempt: the last attempt that read its history when the undo steps were due, and
             therefore runs them; 0 for none.
+        mailbox_closed_at: the place of the step that closed its mailbox, "" if that was before a
+            continue-as-new, or None while the mailbox is open.
     """
 
     warnings: tuple[str, ...] = ()
@@ -181,6 +183,7 @@ class WorkflowStatus(msgspec.Struct, frozen=True, array_like=True):
     ending: End | None = None
     undo_failures: tuple[str, ...] | None = None
     undo_attempt: int = 0
+    mailbox_closed_at: str | None = None
 
 
 NO_STATUS = WorkflowStatus()

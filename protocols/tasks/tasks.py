@@ -115,7 +115,7 @@ class Tasks:
         self._catalogue = catalogue = Catalogue(me, parameters, compile_schema, outbox, trust)
         self._leaders = leaders = Leaders(me, boot, catalogue, is_standalone=rows is None)
         self._following = following = Following(parameters, catalogue, leaders, outbox)
-        self._step_client = StepClient(boot, parameters, outbox, following)
+        self._step_client = StepClient(boot, parameters, outbox, following, version)
         self._worker = Worker(me, boot, parameters, outbox, self._step_client)
         self._cache = Cache(me, boot, catalogue, outbox)
         self._custodian = custodian = Custodian(
@@ -135,7 +135,7 @@ class Tasks:
             me, parameters, catalogue, leaders, store, custodian.submissions, following, outbox,
             self._may_submit, standby_has,
         )  # fmt: skip
-        self._lookups = Lookups(keyring, parameters, catalogue, leaders, store, outbox)
+        self._lookups = Lookups(keyring, parameters, catalogue, leaders, store, outbox, version)
         self._requests = LeaderRequests(parameters, leaders, outbox)
         self._surveys = Surveys(me, parameters, catalogue, leaders, self._lookups, outbox, version)
         self._streams = Streams(me, catalogue, self._worker, store, custodian.partitions, outbox)

@@ -4,6 +4,7 @@ from typing import Any
 
 from mesh.agent import NoRetry
 from mesh.client import Handle
+from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
 from mesh.testing.agents import Hosts
 from tests.testing.agents import diary
@@ -38,8 +39,15 @@ def effects() -> list[str]:
     return [line for line in diary if line != REPAIRED]
 
 
-def local_mesh(agents: Hosts, peers: int = 1, seed: int = 1) -> LocalMesh:
-    return LocalMesh(peers=peers, agents=agents, seed=seed, takes={do_slowly: 10}, patience=600)
+def local_mesh(agents: Hosts, peers: int = 1, seed: int = 1, **settings: Any) -> LocalMesh:
+    return LocalMesh(
+        peers=peers,
+        agents=agents,
+        seed=seed,
+        takes={do_slowly: 10},
+        patience=600,
+        settings=CoreSettings(**settings) if settings else None,
+    )
 
 
 def state(mesh: LocalMesh, task: Handle[Any] | str) -> str:

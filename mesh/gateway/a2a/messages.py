@@ -27,12 +27,9 @@ from mesh.gateway.a2a.tasks import (
     Tasks,
     key_for,
 )
-from mesh.limits import ACTOR_KEY_BYTES, TAG_VALUE_LIMIT
+from mesh.limits import ACTOR_KEY_BYTES, RECEIPT_MESSAGE, TAG_VALUE_LIMIT
 from mesh.local.errors import Forbidden, RateLimited, Refused
 from mesh.local.grants import Grant
-
-BINDING = "mesh.a2a.answer"
-"""The name of the mailbox entries that bind answers to questions. No handler receives them."""
 
 
 async def deliver(tasks: Tasks, request: SendMessageRequest, decode: Decode) -> str:
@@ -130,7 +127,7 @@ async def _answer(
     async def bind(target: Any) -> bool:
         """Bind the message to a question or to none, unless it is already bound otherwise."""
         try:
-            await tasks.client.options(key=key).send(task.id, BINDING, target)
+            await tasks.client.options(key=key).send(task.id, RECEIPT_MESSAGE, target)
         except Refused as refused:
             if refused.kind == "KeyConflict":
                 return False

@@ -10,7 +10,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.erasure import ErasureService
 from mesh.runtime.local_server.pending import PendingRequests
 from mesh.runtime.local_server.refusals import unavailable, unknown_task
-from mesh.runtime.local_server.step_rows import step_rows
+from mesh.runtime.local_server.step_rows import message_rows, step_rows
 from mesh.runtime.local_server.waits import Waits
 from protocols.errors import Refused
 from protocols.tasks.commands import AskAboutRun
@@ -43,6 +43,7 @@ class _Steps(msgspec.Struct, forbid_unknown_fields=True):
     task: TaskId
     place: PlaceField = ""
     after: tuple[CountField, PlaceField] = (0, "")
+    unread: bool = False
 
 
 class _Export(msgspec.Struct, forbid_unknown_fields=True):
@@ -104,12 +105,13 @@ class RunService:
             self._erasure.notify(event)
 
     async def steps(self, arguments: Any) -> dict[str, Any]:
-        """Returns one step of a task, or one page of its steps."""
+        """Returns one step of a task, or one page of its steps or of its unread messages."""
         asked = checked(arguments, _Steps)
-        page = (await self._ask(DetailsWanted(0, asked.task, asked.place, asked.after))).details
+        wanted = DetailsWanted(0, asked.task, asked.place, asked.after, is_for_unread=asked.unread)
+        page = (await self._ask(wanted)).details
         if page is None:
             raise Refused("Malformed", "the reply from the run's leader lacks the requested steps")
-        return step_rows(page, self._name_of)
+        return (message_rows if asked.unread else step_rows)(page, self._name_of)
 
     async def export(self, arguments: Any) -> dict[str, Any]:
         """Returns one page of the history of a run."""

@@ -27,6 +27,21 @@ def step_rows(page: DetailsPage, name_of: Callable[[bytes], str]) -> dict[str, A
     }
 
 
+def message_rows(page: DetailsPage, name_of: Callable[[bytes], str]) -> dict[str, Any]:
+    """Returns the answer to ``steps`` with ``unread``. The values are encoded, and not masked."""
+    rows = [
+        {
+            "key": each.step.place,
+            "name": each.step.label,
+            "value": bytes(each.step.value),
+            "sent": seconds(each.begun_wall_ns),
+            "by": person_of(each.by, name_of),
+        }
+        for each in page.steps
+    ]
+    return {"messages": rows, "next": [0, rows[-1]["key"]] if rows and page.left else None}
+
+
 def _row(detail: StepDetail, masks: StepMasks, name_of: Callable[[bytes], str]) -> dict[str, Any]:
     step, begun, ended = detail.step, detail.begun_wall_ns, detail.ended_wall_ns
     recorded = Fingerprint.of_text(step.fingerprint.decode(errors="replace")).description

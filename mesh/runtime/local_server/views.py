@@ -372,6 +372,8 @@ class Views:
             "ends_as": view.ends_as or None,
             "holds_key": view.holds_key,
             "undo_left": view.has_undo_left,
+            "unread": view.unread,
+            "mailbox_closed": view.is_mailbox_closed,
             "actor": view.actor and {"type": view.actor[0], "key": view.actor[1]},
             "stands_for": view.stands_for or None,
             "inside": view.inside and {"type": view.inside[0], "key": view.inside[1]},

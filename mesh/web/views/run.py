@@ -143,6 +143,8 @@ class RunView:
                 "Principal": top["principal"],
                 "Submitted at": top["accepted_by"],
                 "Redriven": top["redriven"] and {"time": top["redriven"]},
+                "Unread messages": f"{top['unread']:,}" if top.get("unread") else None,
+                "Mailbox": "closed" if top.get("mailbox_closed") else None,
                 "Spent": amounts(top["spent"]),
                 "Budget": amounts(top["budget"]),
                 "Leader": f"{top['custodian']}, on {counted(top['copies'], 'disk')}",

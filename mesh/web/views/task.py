@@ -70,7 +70,9 @@ class Steering:
         self._cancel.visible = may_act and not task["settled"] and not task.get("ends_as")
         self._redrive.visible = may_act and may_redrive(task)
         self._again.visible = may_act and not task["schedule"]
-        self._send.visible = self._cancel.visible and is_workflow(task)
+        self._send.visible = (
+            self._cancel.visible and is_workflow(task) and not task.get("mailbox_closed")
+        )
         waits = (it for it in task["journal"] if (it["kind"], it["state"]) == ("receive", "open"))
         self._awaited = next((step["label"] for step in waits), "")
 

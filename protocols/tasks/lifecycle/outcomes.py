@@ -57,6 +57,7 @@ from protocols.tasks.records import (
     StepsRecorded,
 )
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.mailbox import UNREAD, unread_in_words
 from protocols.tasks.state.people import PEOPLE, PLACE
 from protocols.tasks.state.steps import Steps, is_undo, steps_of
 from protocols.tasks.state.store import TaskStore
@@ -354,6 +355,9 @@ class Outcomes:
         self._close(task, End(task.id, DONE, 0, "", value, "", "", False, confidence, 0), now)
 
     def _close(self, task: Task, end: End, now: Now) -> None:
+        if task.steps is not None and task.steps.mail:
+            advice = f"`mesh steps {task.id} --unread` shows what was sent"
+            self.warn(task, (f"{UNREAD}{unread_in_words(task.steps)}: {advice}",), now)
         ended = self._ended_as(task)
         ended.ends.append(end)
         ended.settled_wall = task.settled_wall = now.wall_ns

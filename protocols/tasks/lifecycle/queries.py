@@ -39,6 +39,7 @@ from protocols.tasks.placement.breakers import CLOSED, FAULTS_LEAST, OPEN, Break
 from protocols.tasks.placement.exclusive import waits_for
 from protocols.tasks.replication.index import PagedOut
 from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.state.mailbox import summary_of
 from protocols.tasks.state.questions import question_id
 from protocols.tasks.state.schedule import current_schedule, is_schedule, state_of
 from protocols.tasks.state.selection import actor_around, actor_of
@@ -227,6 +228,8 @@ def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool =
         inside=actor_around(task),
         called_by=task.turn.payer,
         redriven_by=task.account.redriven_by,
+        unread=0 if task.steps is None else len(task.steps.mail),
+        is_mailbox_closed=task.steps is not None and summary_of(task.steps).is_closed,
     )
 
 
@@ -241,6 +244,7 @@ def _completed(view: TaskView, paged_out: PagedOut | None) -> TaskView:
         step_count=paged_out.step_count,
         step_bytes=paged_out.step_bytes,
         has_undo_left=paged_out.has_undo_left,
+        unread=view.unread if paged_out.mailbox is None else paged_out.mailbox.unread,
     )
 
 

@@ -16,7 +16,17 @@ from msgspec.structs import replace
 
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.lifecycle.workflow_outcomes import RAISED
-from protocols.tasks.messages import BEGIN, CALL, DONE, NIL, OPEN, RECEIVE, UNDO, RedriveWanted
+from protocols.tasks.messages import (
+    BEGIN,
+    CALL,
+    CLOSE,
+    DONE,
+    NIL,
+    OPEN,
+    RECEIVE,
+    UNDO,
+    RedriveWanted,
+)
 from protocols.tasks.placement.versions import follows_deployments, latest_of
 from protocols.tasks.records import KeptStep, Redriven
 from protocols.tasks.state.people import PEOPLE
@@ -175,7 +185,7 @@ class Plan:
         if step.kind == BEGIN:
             return step.place != UNDO  # Nobody knows how it ended, and it must not run again.
         if step.kind != CALL:
-            return step.is_withdrawn and step.state == DONE and step.kind != RECEIVE
+            return step.is_withdrawn and step.state == DONE and step.kind not in (RECEIVE, CLOSE)
         child_id = step.child or step.source
         if step.child and step.child_version is not None:
             self._page_in(child_id, path[-1].partition)

@@ -66,13 +66,16 @@ from protocols.tasks.records import (
     Accepted,
     Envelope,
     TasksRecorded,
+    WorkflowStatus,
 )
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion, group_of
 from protocols.tasks.skills import KnownSkill, fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.mailbox import unread_in_words
 from protocols.tasks.state.people import KNOWN, PEOPLE, VERSION, question_of
 from protocols.tasks.state.schedule import SCHEDULE, SCHEDULING, schedule_of
+from protocols.tasks.state.steps import Steps
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED, Task
 from protocols.tasks.state.timers import Timers
@@ -778,6 +781,10 @@ def replace(store: TaskStore, task: Task) -> None:
     before = store.tasks[task.id]
     task.attempts = task.attempts_before = before.attempts
     task.accepted_wall = max(task.accepted_wall, before.accepted_wall + 1, before.settled_wall)
+    if before.steps is not None and before.steps.mail:
+        lost = f"it replaces a stopped task, and did not get its {unread_in_words(before.steps)}"
+        task.steps = Steps()
+        task.steps.status = WorkflowStatus((lost,))
     store.replace(before)
     store.add(task)
 

@@ -15,6 +15,8 @@ from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.tasks.state.waiting import awaits, shown_places
 from protocols.tasks.stored.facets import children_range, facet
+from protocols.tasks.stored.mail import summary_to_store
+from protocols.versions import ActiveVersion
 from protocols.wire import encode
 
 OTHERS_LIMIT = 1024
@@ -28,6 +30,7 @@ def describe(
     partition: Partition,
     store: TaskStore,
     questions: Questions,
+    version: ActiveVersion,
 ) -> PagedOut:
     """Add a member's entries with their values to `entries`, and return its `PagedOut`."""
     task = family[at]
@@ -46,6 +49,7 @@ def describe(
         entries |= _questions_of(task, questions)
     others = () if at % OTHERS_LIMIT else family[at + 1 : at + 1 + OTHERS_LIMIT]
     held_by = task.waits_for if task.state in UNDECIDED else ""
+    mailbox = summary_to_store(task, partition, version)
     return PagedOut(
         task.state,
         tuple(entries),
@@ -60,6 +64,7 @@ def describe(
         steps is not None and has_undo_left(task),
         () if steps is None else shown_places(task),
         _callers_of(family) if not at and (others or envelope.parent) else (),
+        mailbox,
     )
 
 

@@ -91,8 +91,13 @@ class Loader:
                 loaded.progress = found.progress
         return True
 
+    def is_reading(self, task: str) -> bool:
+        """Return whether a task's rows are being read in portions, and so must not change."""
+        return task in self._reading
+
     def _is_long(self, found: PagedOut) -> bool:
-        return found.step_count > self._portion or found.step_bytes > PORTION_BYTES
+        rows = found.step_count + (0 if found.mailbox is None else found.mailbox.unread)
+        return rows > self._portion or found.step_bytes > PORTION_BYTES
 
     def _read_histories(
         self, partition: Partition, tasks: dict[str, PagedOut], now: int, can_wait: bool

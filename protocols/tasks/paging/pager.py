@@ -420,7 +420,9 @@ class Pager:
             self._wall_due = min(self._wall_due, due)
         for at, task in enumerate(family):
             mine = dict.fromkeys(() if at else entries, b"")
-            paged_out = describe(family, at, mine, partition, self._store, custodian.questions)
+            paged_out = describe(
+                family, at, mine, partition, self._store, custodian.questions, custodian.version
+            )
             partition.index.add(task.id, paged_out, mine)
         custodian.leave(family)
         for task in family:

@@ -29,6 +29,7 @@ import msgspec
 from protocols.tasks.ids import BLOCK_START_LENGTH
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.rows import PartitionRows
+from protocols.tasks.state.mailbox import Summary
 from protocols.wire import encode
 
 RESIDENT, DUE, QUEUED, ENDED, LISTED, CHILDREN = b"a/", b"d/", b"q/", b"e/", b"l/", b"c/"
@@ -59,6 +60,7 @@ class PagedOut(msgspec.Struct, frozen=True, array_like=True, gc=False):
         others: Further members of the family. Starting from its head, these name them all.
         shown: If it has a long history, the places of the steps that a lookup needs.
         callers: Of a head: the id, caller, place and end of each member that is stored apart.
+        mailbox: The totals of its unread messages, if it has any (`stored/mail.py`).
     """
 
     state: str
@@ -74,6 +76,7 @@ class PagedOut(msgspec.Struct, frozen=True, array_like=True, gc=False):
     has_undo_left: bool = False
     shown: tuple[str, ...] = ()
     callers: tuple[tuple[str, str, str, int], ...] = ()
+    mailbox: Summary | None = None
 
 
 _paged_out = msgspec.msgpack.Decoder(PagedOut)

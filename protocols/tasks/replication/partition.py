@@ -182,6 +182,10 @@ class Partition:
         """Return the number that orders a task among those accepted at the same instant."""
         return self._written[task].rank
 
+    def next_rank_of(self, task: str) -> int:
+        """Return the rank of a task's next step or message."""
+        return self._written[task].next_rank
+
     def forward(self, task: str) -> Forward | None:
         """Return which other partition has claimed an id, if any has."""
         value = self.rows.get(tables.FORWARDS + task.encode()) if self.has_forwards else None

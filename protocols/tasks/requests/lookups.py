@@ -34,9 +34,11 @@ from protocols.tasks.messages import ANSWER_LIMIT, NOT_HERE, PENDING, UNKNOWN, A
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import LOOKUPS_LIMIT, MEMBERS_LIMIT, NEVER, TaskParameters
 from protocols.tasks.requests.submissions import OTHER_ANSWERS_NS
+from protocols.tasks.state.mailbox import require_version
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED
 from protocols.tasks.workflows.answers import ANSWERED
+from protocols.versions import ActiveVersion
 from protocols.wire import NAME_LIMIT, encode
 
 AGAIN_NS = 500 * MILLISECOND_NS
@@ -122,7 +124,9 @@ class Lookups:
         leaders: Leaders,
         store: TaskStore,
         outbox: TaskOutbox,
+        version: ActiveVersion,
     ) -> None:
+        self._version = version
         self._keyring = keyring
         self._parameters = parameters
         self._catalogue = catalogue
@@ -155,6 +159,8 @@ class Lookups:
                 message = cancellation(self._keyring, 0, command, now)
             case commands.AskAboutRun():
                 message = command.wanted
+                if isinstance(message, messages.DetailsWanted) and message.is_for_unread:
+                    require_version(self._version)
             case _:
                 assert isinstance(command, commands.SendToTask), "an answer needs `give_answer`"
                 _check_message(command)

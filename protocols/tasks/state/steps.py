@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from mesh.limits import DURATION_LIMIT_MS, NotAValue, check_value
+from mesh.limits import DURATION_LIMIT_MS, RECEIPT_MESSAGE, NotAValue, check_value
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import Report, TurnWanted
@@ -21,6 +21,7 @@ from protocols.tasks.messages import (
     ASK,
     BEGIN,
     CALL,
+    CLOSE,
     DONE,
     MEMORY,
     NIL,
@@ -42,7 +43,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.options import Call
 from protocols.tasks.parameters import MAIL_LIMIT
-from protocols.tasks.records import NO_STATUS, KeptStep
+from protocols.tasks.records import NO_STATUS, KeptStep, WorkflowStatus
 
 if TYPE_CHECKING:
     from protocols.tasks.state.task import Task
@@ -69,7 +70,7 @@ _BODIES: dict[str, msgspec.msgpack.Decoder[Body]] = {
     ASK: msgspec.msgpack.Decoder(Question),
     RECEIVE: msgspec.msgpack.Decoder(int),
     MEMORY: msgspec.msgpack.Decoder(Operations),
-    **dict.fromkeys((RELEASE, ACQUIRE, STEER), msgspec.msgpack.Decoder(None)),
+    **dict.fromkeys((CLOSE, RELEASE, ACQUIRE, STEER), msgspec.msgpack.Decoder(None)),
 }
 
 
@@ -81,6 +82,7 @@ class Steps:
         ended: places, in the order in which their steps ended.
         open: places of the open steps.
         mail: messages that no step has received yet, by id, in order of arrival.
+        mail_size: how much they count against `MAIL_BYTES`.
         taken: messages that a step has received; the oldest are forgotten.
         size: bytes of all values and bodies.
         state: the state that the handler passed to its last continue-as-new.
@@ -93,8 +95,8 @@ class Steps:
     """
 
     __slots__ = (
-        "asked", "awaited", "by_place", "changed", "ended", "mail", "open", "parts", "size",
-        "state", "status", "taken",
+        "asked", "awaited", "by_place", "changed", "ended", "mail", "mail_size", "open", "parts",
+        "size", "state", "status", "taken",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -102,6 +104,7 @@ class Steps:
         self.ended: list[str] = []
         self.open: dict[str, None] = {}
         self.mail: dict[str, KeptStep] = NO_MAIL
+        self.mail_size = 0
         self.taken: dict[str, KeptStep] = NO_MAIL
         self.size = 0
         self.state = NIL
@@ -159,13 +162,19 @@ class Steps:
         """Store a message that arrived or was given back, or one that a step received (`DONE`)."""
         if not self.mail and not self.taken:
             self.mail, self.taken = {}, {}
+        if message.label == RECEIPT_MESSAGE:
+            message = msgspec.structs.replace(message, state=DONE, value=NIL)
+        if message.place in self.mail:
+            self.mail_size -= mail_size_of(self.mail[message.place])
         before = self.mail.pop(message.place, None) or self.taken.pop(message.place, None)
         self.size += size_of(message) - (size_of(before) if before is not None else 0)
         self._moved((message.place,), is_letter=True)
         if message.state == OPEN:
             self.mail[message.place] = message
-            if before is not None:
-                # It was given back: it goes before all that came after it.
+            self.mail_size += mail_size_of(message)
+            if before is not None and self.status.mailbox_closed_at is None:
+                # It was given back: it goes before all that came after it. A closed mailbox has
+                # none of those, and may get thousands back at once.
                 others = [each for each in self.mail.values() if each is not message]
                 letters = sorted((message, *others), key=lambda each: each.begun_wall_ns)
                 self.mail = {each.place: each for each in letters}
@@ -208,15 +217,28 @@ class Steps:
         if state is not None:
             self.state = state
         elif self.taken:
-            back = [msgspec.structs.replace(each, state=OPEN) for each in self.taken.values()]
+            ids = [each.place for each in self.taken.values() if each.label != RECEIPT_MESSAGE]
+            back = [msgspec.structs.replace(self.taken.pop(each), state=OPEN) for each in ids]
             letters = sorted((*back, *self.mail.values()), key=lambda each: each.begun_wall_ns)
-            self.mail, self.taken = {each.place: each for each in letters}, {}
+            self.mail = {each.place: each for each in letters}
+            self.mail_size = sum(map(mail_size_of, letters))
             self._moved(self.mail, is_letter=True)
         self._moved(self.by_place)
         self.by_place, self.ended, self.open = {}, [], {}
         self.awaited, self.asked, self.parts = (), None, ()
-        self.status = msgspec.structs.replace(NO_STATUS, warnings=self.status.warnings)
+        closed_at = None if self.status.mailbox_closed_at is None else ""
+        self.status = WorkflowStatus(self.status.warnings, mailbox_closed_at=closed_at)
         self.size = self._other_size
+
+    def only_unread(self) -> "Steps | None":
+        """Return what a task retains whose history is dropped at its end, or None for nothing."""
+        if not (self.mail and self.by_place):
+            return self if self.mail else None
+        kept = Steps()
+        kept.status = self.status
+        for letter in self.mail.values():
+            kept.post(letter)
+        return kept
 
     def history(self, after: int) -> Iterator[KeptStep]:
         """Iterate over the ended steps in order, then the open ones, skipping the first `after`."""
@@ -242,11 +264,18 @@ class Steps:
         assert total == len(self.by_place), "steps-add-up: some are neither open nor ended"
         size = sum(map(size_of, self.by_place.values())) + self._other_size
         assert self.size == size, "steps-add-up: their bytes"
+        unread = sum(map(mail_size_of, self.mail.values()))
+        assert self.mail_size == unread, "steps-add-up: the bytes of the unread messages"
 
 
 def size_of(step: KeptStep) -> int:
     """Return the bytes that a step takes in memory, apart from its names."""
     return len(step.value) + len(step.body) + len(step.error_message) + len(step.fingerprint)
+
+
+def mail_size_of(letter: KeptStep) -> int:
+    """Return how much an unread message counts against `MAIL_BYTES`."""
+    return len(letter.value) + len(f"{letter.place}{letter.label}".encode()) + STEP_BYTES
 
 
 def told_of(step: KeptStep) -> StepTold:

@@ -26,6 +26,7 @@ from protocols.tasks.messages import CALL, DONE, NIL, OPEN
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import Frozen, KeptStep, Redriven, WorkflowStatus
 from protocols.tasks.state.adoption_window import AdoptionWindow
+from protocols.tasks.state.mailbox import UNREAD
 from protocols.tasks.state.steps import Steps, ended_call, is_stray, is_undo
 from protocols.tasks.state.task import (
     ACCEPTED,
@@ -320,7 +321,7 @@ class TaskStore:
             keeps_steps = task.envelope.is_workflow or task.account.called_at
             if task.steps is not None and not keeps_steps:
                 tasks += self.let_go(task)
-                task.steps = None
+                task.steps = task.steps.only_unread()
             task.size = size_of(task)
             if task.partition == LOCAL:
                 shelf = self._shelf_of(task)
@@ -431,6 +432,8 @@ class TaskStore:
         steps = task.steps
         if steps is None:
             return
+        current = tuple([each for each in steps.status.warnings if not each.startswith(UNREAD)])
+        steps.status = msgspec.structs.replace(steps.status, warnings=current)
         if task.envelope.is_workflow:
             self._rewind(task, steps, redriven, now)
         else:
@@ -469,7 +472,9 @@ class TaskStore:
             others = tuple([each for each in status.warnings if not each.startswith(NOT_UNDONE)])
             steps.status = msgspec.structs.replace(status, warnings=others, undo_failures=None)
         else:
-            steps.status = WorkflowStatus(status.warnings)
+            steps.status = WorkflowStatus(
+                status.warnings, mailbox_closed_at=status.mailbox_closed_at
+            )
         steps.awaited = ()
 
     def clear_steps(self, task: Task, state: msgspec.Raw | None, now: int) -> list[str]:
@@ -648,4 +653,5 @@ def size_of(task: Task) -> int:
         steps = task.steps.by_place.values()
         size += sum([len(s.value) + len(s.error_message) for s in steps if s.kind != CALL])
         size += sum([len(s.fingerprint) for s in steps]) + sum(map(len, task.steps.parts))
+        size += task.steps.mail_size
     return size

@@ -46,6 +46,9 @@ def peek(
         rows = dict(partition.rows_but_history(prefix))
         for place in paged_out.shown:
             rows.update(partition.rows.pieces(tables.step_key(prefix, place, is_letter=False)))
+    elif with_steps and paged_out.mailbox is not None:
+        rows = dict(partition.rows_but_history(prefix))
+        rows.update(partition.rows.all_before_step(prefix + tables.STEP))
     elif with_steps:
         rows = dict(partition.rows_of(task_id, paged_out))
     else:

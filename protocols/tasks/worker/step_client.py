@@ -40,6 +40,7 @@ from protocols.tasks.messages import (
     BATCH_LIMIT,
     BEGIN,
     CALL,
+    CLOSE,
     INPUT_LIMIT,
     LIMIT,
     MEMORY,
@@ -66,7 +67,9 @@ from protocols.tasks.messages import (
 from protocols.tasks.options import Call, call_of
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.state.mailbox import require_version
 from protocols.tasks.worker.jobs import HeldJob
+from protocols.versions import ActiveVersion
 from protocols.wire import CountField, encode
 
 REQUESTS_LIMIT = 8192
@@ -102,7 +105,7 @@ _BODIES: dict[str, msgspec.msgpack.Decoder[Any]] = {
     LIMIT: msgspec.msgpack.Decoder(TurnWanted),
     WITHDRAW: msgspec.msgpack.Decoder(Withdrawal),
     MEMORY: msgspec.msgpack.Decoder(Operations),
-    **dict.fromkeys((RELEASE, ACQUIRE, STEER), msgspec.msgpack.Decoder(None)),
+    **dict.fromkeys((CLOSE, RELEASE, ACQUIRE, STEER), msgspec.msgpack.Decoder(None)),
 }
 _step = msgspec.msgpack.Decoder(Step)
 
@@ -158,8 +161,14 @@ class StepClient:
     """The requests that the attempts at this peer send to their leaders."""
 
     def __init__(
-        self, boot: int, parameters: TaskParameters, outbox: TaskOutbox, following: Following
+        self,
+        boot: int,
+        parameters: TaskParameters,
+        outbox: TaskOutbox,
+        following: Following,
+        version: ActiveVersion,
     ) -> None:
+        self._version = version
         self._parameters = parameters
         self._outbox = outbox
         self._following = following
@@ -226,6 +235,8 @@ class StepClient:
             Refused: The step cannot be recorded. Nothing has changed.
         """
         step = _checked(command.step)
+        if step.kind == CLOSE:
+            require_version(self._version)
         self._check_room(job, len(step.body))
         attempt = self._attempt_of(job)
         if len(attempt.waiting) >= WAITING_LIMIT:

@@ -33,6 +33,7 @@ from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.questions import question_id
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.stored.mail import StoredMailbox
 from protocols.tasks.tokens.proofs import verify_proof
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.trust import Trust
@@ -87,19 +88,15 @@ class Answers:
         self._compile = compile_schema
         self._outbox = outbox
 
-    def message(self, link: bytes, message: MessageGiven, now: Now) -> None:
-        """Handle a message for a task that a peer has forwarded."""
+    def message(
+        self, link: bytes, message: MessageGiven, now: Now, stored: StoredMailbox | None = None
+    ) -> None:
+        """Handle a message that a peer has forwarded. `stored` takes it for a paged-out task."""
         taken = GivenTaken(message.request)
+        by = f"{text_id(link)} {message.user}" if message.user else ""
+        mail = self._open_steps.mail if stored is None else stored.mail
         try:
-            if len(message.value) > ANSWER_LIMIT:
-                raise Refused(
-                    "TooLarge",
-                    f"a message can have at most {ANSWER_LIMIT} bytes: put its value into a blob",
-                )
-            by = f"{text_id(link)} {message.user}" if message.user else ""
-            self._open_steps.mail(
-                message.task, message.message_id, message.name, message.value, by, now=now
-            )
+            mail(message.task, message.message_id, message.name, message.value, by, now=now)
         except Refused as refused:
             taken = GivenTaken(message.request, refused.kind, refused.message[:TEXT_LIMIT])
         self._outbox.send(link, taken)

@@ -26,12 +26,13 @@ from protocols.tasks.records import StepsRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.mailbox import NAME_LIMIT
 from protocols.tasks.state.people import PLACE, question_of
 from protocols.tasks.state.steps import Steps, ended_call
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import CANCELLED, DEAD, FAILED, UNDECIDED, WAITING, Task
 from protocols.tasks.workflows.apart import set_apart
-from protocols.tasks.workflows.open_steps import NAME_LIMIT, OpenSteps
+from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.withdrawals import Withdrawals
 from protocols.wire import encode
 

@@ -25,7 +25,6 @@ from protocols.tasks.messages import (
     CALL,
     NIL,
     PENDING,
-    RECEIVE,
     UNDO,
     UNREPEATABLE_LIMIT,
     ForkTold,
@@ -35,6 +34,7 @@ from protocols.tasks.options import converter
 from protocols.tasks.records import Envelope, KeptStep
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.mailbox import taken_by
 from protocols.tasks.state.steps import Steps, busy, size_of, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
@@ -214,8 +214,11 @@ def _history(original: Task, inherited: list[KeptStep], now: Now) -> Steps:
         )  # fmt: skip
         steps.put(copy)
         # The message's key is remembered too, so that a sender's retry is not delivered again.
-        if step.kind == RECEIVE and (taken := steps_of(original).taken.get(step.source)):
+        for taken in filter(None, map(steps_of(original).taken.get, taken_by(step))):
             steps.post(taken)
+    closed_at = steps_of(original).status.mailbox_closed_at
+    if closed_at == "" or closed_at in steps.by_place:
+        steps.status = replace(steps.status, mailbox_closed_at=closed_at)
     return steps
 
 

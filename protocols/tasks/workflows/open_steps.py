@@ -12,28 +12,24 @@ from collections.abc import Collection
 
 import msgspec
 
-from mesh.limits import VALUE_LIMIT
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
-from protocols.tasks.bounds import call_digest
 from protocols.tasks.events import StepEnded
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.messages import ASK, DONE, NIL, OPEN, RECEIVE, SLEEP, Question, Step
-from protocols.tasks.parameters import CLOCK_LOOK_NS, MAIL_LIMIT, NEVER, TaskParameters
+from protocols.tasks.messages import ASK, CLOSE, DONE, NIL, OPEN, RECEIVE, SLEEP, Question, Step
+from protocols.tasks.parameters import CLOCK_LOOK_NS, MAIL_BYTES, NEVER, TaskParameters
 from protocols.tasks.records import KeptStep, StepsRecorded
 from protocols.tasks.replication.promotion import Promotion
+from protocols.tasks.state import mailbox
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.questions import Questions, ended_body
-from protocols.tasks.state.steps import MAIL, Body, body_of, busy, steps_of
+from protocols.tasks.state.steps import Body, body_of, busy, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import FAILED, UNDECIDED, WAITING, Task
 from protocols.tasks.state.timers import STALE_LIMIT
 from protocols.tasks.workflows.step_replies import StepReplies
-
-MESSAGE_ID_LIMIT = 64
-NAME_LIMIT = 128
 
 
 class OpenSteps:
@@ -96,9 +92,42 @@ class OpenSteps:
             place, kind, label, OPEN, body=said, begun_wall_ns=wall, due_wall_ns=due,
             fingerprint=step.fingerprint,
         )  # fmt: skip
+        if kind == RECEIVE and steps.status.mailbox_closed_at is not None:
+            kept = mailbox.in_vain(kept, wall)
         steps.put(kept)
         self.wait(task, kept, now)
         return [kept]
+
+    def close_mailbox(self, task: Task, step: Step, now: Now) -> None:
+        """Record a step that takes all unread messages, and after which new ones are refused."""
+        steps = task.steps = steps_of(task)
+        wall, before = now.wall_ns, steps.size
+        kept = KeptStep(
+            step.place, CLOSE, step.label, DONE, begun_wall_ns=wall, ended_wall_ns=wall,
+            fingerprint=step.fingerprint,
+        )  # fmt: skip
+        if steps.status.mailbox_closed_at is None:
+            self._outcomes.update(task, now, mailbox_closed_at=step.place)
+        taken: list[KeptStep] = []
+        if steps.mail_size > MAIL_BYTES:  # An earlier release filled it, or some were given back.
+            text = (
+                f"the mailbox is closed, but its messages are over the {MAIL_BYTES} bytes that one "
+                "step can return: read them with ctx.receive"
+            )
+            kept = msgspec.structs.replace(
+                kept, state=FAILED, error_kind="TooLarge", error_message=text
+            )
+        else:
+            kept = msgspec.structs.replace(kept, value=mailbox.closing_value(steps.mail.values()))
+            taken = [taken_of(letter, task) for letter in steps.mail.values()]
+        steps.put(kept)
+        for letter in taken:
+            steps.post(letter)
+        self._store.steps_bytes += steps.size - before
+        self._outbox.record(task, StepsRecorded(wall, task.id, (kept, *taken)))
+        for waiting in [steps.by_place[place] for place in steps.open]:
+            if waiting.kind == RECEIVE:
+                self._end_outside(task, mailbox.in_vain(waiting, wall), now)
 
     def wait(self, task: Task, step: KeptStep, now: Now) -> None:
         """Set the timer of an open step, and announce it if it is a question."""
@@ -214,10 +243,14 @@ class OpenSteps:
             self._questions.closed(task, step)
         self._outbox.emit(StepEnded(task.id, step.place, step.kind, state, step.by))
 
-    def _undecided(self, task_id: str) -> Task:
+    def _known(self, task_id: str) -> Task:
         task = self._store.tasks.get(task_id)
         if task is None:
             raise Refused("UnknownTask", f"no task {task_id[:64]} is stored at this peer")
+        return task
+
+    def _undecided(self, task_id: str) -> Task:
+        task = self._known(task_id)
         if task.state not in UNDECIDED:
             raise Refused("Ended", f"the task {task_id} has ended: {task.state}")
         return task
@@ -240,31 +273,17 @@ class OpenSteps:
             False if the message is a duplicate.
 
         Raises:
-            Refused: ``UnknownTask``, ``Ended``, ``TooLarge``, ``KeyConflict`` if the id was used
-                for another message, or ``Busy`` if too many are waiting. Nothing has changed.
+            Refused: ``UnknownTask``, ``Ended``, ``MailboxClosed``, ``TooLarge``, ``KeyConflict``
+                if the id was used for another message, or ``Busy`` if the mailbox is full. Nothing
+                has changed.
         """
-        digest = call_digest("", name, "", value)
-        if self._came_before(task, message_id, name, digest):
-            return False
-        there = self._undecided(task)
+        letter = mailbox.letter_of(message_id, name, value, by, now.wall_ns)
+        there = self._known(task)
         steps = steps_of(there)
-        if not 0 < len(message_id) <= MESSAGE_ID_LIMIT or len(name) > NAME_LIMIT:
-            raise Refused(
-                "TooLarge",
-                f"a message's name can have at most {NAME_LIMIT} characters, and its id must have "
-                f"1 to {MESSAGE_ID_LIMIT}",
-            )
-        if len(value) > VALUE_LIMIT:
-            raise Refused(
-                "TooLarge",
-                f"a message of {len(value)} bytes is over the limit of {VALUE_LIMIT} bytes: put "
-                "its value into a blob",
-            )
-        if len(steps.mail) >= MAIL_LIMIT:
-            raise busy(
-                f"this task already has {MAIL_LIMIT} unread messages, which is the limit: try "
-                "again when it has received some"
-            )
+        if mailbox.is_repeat(letter, steps.letter_by_id(message_id)):
+            return False
+        is_awaited = steps.receiver(name) is not None
+        mailbox.check_new(task, there.state, mailbox.summary_of(steps), letter, is_awaited)
         if self._store.steps_bytes + len(value) > self._parameters.histories_bytes:
             raise busy(
                 "the step histories of the tasks here have reached their total size limit: try "
@@ -273,31 +292,7 @@ class OpenSteps:
         # Replicate the task: unlike a client with its input, the sender keeps no copy.
         self._promotion.want(there)
         there.steps = steps
-        letter = KeptStep(
-            message_id, MAIL, name, OPEN, value.copy(), begun_wall_ns=now.wall_ns,
-            fingerprint=digest, by=by,
-        )  # fmt: skip
         self.deliver(there, letter, now)
-        return True
-
-    def _came_before(self, task_id: str, message_id: str, name: str, digest: bytes) -> bool:
-        """Return whether a task already got this message, even if it has ended since.
-
-        Raises:
-            Refused: it has had another message under the same id.
-        """
-        task = self._store.tasks.get(task_id)
-        if task is None or task.steps is None:
-            return False
-        known = task.steps.letter_by_id(message_id)
-        if known is None:
-            return False
-        if known.label != name or known.fingerprint not in (b"", digest):
-            raise Refused(
-                "KeyConflict",
-                f"the key {message_id!r} was used for another message to this task: use one key "
-                "for one name and value",
-            )
         return True
 
     def deliver(self, task: Task, letter: KeptStep, now: Now) -> None:

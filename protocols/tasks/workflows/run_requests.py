@@ -78,8 +78,10 @@ class RunRequests:
                 page = page_of(task, inputs, wanted, self._catalogue)
                 answer = RunAnswer(wanted.request, page=page)
             elif isinstance(wanted, DetailsWanted):
-                steps, child_of = steps_of(task).by_place, partial(self._read_child, task)
-                details = details_of(task, steps, wanted, child_of, self._catalogue)
+                steps, child_of = steps_of(task), partial(self._read_child, task)
+                details = details_of(
+                    task, steps.by_place, wanted, child_of, self._catalogue, steps.mail
+                )
                 answer = RunAnswer(wanted.request, details=details)
             else:
                 self._move(task, wanted, now)

@@ -28,7 +28,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.records import Envelope, KeptStep
 from protocols.tasks.state.people import PEOPLE
-from protocols.tasks.state.steps import told_bytes, told_of
+from protocols.tasks.state.steps import NO_MAIL, told_bytes, told_of
 from protocols.tasks.workflows.exports import PAGE_BYTES
 
 INPUT_SHOWN_BYTES = 4096
@@ -60,12 +60,15 @@ def details_of(
     wanted: DetailsWanted,
     find: Find,
     catalogue: Catalogue,
+    unread: Mapping[str, KeptStep] = NO_MAIL,
 ) -> DetailsPage:
-    """Return a page of a task's steps. `find` returns a child by its id.
+    """Return a page of a task's steps or `unread` messages. `find` returns a child by its id.
 
     Raises:
         Refused: UnknownStep.
     """
+    if wanted.is_for_unread:
+        return _unread_page(unread, wanted)
     if not wanted.place:
         after = _order(*wanted.after)
         keys = (_order(step.begun_wall_ns, place) for place, step in by_place.items())
@@ -95,6 +98,20 @@ def details_of(
             size += APART_BYTES + len(child.input)
     marked = _marked_values(task, by_place, find, catalogue)
     return DetailsPage(wanted.task, tuple(details), len(later) - len(details), marked)
+
+
+def _unread_page(unread: Mapping[str, KeptStep], wanted: DetailsWanted) -> DetailsPage:
+    """Return the messages after the one that `after` names, or from the first if that is gone."""
+    letters = list(unread.values())
+    if (last := wanted.after[1]) in unread:
+        del letters[: list(unread).index(last) + 1]
+    details: list[StepDetail] = []
+    size = 0
+    for letter in letters[:BATCH_LIMIT]:
+        if size < PAGE_BYTES:
+            details.append(StepDetail(told_of(letter), letter.begun_wall_ns, 0, 0, letter.by, NIL))
+            size += told_bytes(letter)
+    return DetailsPage(wanted.task, tuple(details), len(letters) - len(details), ())
 
 
 def _order(begun_wall_ns: int, place: str) -> tuple[int, int, str]:

@@ -28,6 +28,7 @@ from protocols.tasks.messages import (
     BATCH_LIMIT,
     BEGIN,
     CALL,
+    CLOSE,
     COMPENSATING,
     CONFLICT,
     LIMIT,
@@ -307,8 +308,10 @@ class StepRequests:
             )
             if (there is None and planned is None) or is_end:
                 body = body_of(step)
-                if step.kind in TURN_KINDS and len(message.steps) > 1:
+                if len(message.steps) > 1 and step.kind in (CLOSE, *TURN_KINDS):
                     raise ValueError(f"a {step.kind} step has to be requested on its own")
+                if step.kind == CLOSE and not task.envelope.is_workflow:
+                    raise Refused("InvalidStep", "only a workflow can close its mailbox")
                 if isinstance(body, Question):
                     self._submissions.checks.question(index, body)
                 fresh[step.place] = (index, step, body)
@@ -503,6 +506,9 @@ class StepRequests:
                 operations = body if isinstance(body, tuple) else ()
                 recorded.append(self._turn_steps.carry_out(task, step, operations, now))
                 steps.put(recorded[-1])
+            elif step.kind == CLOSE:
+                self._open_steps.close_mailbox(task, step, now)
+                before = steps.size  # It comes alone, and has accounted for its bytes.
             elif not isinstance(body, Call):
                 if isinstance(body, Question):
                     self._promotion.want(task)

@@ -15,9 +15,10 @@ from msgspec.structs import replace
 from protocols.machine import Now
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.stopping import WHY, Stopping
-from protocols.tasks.messages import ASK, BEGIN, DONE, NIL, OPEN, RECEIVE, SLEEP, UNDO
+from protocols.tasks.messages import ASK, BEGIN, NIL, OPEN, RECEIVE, SLEEP, UNDO
 from protocols.tasks.records import KeptStep, StepsRecorded
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.mailbox import taken_by
 from protocols.tasks.state.steps import is_undo, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import CANCELLED, UNDECIDED, WAITING, Task
@@ -53,7 +54,7 @@ class Withdrawals:
         for step in steps:
             if not step.is_withdrawn:
                 recorded.append(self._withdraw(task, step, now))
-                letters += self._letter_of(task, step)
+                letters += self._letters_of(task, step)
         if recorded:
             record = StepsRecorded(now.wall_ns, task.id, tuple(recorded))
             self._outbox.record(task, record)
@@ -82,12 +83,12 @@ class Withdrawals:
             self._open_steps.close(task, withdrawn, CANCELLED)
         return withdrawn
 
-    def _letter_of(self, task: Task, step: KeptStep) -> list[KeptStep]:
-        """Return the message that a step received, if any, as it was before that."""
-        if (step.kind, step.state) != (RECEIVE, DONE) or task.steps is None:
-            return []
-        taken = task.steps.taken.get(step.source)
-        return [] if taken is None else [replace(taken, state=OPEN, value=step.value)]
+    def _letters_of(self, task: Task, step: KeptStep) -> list[KeptStep]:
+        """Return the messages that a step received, as they were before that."""
+        taken, values = steps_of(task).taken, taken_by(step)
+        return [
+            replace(taken[key], state=OPEN, value=values[key]) for key in values if key in taken
+        ]
 
     def leave_undo_steps(self, task: Task, now: Now) -> None:
         """Withdraw what a forced cancel left open, before a redrive runs the undo steps."""

@@ -1,0 +1,163 @@
+"""The rules of a task's mailbox: what it accepts, what closing it returns, and what is reported.
+
+Invariants:
+    unread-is-reported: a task that ends with unread messages keeps them, and has a warning.
+    closed-stays: a closed mailbox accepts no new message, also after a continue-as-new or redrive.
+"""
+
+from collections import Counter
+from collections.abc import Collection
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.limits import RECEIPT_MESSAGE, NotAValue, check_value
+from protocols.errors import Refused
+from protocols.tasks.bounds import call_digest
+from protocols.tasks.messages import ANSWER_LIMIT, CLOSE, DONE, OPEN, RECEIVE
+from protocols.tasks.parameters import MAIL_BYTES, MAIL_LIMIT
+from protocols.tasks.records import KeptStep
+from protocols.tasks.state.steps import MAIL, Steps, busy, mail_size_of
+from protocols.tasks.state.task import FAILED, UNDECIDED
+from protocols.versions import ActiveVersion
+from protocols.wire import encode
+
+MESSAGE_ID_LIMIT = 64
+NAME_LIMIT = 128
+NAMES_SHOWN = 5
+CLOSED = "MailboxClosed"
+UNREAD = "it ended with "
+"""The start of the warning about unread messages."""
+_left_decoder = msgspec.msgpack.Decoder(list[tuple[str, str, msgspec.Raw, bytes]])
+
+
+class Summary(msgspec.Struct, frozen=True, array_like=True):
+    """What is needed to accept a message without reading the other ones.
+
+    Attributes:
+        next_rank: The rank of a paged-out task's next row.
+        awaited: The names that a paged-out task waits for, or None if they are too many to list.
+    """
+
+    unread: int
+    size: int
+    is_closed: bool
+    next_rank: int = 0
+    awaited: tuple[str, ...] | None = None
+
+
+def summary_of(steps: Steps) -> Summary:
+    """Return the totals of a mailbox that is in memory."""
+    return Summary(len(steps.mail), steps.mail_size, steps.status.mailbox_closed_at is not None)
+
+
+def letter_of(message_id: str, name: str, value: msgspec.Raw, by: str, wall: int) -> KeptStep:
+    """Return a message as it is stored.
+
+    Raises:
+        Refused: TooLarge.
+    """
+    if len(value) > ANSWER_LIMIT:
+        raise Refused(
+            "TooLarge",
+            f"a message can have at most {ANSWER_LIMIT} bytes: put its value into a blob",
+        )
+    if not 0 < len(message_id) <= MESSAGE_ID_LIMIT or len(name) > NAME_LIMIT:
+        raise Refused(
+            "TooLarge",
+            f"a message's name can have at most {NAME_LIMIT} characters, and its id must have "
+            f"1 to {MESSAGE_ID_LIMIT}",
+        )
+    return KeptStep(
+        message_id, MAIL, name, OPEN, value.copy(), begun_wall_ns=wall,
+        fingerprint=call_digest("", name, "", value), by=by,
+    )  # fmt: skip
+
+
+def is_repeat(letter: KeptStep, known: KeptStep | None) -> bool:
+    """Return whether a task already has a message, given the one that it has under that id.
+
+    Raises:
+        Refused: KeyConflict.
+    """
+    if known is None:
+        return False
+    if known.label != letter.label or known.fingerprint not in (b"", letter.fingerprint):
+        raise Refused(
+            "KeyConflict",
+            f"the key {letter.place!r} was used for another message to this task: use one key "
+            "for one name and value",
+        )
+    return True
+
+
+def check_new(task: str, state: str, mailbox: Summary, letter: KeptStep, is_awaited: bool) -> None:
+    """Refuse a new message that a task cannot take. One that a step waits for needs no room."""
+    if state not in UNDECIDED:
+        raise Refused("Ended", f"the task {task} has ended: {state}")
+    if is_awaited or letter.label == RECEIPT_MESSAGE:
+        return
+    if mailbox.is_closed:
+        raise Refused(
+            CLOSED, f"the task {task} has closed its mailbox: send the message to a new run"
+        )
+    if mailbox.unread >= MAIL_LIMIT:
+        raise busy(
+            f"this task already has {MAIL_LIMIT} unread messages, which is the limit: try "
+            "again when it has received some"
+        )
+    if mailbox.size + mail_size_of(letter) > MAIL_BYTES:
+        raise busy(
+            f"the unread messages of this task would be over the limit of {MAIL_BYTES} bytes: try "
+            "again when it has received some, or put the value into a blob"
+        )
+
+
+def require_version(version: ActiveVersion) -> None:
+    """Refuse to close or to list a mailbox while a leader may not know these requests."""
+    if not version.allows("mailbox.close"):
+        raise Refused(
+            "OlderPeer",
+            "a mailbox can be closed or listed only once the upgrade of this mesh is complete: "
+            "upgrade all hosts, and run `mesh upgrade finalize`",
+        )
+
+
+def closing_value(letters: Collection[KeptStep]) -> msgspec.Raw:
+    """Return the value of a `CLOSE` step: the id, name, value and packed value of each message.
+
+    The values are packed as bytes only if together they are too deep or have too many items.
+    """
+    value = msgspec.Raw(encode([(each.place, each.label, each.value, b"") for each in letters]))
+    try:
+        check_value(value)
+    except NotAValue:
+        packed = [(each.place, each.label, None, bytes(each.value)) for each in letters]
+        return msgspec.Raw(encode(packed))
+    return value
+
+
+def taken_by(step: KeptStep) -> dict[str, msgspec.Raw]:
+    """Return the values of the messages that a step has taken, by their ids."""
+    if step.state != DONE or step.kind not in (RECEIVE, CLOSE):
+        return {}
+    if step.kind == RECEIVE:
+        return {step.source: step.value}
+    left = _left_decoder.decode(step.value)
+    return {key: msgspec.Raw(packed) if packed else value.copy() for key, _, value, packed in left}
+
+
+def in_vain(receive: KeptStep, wall: int) -> KeptStep:
+    """Return the end of a wait for a message that cannot come, because the mailbox is closed."""
+    return replace(
+        receive, state=FAILED, error_kind=CLOSED, ended_wall_ns=wall, due_wall_ns=0,
+        error_message=f"no message {receive.label!r} can come, because the mailbox is closed",
+    )  # fmt: skip
+
+
+def unread_in_words(steps: Steps) -> str:
+    """Describe the unread messages by their number and names, and without their values."""
+    counts = Counter(each.label for each in steps.mail.values())
+    names = [f"{count} named {name[:64]!r}" for name, count in counts.most_common(NAMES_SHOWN)]
+    names += ["others"] * (len(counts) > NAMES_SHOWN)
+    return f"{len(steps.mail)} unread message{'s' * (len(steps.mail) > 1)} ({', '.join(names)})"
