@@ -26,6 +26,8 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.replication.index.PagedOut:mailbox": 9,
     "protocols.tasks.state.mailbox.Summary": 9,
     "tasks.details:is_for_unread": 9,
+    "protocols.tasks.bounds.Budget:is_undoing": 9,
+    "protocols.tasks.bounds.Account:undo_spent": 9,
 }
 """The version that introduced each format after `FIRST_VERSION`.
 

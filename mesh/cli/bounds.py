@@ -46,6 +46,8 @@ def bounds_lines(task: Mapping[str, Any]) -> list[str]:
     if budget or spent.get("tokens") or spent.get("usd"):
         lines.append(f"spent: {_spent(spent)}")
         lines += _by_skill(task["spent_by"])
+    if any((task.get("undo_spent") or {}).values()):
+        lines.append(f"of that, on undo steps: {_spent(task['undo_spent'])}")
     return lines
 
 

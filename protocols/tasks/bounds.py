@@ -25,6 +25,8 @@ Amounts = Annotated[tuple[Amount, ...], msgspec.Meta(min_length=len(UNITS), max_
 """A number for each of `mesh.limits.UNITS`. As a limit, `AMOUNT_LIMIT` means unlimited."""
 Duration = Annotated[int, msgspec.Meta(ge=0, le=DURATION_LIMIT_MS)]
 NOTHING: Amounts = (0,) * len(UNITS)
+UNDO_LEAST: Amounts = (100_000, UNITS["usd"], 1_000, 600 * UNITS["seconds"])
+"""The least allowance for undo steps, so that a caller cannot block them with a small budget."""
 _sorted = msgspec.msgpack.Encoder(order="deterministic")
 
 
@@ -218,10 +220,27 @@ class Budget(msgspec.Struct, frozen=True, array_like=True):
     payer: str = ""
     is_callers: bool = False
     """It stands for the budgets of the payer's caller, which is in another partition."""
+    is_undoing: bool = False
+    """The task does the work of an undo step, and so may use the allowance too."""
 
     def limit(self, unit: int, raised: int) -> int:
         """Return a limit after answers or redrives have added its amount `raised` times."""
-        return self.limits[unit] * (1 + raised if self.asks or not self.principal else 1)
+        amount = self.limits[unit] + (self.allowance(unit) if self.is_undoing else 0)
+        return amount * (1 + raised if self.asks or not self.principal else 1)
+
+    def allowance(self, unit: int) -> int:
+        """Return how much all the undo steps under this budget may spend in addition to it."""
+        return max(self.limits[unit], UNDO_LEAST[unit])
+
+    def counted(self, raised: int, spent: Amounts, undo_spent: Amounts) -> Amounts:
+        """Return what counts against `limit`. Other work's overdraft leaves the allowance whole."""
+        if not self.is_undoing:
+            return spent
+        own = msgspec.structs.replace(self, is_undoing=False)
+        others = enumerate(minus(spent, undo_spent))
+        return plus(
+            undo_spent, tuple([min(much, own.limit(unit, raised)) for unit, much in others])
+        )
 
 
 class Bounds(msgspec.Struct, frozen=True, array_like=True):
@@ -254,6 +273,13 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
         budgets = [msgspec.structs.replace(each, payer=each.payer or task) for each in self.budgets]
         run = (self.run or task) if self.repeats else ""
         return Bounds(budgets=tuple(budgets), repeats=self.repeats, run=run, deepest=self.deepest)
+
+    def for_undo(self) -> "Bounds":
+        """Return the bounds of a task's undo steps, which no limit of its caller may block."""
+        budgets = [msgspec.structs.replace(each, is_undoing=True) for each in self.budgets]
+        return msgspec.structs.replace(
+            self, budgets=tuple(budgets), repeats=self.skill.repeats, run="", deepest=0
+        )
 
     @property
     def actor(self) -> Address | None:
@@ -338,6 +364,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         is_orphan: Its parent was erased, and it has stayed because another run shares it.
         subscription: The number of the subscription that waits for this delivery to end, or 0.
         redrive_nonce: The nonce of its last redrive, by which a repetition is recognised.
+        undo_spent: The part of its spending that undo steps have caused under a budget.
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -359,6 +386,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     turn: TurnState = NO_TURN
     subscription: CountField = 0
     redrive_nonce: NameField = ""
+    undo_spent: Amounts = NOTHING
 
     @property
     def spent(self) -> Amounts:

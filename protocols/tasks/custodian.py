@@ -215,7 +215,7 @@ class Custodian:
         self.token_expiry = TokenExpiry(partitions, self.outbox)
         self.budgets = Budgets(
             store, gate, registers, self.settlements, self.attempts, self.submissions,
-            self.actor_calls,
+            self.actor_calls, version,
         )  # fmt: skip
         self.gatekeeper = Gatekeeper(
             store, pools, gate, outcomes, registers, self.budgets, firing, cache, self.versions,

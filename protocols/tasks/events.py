@@ -4,7 +4,7 @@ import msgspec
 
 from mesh.limits import Tags
 from mesh.topic_format import TopicEvent
-from protocols.tasks.bounds import Amounts
+from protocols.tasks.bounds import NOTHING, Amounts
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
     NIL,
@@ -417,6 +417,7 @@ class TaskView(msgspec.Struct, frozen=True):
     unread: int = 0
     """How many messages it has accepted and not received."""
     is_mailbox_closed: bool = False
+    undo_spent: Amounts = NOTHING
 
 
 class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):

@@ -364,6 +364,7 @@ class Views:
             "budget": None if view.budget is None else by_unit(view.budget),
             "spent": by_unit(total(view.spent_by.values())),
             "spent_by": {skill: by_unit(spent) for skill, spent in view.spent_by.items()},
+            "undo_spent": by_unit(view.undo_spent),
             "limited_ms": view.limited_ms,
             "not_before": seconds(view.not_before_wall_ns),
             "cached": view.is_cached,

@@ -146,6 +146,7 @@ class RunView:
                 "Unread messages": f"{top['unread']:,}" if top.get("unread") else None,
                 "Mailbox": "closed" if top.get("mailbox_closed") else None,
                 "Spent": amounts(top["spent"]),
+                "Spent on undo steps": amounts(top.get("undo_spent")),
                 "Budget": amounts(top["budget"]),
                 "Leader": f"{top['custodian']}, on {counted(top['copies'], 'disk')}",
             }

@@ -312,9 +312,9 @@ class Attempts:
         self._outcomes.end(task, state, kind, message, now, attempt, is_unasked, by, signature)
         self._dirty[task.pool] = None
 
-    def skip_undo(self, task: Task, now: Now) -> None:
+    def skip_undo(self, task: Task, now: Now, why: str = "by a forced cancel") -> None:
         """A workflow whose undo steps are due ends at once, without them."""
-        trouble = "its undo steps were skipped by a forced cancel"
+        trouble = f"its undo steps were skipped {why}"
         self._outcomes.compensated(task, trouble, now, self._call_off(task))
         self._dirty[task.pool] = None
 

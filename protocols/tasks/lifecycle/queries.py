@@ -212,6 +212,7 @@ def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool =
         elapsed_us=task.elapsed_us,
         budget=task.bounds.limits,
         spent_by=dict(task.account.spent_by),
+        undo_spent=task.account.undo_spent,
         limited_ms=task.account.limited_ms,
         not_before_wall_ns=task.bounds.not_before_wall_ns if schedule is None else task.due_wall,
         is_held=bool(held_by),

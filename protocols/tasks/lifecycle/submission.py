@@ -579,7 +579,8 @@ class Checks:
                 "UnknownStrategy",
                 f"the strategy {spec.strategy[:64]!r} is not one of {choice}",
             )
-        most = _least(self._parameters.depth, 0 if parent is None else parent.bounds.deepest)
+        deepest = 0 if parent is None else parent.bounds_of_new_work(self._version).deepest
+        most = _least(self._parameters.depth, deepest)
         if spec.depth > most:
             raise _refused(
                 index,
@@ -721,7 +722,7 @@ class Checks:
         parent = self._store.tasks.get(spec.parent)
         above = UNBOUND
         if parent is not None and parent.envelope.bounds is not None:
-            above = parent.bounds.below(parent.id)
+            above = parent.bounds_of_new_work(self._version).below(parent.id)
             if not spec.is_one_way:
                 above = msgspec.structs.replace(above, chain=chain_below(parent))
             if spec.principal:

@@ -6,6 +6,9 @@ principal's budget is a register, and is drawn from before a reservation is reco
 than they reserved. After that it is refused, or people are asked to raise the budget. See
 docs/protocols/bounds.md.
 
+Undo steps may go beyond each budget by its *allowance* (`Budget.allowance`). All undo steps under
+one budget share it, and what they spend is charged like anything else.
+
 An actor's turn is in another partition than its caller. Its stand-in reserves for it there, as if
 the turn were an attempt of the stand-in (`actors/calls.py`).
 
@@ -58,6 +61,7 @@ from protocols.tasks.state.people import PEOPLE, Put
 from protocols.tasks.state.steps import busy
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import DONE, FAILED, LEFT, REFUSED, UNDECIDED, Task
+from protocols.versions import ActiveVersion
 from protocols.wire import encode
 
 EXCEEDED = "BudgetExceeded"
@@ -117,7 +121,9 @@ class Budgets:
         attempts: Attempts,
         submissions: Submissions,
         actor_calls: ActorCalls,
+        version: ActiveVersion,
     ) -> None:
+        self._version = version
         self._store = store
         self._gate = gate
         self._registers = registers
@@ -192,7 +198,9 @@ class Budgets:
     def _has_run_away(self, task: Task, now: Now) -> bool:
         """Stop an attempt that overspends a budget for the second time, and return True if so."""
         for budget, used in self._used(task):
-            short = shortage_of(budget, used.raised, used.spent, NOTHING, NOTHING, False)
+            short = shortage_of(
+                budget, used.raised, _counted(budget, used), NOTHING, NOTHING, False
+            )
             if short is None:
                 continue
             if self._spenders[task].is_overdrawn:
@@ -228,7 +236,7 @@ class Budgets:
             tab = replace(before, holds={**before.holds, want.number: want.most})
         call = only(CALLS, is_new and not task.envelope.stands_for)
         need = plus(minus(tab.held, before.held), call)
-        for budget in reversed(task.bounds.budgets):
+        for budget in reversed(self._budgets_of(task, is_next=want.request is None)):
             if budget.principal:
                 if task.envelope.stands_for:
                     continue  # The turn draws from the principal's budget itself.
@@ -248,6 +256,12 @@ class Budgets:
             want.request.answer()
         return ""
 
+    def _budgets_of(self, task: Task, is_next: bool = False) -> tuple[Budget, ...]:
+        """Return the budgets of a task's latest or next attempt."""
+        if is_next or _runs_undo_steps(task):
+            return task.bounds_of_new_work(self._version).budgets
+        return task.bounds.budgets
+
     def _check(
         self, want: _Want, budget: Budget, need: Amounts, is_new: bool, now: Now
     ) -> str | None:
@@ -264,7 +278,7 @@ class Budgets:
             return self._ask_caller(want, budget, payer, need, now)
         while True:
             has = payer.account
-            short = shortage_of(budget, has.raised, has.spent, has.held, need, is_new)
+            short = shortage_of(budget, has.raised, _counted(budget, has), has.held, need, is_new)
             if short is None:
                 return None
             if not short.is_final and not self._may_be_stuck(want, payer, now):
@@ -353,7 +367,8 @@ class Budgets:
             payer = self._store.tasks[budget.payer or task.id]
             whose = f"{payer.envelope.skill} (task {payer.id})"
         limit = in_words(short.unit, budget.limit(short.unit, short.raised))
-        return f"the budget of {limit} for {whose}"
+        included = ", which includes the allowance for undo steps," * budget.is_undoing
+        return f"the budget of {limit} for {whose}{included}"
 
     def _is_live(self, want: _Want) -> bool:
         if want.request is None:
@@ -366,6 +381,8 @@ class Budgets:
         self._drop(want)
         if want.task.envelope.stands_for:
             self._actor_calls.deny(want.task, text)
+        elif want.request is None and want.task.ending is not None:
+            self._attempts.skip_undo(want.task, now, f"because {text}")
         elif want.request is None:
             self._attempts.stop(want.task, FAILED, EXCEEDED, text, now)
         else:
@@ -397,6 +414,8 @@ class Budgets:
             self._refuse(want, text, now)
             return ""
         if (denied := turn.turn.denied) is not None and minus(denied[0], total) == NOTHING:
+            if budget.is_undoing and _fits_allowance(budget, turn.account, need):
+                return None
             if turn.turn.payer not in turn.turn.callers:
                 if abs(now.wall_ns - turn.redriven_wall) < REJOINING_NS:
                     return turn.id
@@ -431,7 +450,9 @@ class Budgets:
             if payer is None or budget.is_callers:
                 return OUT_OF_REACH
             has = payer.account
-            if short := shortage_of(budget, has.raised, has.spent, has.held, need, False):
+            if short := shortage_of(
+                budget, has.raised, _counted(budget, has), has.held, need, False
+            ):
                 name = self._name(budget, stand_in, short)
                 return f"{name} is used up: {ADVICE}, or `mesh redrive --raise-budget`"
         self._charge(stand_in, need)
@@ -443,7 +464,7 @@ class Budgets:
         for budget, used in self._used(stand_in):
             if not budget.principal:
                 limits = tuple([budget.limit(unit, used.raised) for unit in range(len(least))])
-                least = tuple(map(min, least, minus(limits, used.spent)))
+                least = tuple(map(min, least, minus(limits, _counted(budget, used))))
         return plus(least, stand_in.account.spent)
 
     def settle_call(self, stand_in: Task, total: Amounts) -> None:
@@ -489,7 +510,7 @@ class Budgets:
             principal.raised = draw.shortage.raised + 1
         self._try(want, now)
 
-    def _settle(self, task: Task, spent: Amounts, released: Amounts) -> None:
+    def _settle(self, task: Task, spent: Amounts, released: Amounts, is_undo: bool) -> None:
         budgets = task.bounds.budgets
         if not (budgets and budgets[0].principal) or (spent, released) == (NOTHING, NOTHING):
             return
@@ -498,9 +519,9 @@ class Budgets:
         if task.state == LEFT:
             return  # The task's next leader may settle the same amount.
         if task.partition == LOCAL:
-            self._give_back(Settlement(task, spent, released))
+            self._give_back(Settlement(task, spent, released, is_undo))
         else:
-            self._uncommitted.add(Settlement(task, spent, released))
+            self._uncommitted.add(Settlement(task, spent, released, is_undo))
 
     def _give_back(self, settlement: Settlement) -> None:
         self._principal(settlement.task.bounds.budgets[0].principal).settlements.append(settlement)
@@ -522,7 +543,8 @@ class Budgets:
         held: Amounts = NOTHING,
         drawn: Amounts = NOTHING,
     ) -> None:
-        self._settle(task, spent, minus(plus(released, drawn), held))
+        is_undo = any(budget.is_undoing for budget in self._budgets_of(task))
+        self._settle(task, spent, minus(plus(released, drawn), held), is_undo)
         if spent == NOTHING and released == held:
             return
         for each in self._charged(task):
@@ -532,6 +554,8 @@ class Budgets:
             by[skill] = plus(by.get(skill, NOTHING), spent)
             now_held = plus(minus(each.account.held, released), held)
             self._gate.note(each, spent_by=tuple(by.items()), held=now_held)
+            if is_undo:
+                self._gate.note(each, undo_spent=plus(each.account.undo_spent, spent))
             if each.id in self._waiting:
                 self._changed[each.id] = None
 
@@ -594,7 +618,7 @@ class Budgets:
         pause = TICK_MOST_NS
         for task in timed:
             for budget, used in self._used(task):
-                left_ms = budget.limit(SECONDS, used.raised) - used.spent[SECONDS]
+                left_ms = budget.limit(SECONDS, used.raised) - _counted(budget, used)[SECONDS]
                 if left_ms <= 0:
                     short = Shortage(SECONDS, True, used.spent[SECONDS], 0, used.raised)
                     self._stop(task, budget, short, now)
@@ -604,7 +628,7 @@ class Budgets:
 
     def _used(self, task: Task) -> Iterator[tuple[Budget, Account | Balance]]:
         """Yield each budget that stops attempts instead of asking people, with its usage."""
-        for budget in task.bounds.budgets:
+        for budget in self._budgets_of(task):
             if budget.asks:
                 continue
             if budget.principal:
@@ -615,7 +639,10 @@ class Budgets:
     def _stop(self, task: Task, budget: Budget, short: Shortage, now: Now) -> None:
         spent = in_words(short.unit, short.spent)
         text = f"{self._name(budget, task, short)} is used up ({spent} spent): {ADVICE}"
-        self._attempts.stop(task, FAILED, EXCEEDED, text, now)
+        if budget.is_undoing and _runs_undo_steps(task):
+            self._attempts.skip_undo(task, now, f"because {text}")
+        else:
+            self._attempts.stop(task, FAILED, EXCEEDED, text, now)
 
     # Steps.
 
@@ -654,6 +681,21 @@ class Budgets:
             tab = task.account.tab
             if tab is not None and task not in self._gate.touched:
                 assert _is_open(task, tab), "tabs-close: one has outlived its attempt"
+
+
+def _counted(budget: Budget, used: Account | Balance) -> Amounts:
+    return budget.counted(used.raised, used.spent, used.undo_spent)
+
+
+def _runs_undo_steps(task: Task) -> bool:
+    """Return whether a task's latest attempt does. One that only winds down has no allowance."""
+    return task.steps is not None and 0 < task.steps.status.undo_attempt == task.attempts
+
+
+def _fits_allowance(budget: Budget, turn: Account, need: Amounts) -> bool:
+    """Return whether a turn may undo its work although its caller's budget has refused that."""
+    used = enumerate(plus(turn.undo_spent, turn.held, need))
+    return all(much <= budget.allowance(unit) * (1 + turn.raised) for unit, much in used)
 
 
 def _with_ceiling(budget: Budget, payer: Task) -> Budget:

@@ -37,7 +37,8 @@ DRAWS_LIMIT = 1024
 class Balance(msgspec.Struct, frozen=True):
     """The value of the register, which was created at `since_ms` in its partition's time.
 
-    `changed_ms` says for each unit when an amount was last reserved or settled.
+    `changed_ms` says for each unit when an amount was last reserved or settled. `undo_spent` is the
+    part of `spent` that undo steps have caused.
     """
 
     spent: Amounts = NOTHING
@@ -45,6 +46,7 @@ class Balance(msgspec.Struct, frozen=True):
     raised: Amount = 0
     since_ms: Amount = 0
     changed_ms: Amounts = NOTHING
+    undo_spent: Amounts = NOTHING
 
 
 class Draw(msgspec.Struct, eq=False):
@@ -63,6 +65,7 @@ class Settlement(NamedTuple):
     task: Task
     spent: Amounts
     released: Amounts
+    is_undo: bool = False
 
 
 class Principal(Register):
@@ -93,6 +96,7 @@ class Principal(Register):
         spent, held, raised = before.spent, before.held, max(before.raised, self.raised)
         for each in self.settlements:
             spent, held = plus(spent, each.spent), minus(held, each.released)
+        undone = plus(before.undo_spent, *[each.spent for each in self.settlements if each.is_undo])
         self._settled = len(self.settlements)
         self._drawn = []
         changed_ms = _stamped(before.changed_ms, minus(before.held, held), time_ms)
@@ -105,7 +109,8 @@ class Principal(Register):
                 draw.need = NOTHING
             if (draw.budget, draw.need, draw.is_new) in waiting:
                 continue
-            draw.shortage = shortage_of(draw.budget, raised, spent, held, draw.need, draw.is_new)
+            counted = draw.budget.counted(raised, spent, undone)
+            draw.shortage = shortage_of(draw.budget, raised, counted, held, draw.need, draw.is_new)
             if draw.shortage is None:
                 held, changed_ms = plus(held, draw.need), _stamped(changed_ms, draw.need, time_ms)
             short = draw.shortage
@@ -113,7 +118,7 @@ class Principal(Register):
                 self._drawn.append(draw)
             else:
                 waiting.add((draw.budget, draw.need, draw.is_new))
-        return encode(Balance(spent, held, raised, before.since_ms or time_ms, changed_ms))
+        return encode(Balance(spent, held, raised, before.since_ms or time_ms, changed_ms, undone))
 
     def agreed(self, now: int) -> None:
         """Answer the draws that the swap has decided."""
@@ -133,16 +138,18 @@ class Principal(Register):
     def doubted(self) -> None:
         """Keep only the unreserved spending of the settlements that may have been applied."""
         self.settlements[: self._settled] = [
-            Settlement(each.task, minus(each.spent, each.released), NOTHING)
+            Settlement(each.task, minus(each.spent, each.released), NOTHING, each.is_undo)
             for each in self.settlements[: self._settled]
         ]
 
     def stalled(self, why: str) -> None:
         """Merge each task's settlements, so that their number stays bounded during an outage."""
-        merged: dict[Task, Settlement] = {}
-        for task, spent, released in self.settlements[self._settled :]:
-            _, more, freed = merged.get(task, (task, NOTHING, NOTHING))
-            merged[task] = Settlement(task, plus(spent, more), plus(released, freed))
+        merged: dict[tuple[Task, bool], Settlement] = {}
+        for task, spent, released, is_undo in self.settlements[self._settled :]:
+            _, more, freed, _ = merged.get((task, is_undo), Settlement(task, NOTHING, NOTHING))
+            merged[task, is_undo] = Settlement(
+                task, plus(spent, more), plus(released, freed), is_undo
+            )
         self.settlements[self._settled :] = merged.values()
         for draw in islice(self.draws, DRAWS_LIMIT):
             draw.task.waits_for = f"the budget of {draw.budget.principal!r}, and for {why}"

@@ -21,6 +21,7 @@ from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import ANEW, NIL, SPENT, Outcome
 from protocols.tasks.parameters import LEASE_MARGIN_NS, LEASE_TTL_MS
 from protocols.tasks.records import End, Envelope, KeptTask
+from protocols.versions import ActiveVersion
 
 if TYPE_CHECKING:
     from protocols.tasks.paging.backlog import Overflow, Window
@@ -287,6 +288,12 @@ class Task:
     def bounds(self) -> Bounds:
         """The limits that apply to it."""
         return self.envelope.bounds or UNBOUND
+
+    def bounds_of_new_work(self, version: ActiveVersion) -> Bounds:
+        """Return the limits on its next attempt or call, which are wider for undo steps."""
+        if self.ending is None or not version.allows("protocols.tasks.bounds.Budget:is_undoing"):
+            return self.bounds
+        return self.bounds.for_undo()
 
     @property
     def turn(self) -> TurnState:

@@ -164,7 +164,7 @@ def _spec(original: Task, envelope: Envelope, user: str) -> TaskSpec:
         deadline_ms = max(1, (envelope.deadline_wall_ns - began) // MILLISECOND_NS)
     user, shared = user or (envelope.submitted_by and LOCAL_USER), None
     if user and bounds.budgets and bounds.budgets[0].principal:
-        shared = replace(bounds.budgets[0], payer="")
+        shared = replace(bounds.budgets[0], payer="", is_undoing=False)
         bounds = replace(bounds, budgets=bounds.budgets[1:])
     terms = Terms(
         budget=bounds.limits,
