@@ -139,9 +139,9 @@ class Asking:
     def _look(self) -> None:
         assert self._health is not None, "only an agent with a health handler is looked at"
         try:
-            sick = redactor.clean(written(sickness_of(self._health())))
+            sick = redactor.clean_shared(written(sickness_of(self._health())))
         except Exception as error:  # noqa: BLE001  # an odd answer is none
-            sick = redactor.clean(text_of(error))[:REASON_LIMIT]
+            sick = redactor.clean_shared(text_of(error))[:REASON_LIMIT]
         if sick != self._sick:
             self._sick = sick
             self._send(Health(agent=self._agent.name, sick=sick))
@@ -157,7 +157,7 @@ class Asking:
             try:
                 prices.append(price_of(offer, self._bid(offer)))
             except Exception as error:  # noqa: BLE001  # an odd answer is none
-                said = redactor.clean(f"{name}@{version}: {text_of(error)}")
+                said = redactor.clean_shared(f"{name}@{version}: {text_of(error)}")
                 prices, fault = [], said[:REASON_LIMIT]
                 break
         message = Price(agent=self._agent.name, prices=prices, valid_ms=valid_ms, fault=fault)

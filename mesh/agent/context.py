@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar, Unpack
 import msgspec
 
 from mesh.agent.combining import ALL, How, combine
+from mesh.agent.egress import refuse_secrets
 from mesh.agent.history import Request
 from mesh.agent.notes import DONE, NOTE, Noted
 from mesh.agent.outcome import Cancelled, Missing, Partial
@@ -26,7 +27,7 @@ from mesh.agent.parts import Yielded
 from mesh.agent.passing_refusals import of_ballot
 from mesh.agent.places import RACE, Race
 from mesh.agent.publishing import Publishing
-from mesh.agent.redaction import redactor, refuse_secrets
+from mesh.agent.redaction import SENSITIVE, SensitiveValues, redactor, using
 from mesh.agent.scheduler import Wait
 from mesh.agent.shared import Asking
 from mesh.agent.spending import Meter
@@ -163,6 +164,7 @@ class Context(Publishing):
         self._stops: list[str] = []
         self._skipped: list[str] = []
         self._fraction = 0.0
+        self._sensitive = SENSITIVE.get()  # A handler may pass its context to any thread.
         self._published = {}
         self.meter = Meter()
         self.missing: list[str] = []
@@ -260,7 +262,7 @@ class Context(Publishing):
             self._fraction = min(1.0, max(0.0, float(fraction)))
         if self._is_catching_up:
             return
-        said = redactor.clean(text_of(text))[:SAID_LIMIT]
+        said = redactor.clean(text_of(text), self._sensitive)[:SAID_LIMIT]
         self._port.send(Progress(job=self._job.job, fraction=self._fraction, text=said))
 
     def log(self, text: str, level: str = "info", **fields: Any) -> None:
@@ -271,8 +273,8 @@ class Context(Publishing):
         """
         if self._is_catching_up:
             return
-        encoded = _fields_of(fields) if fields else NIL
-        said = redactor.clean(text_of(text))[:SAID_LIMIT]
+        encoded = _fields_of(fields, self._sensitive) if fields else NIL
+        said = redactor.clean(text_of(text), self._sensitive)[:SAID_LIMIT]
         level = text_of(level)[:SAID_LIMIT]
         self._port.send(Log(job=self._job.job, level=level, text=said, fields=encoded))
 
@@ -561,7 +563,7 @@ class Context(Publishing):
             TaskFailed: The child ended without a result.
             Cancelled: This attempt was stopped while it waited.
         """
-        return self._port.run_on_loop(self._job.job, lambda: self.call(skill, **inputs))
+        return self._blocking(lambda: self.call(skill, **inputs))
 
     def map_sync(
         self,
@@ -576,14 +578,14 @@ class Context(Publishing):
         This is the blocking version of `map`, for synchronous handlers.
         """
         how = {"return_exceptions": return_exceptions, "fail_fast": fail_fast}
-        return self._port.run_on_loop(self._job.job, lambda: self.map(skill, inputs, **how))
+        return self._blocking(lambda: self.map(skill, inputs, **how))
 
     def ask_sync(self, text: str, **how: Any) -> Any:
         """Asks people a question, and blocks until it can return their answer.
 
         This is the version of `ask` for synchronous handlers, and takes the same arguments.
         """
-        return self._port.run_on_loop(self._job.job, lambda: self.ask(text, **how))
+        return self._blocking(lambda: self.ask(text, **how))
 
     def sleep_sync(self, seconds: float) -> None:
         """Blocks for a number of seconds. This is the version of `sleep` for synchronous handlers.
@@ -591,9 +593,18 @@ class Context(Publishing):
         Raises:
             Cancelled: This attempt was stopped while it waited.
         """
-        self._port.run_on_loop(self._job.job, lambda: self.sleep(seconds))
+        self._blocking(lambda: self.sleep(seconds))
 
     # Inside.
+
+    def _blocking(self, function: Callable[[], Awaitable[T]]) -> T:
+        """Runs one of this context's async methods for a synchronous handler."""
+
+        async def run() -> T:
+            with using(self._sensitive):
+                return await function()
+
+        return self._port.run_on_loop(self._job.job, run)
 
     def begin_stream(self) -> Yielded:
         """Returns the stream to which a generator handler's parts are added. Internal."""
@@ -737,7 +748,7 @@ class Context(Publishing):
             weight_us = milliseconds(options.weight) * 1000
             template = msgspec.structs.replace(template, weights_us=[weight_us] * len(inputs))
         raw = [encode_inputs(each) for each in inputs]
-        refuse_secrets(name, options.key, raw)
+        refuse_secrets(f"the input for {name}", options.key, raw)
         children, read = await self._port.children.submit(template, raw), reader_of(skill)
         for child in children:
             child.read = read
@@ -802,7 +813,7 @@ def _close(awaitables: Iterable[Awaitable[Any]]) -> None:
             each.close()
 
 
-def _fields_of(fields: dict[str, Any]) -> msgspec.Raw:
+def _fields_of(fields: dict[str, Any], sensitive: SensitiveValues | None) -> msgspec.Raw:
     """The fields of a log line, encoded, without secrets."""
     told = {}
     for name, value in fields.items():
@@ -810,7 +821,7 @@ def _fields_of(fields: dict[str, Any]) -> msgspec.Raw:
             told[text_of(name)] = decode_value(encode_plain(value))
         except BaseException:  # noqa: BLE001  # whatever code of the value's author does
             told[text_of(name)] = text_of(value)
-    encoded = encode_plain(redactor.plain(told))
+    encoded = encode_plain(redactor.plain(told, sensitive, numbers=True))
     size = memoryview(encoded).nbytes
     return encoded if size <= SAID_LIMIT else encode_plain({"bytes": size})
 

@@ -23,6 +23,7 @@ from mesh.agent.execution import (
     metered,
 )
 from mesh.agent.loop import LoopHost
+from mesh.agent.redaction import SENSITIVE, SensitiveValues
 from mesh.agent.steps import journal_of
 from mesh.local.messages import JobEnd, LocalJob
 from mesh.local.slots import JOB
@@ -121,6 +122,7 @@ class CoroutineRunner:
         context: Context | None = None
         self._started.add(job.job)
         JOB.set(job.job)
+        SENSITIVE.set(SensitiveValues())
         CURRENT.set(partial(self._context, job))
         try:
             inputs = skill.signature.read_input(job.input)

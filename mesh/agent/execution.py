@@ -8,6 +8,7 @@ import msgspec
 
 from mesh.agent.agent import Skill
 from mesh.agent.context import Context
+from mesh.agent.egress import checked_end, rejected
 from mesh.agent.outcome import (
     ASKED_PAUSE,
     Cancelled,
@@ -79,17 +80,8 @@ def end_with_value(
             error_kind="InvalidOutput",
             error_message=redactor.clean(text_of(error))[:ERROR_TEXT_LIMIT],
         )
-    found = redactor.found_in(raw, but_inputs=skill.signature.may_return_inputs)
-    if found:
-        return JobEnd(
-            job=job,
-            status="rejected",
-            elapsed_us=elapsed_us,
-            error_kind="SecretInResult",
-            error_message=(
-                f"the result holds {found}, which is not allowed because results are stored"
-            ),
-        )
+    if found := redactor.found_in(raw, but_inputs=skill.signature.may_return_inputs):
+        return rejected(JobEnd(job=job, status="ok", elapsed_us=elapsed_us), found)
     if context is not None and context.missing:
         gaps = redactor.clean("missing " + "; ".join(context.missing))
         return JobEnd(
@@ -180,12 +172,13 @@ def _said(error: BaseException, name: str) -> Any:
 
 
 def metered(end: JobEnd, context: Context | None) -> JobEnd:
-    """An end, with a workflow's report and what the attempt has spent, unless it was stopped."""
+    """An end as it is sent: with a workflow's report and what was spent, and without secrets."""
     if context is not None and (report := report_of(context, end)) is not None:
         # A retry would only be shown the recorded failure again.
         is_on_record = end.status == "failed" and end.error_kind == "StepFailed" and report.causes
         status = "spent" if is_on_record else end.status
         end = msgspec.structs.replace(end, workflow=report, status=status)
+    end = checked_end(end)
     if context is None or end.status in ("cancelled", "timeout", "crashed"):
         return end
     spent = context.meter.total()

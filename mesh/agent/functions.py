@@ -74,7 +74,7 @@ def noted_value(value: Any, write: WriteOutput) -> Noted:
     try:
         raw = write(value)
     except InvalidOutput as error:
-        return Noted(FAILED, error_kind="InvalidOutput", error_message=str(error))
+        return Noted(FAILED, error_kind="InvalidOutput", error_message=redactor.clean(str(error)))
     found = redactor.found_in(raw, but_inputs=True)
     if found:
         text = (

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from mesh.agent.redaction import redactor
+from mesh.agent.redaction import note_sensitive
 from mesh.limits import NotAValue, check_value
 from mesh.local.conversion import TYPED, Converter, convert, schema_of
 from mesh.local.differences import Changed, Comparison
@@ -22,7 +22,7 @@ from mesh.local.messages import INPUT_LIMIT
 from mesh.local.plain import SECRET_MASK, HoldsSecret, Style, plain_of
 from mesh.local.records import has_post_init, is_model, is_secret, keys_of
 from mesh.local.repairs import holds_zones, without_zones
-from mesh.local.sensitive import Marks, is_marked
+from mesh.local.sensitive import INTERNAL, Marks, is_marked
 from mesh.local.values import KEPT, SHARED, decode_value, encode_made
 
 WriteOutput = Callable[[Any], msgspec.Raw]
@@ -63,7 +63,7 @@ def compile_output(hint: Any, *, is_step: bool) -> Output:
     schema = json.dumps(schema_of(hint), separators=(",", ":"))
     typed = _TypedWriter(hint, schema, is_step)
     read: ReadOutput = Converter(hint, is_output=True, refuses_subclasses=not is_step)
-    if is_marked(schema):
+    if is_marked(schema) and INTERNAL not in schema:
         read = _discreet(read, Marks(schema))
     return Output(schema, _writer(typed.encode), read)
 
@@ -167,11 +167,10 @@ def _writer(encode: WriteOutput) -> WriteOutput:
 
 
 def _discreet(read: ReadOutput, marks: Marks) -> ReadOutput:
-    """Read a value after its secrets have been kept out of this process's texts."""
+    """Read a value after its sensitive parts have been kept out of this attempt's texts."""
 
     def read_discreetly(plain: Any) -> Any:
-        for name, text in marks.found(plain, usable=True):
-            redactor.keep_input_out(text, name, is_usable=True)
+        note_sensitive(marks, plain, is_input=False)
         return read(plain)
 
     return read_discreetly

@@ -4,9 +4,9 @@ from collections.abc import Mapping
 from hashlib import blake2b
 from typing import Any
 
+from mesh.agent.egress import refuse_secrets
 from mesh.agent.passing_refusals import PAUSES, Retry
 from mesh.agent.places import STEP
-from mesh.agent.redaction import refuse_secrets
 from mesh.agent.spending import Spending
 from mesh.local.board_requests import BoardAsked
 from mesh.local.errors import Refused
@@ -46,7 +46,7 @@ class Publishing(Spending):
                 (``KeyConflict``). If `outcome_unknown` is set, it may have been published anyway.
         """
         topic, event = checked_name("topic", topic), event_of(data, key, id)
-        refuse_secrets(f"the topic {topic}", f"{key} {id}", [event["data"]])
+        refuse_secrets(f"the input for the topic {topic}", f"{key} {id}", event["data"])
         content = [topic, event["key"], event["id"], decode_value(event["data"])]
         given = event["id"] or self._options.key
         # Once a key is forgotten, a new task can have the same id, and its events are new too.

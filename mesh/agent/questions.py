@@ -53,6 +53,8 @@ def question_of(
         Refused: it is too large, or holds a secret.
     """
     asked = redactor.clean(typed("text", text, str))
+    if len(text) <= TEXT_LIMIT:
+        asked = asked[:TEXT_LIMIT]  # A mask may be longer than its value.
     choices = tuple(typed("option", each, str) for each in options)
     if not 0 < len(asked) <= TEXT_LIMIT or any(len(each) > TEXT_LIMIT for each in choices):
         raise ValueError(f"a question and its options must have 1 to {TEXT_LIMIT} characters each")

@@ -1,144 +1,227 @@
-"""What a worker must never say: the values of secrets that its handlers were given.
+"""Knows which values a worker must not reveal, and masks them in texts.
 
-Every text that leaves a worker passes here, and so does what it prints. A value is known
-again as it is, as JSON, Python and a URL write it, and in base64; what a handler derives
-from it otherwise, its hash or half of it, is not.
+A secret belongs to the machine. A handler may keep one for later tasks, so it is known to the whole
+process. A sensitive value belongs to the attempt that received it, and has no effect on another.
+
+A value is recognised as it is, as JSON, Python and a URL write it, and in base64. What a handler
+derives from it in another way, such as its hash or a half of it, is not.
 """
 
 import base64
 import contextlib
 import json
+import re
 import threading
-from collections.abc import Iterable
+from collections import deque
+from collections.abc import Iterator
+from contextvars import ContextVar
+from datetime import date, datetime
 from typing import Any, TextIO
-from urllib.parse import quote
+from urllib.parse import quote, quote_plus
+from weakref import WeakValueDictionary
 
-from mesh.local.errors import Refused
+from mesh.agent.masks import Masks, encoded, masked
+from mesh.local.sensitive import Marks
 
 VALUE_LEAST = 6
-"""Shorter values cannot be told from ordinary text."""
-INPUTS_LIMIT = 128
-"""Sensitive inputs that are kept out of texts at once, the newest ones."""
+"""A shorter value may be in a result by chance, so it is no reason to refuse one."""
 LINE_LEAST = 16
 """Of a value of several lines, lines from this length on are known by themselves."""
+SPELT_LIMIT = 10_000
+"""An attempt's further sensitive texts are recognised only as they are, and not when escaped."""
+RECENT_LIMIT = 32
+"""The attempts whose values `clean_shared` still masks after they have ended."""
+NAME_LIMIT = 64
+_FIELD_NAME = re.compile(r"[A-Za-z_]+[0-9]?")
+_DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
+
+_in_use: WeakValueDictionary[int, Masks] = WeakValueDictionary()
+_recent: deque[Masks] = deque(maxlen=RECENT_LIMIT)
+
+
+class SensitiveValues:
+    """The sensitive values that one attempt has received. Most attempts have none."""
+
+    masks: Masks | None = None
+    _count = 0
+
+    def add(self, value: Any, name: str, *, is_usable: bool) -> None:
+        """Adds all parts of a plain value. Only one that `is_usable` may be in any result."""
+        if self.masks is None:
+            self.masks = Masks()
+            _in_use[id(self.masks)] = self.masks
+            _recent.append(self.masks)
+        mask = f"[sensitive {name[:NAME_LIMIT]}]"
+        if isinstance(value, bool):
+            self.masks.add([str(value), json.dumps(value)], mask, is_guarded=False)
+        for text, is_field_name in dict.fromkeys(_parts(value)):
+            is_long = len(text) >= VALUE_LEAST
+            if not text.strip() or (is_field_name and not is_long):
+                continue
+            self._count += 1
+            is_spelt = self._count <= SPELT_LIMIT
+            is_guarded = is_long and not (is_usable or is_field_name)
+            self.masks.add(_spellings(text) if is_spelt else [text], mask, is_guarded=is_guarded)
+            if is_spelt:
+                self.masks.add(_converted(text), mask, is_guarded=False)
+
+
+SENSITIVE: ContextVar[SensitiveValues | None] = ContextVar("mesh_sensitive", default=None)
+"""The values of the attempt that runs here. Whoever runs a handler sets it, before all else."""
+
+
+@contextlib.contextmanager
+def using(values: SensitiveValues | None) -> Iterator[None]:
+    """Runs a block on behalf of an attempt, outside of its own thread or task."""
+    reset = SENSITIVE.set(values)
+    try:
+        yield
+    finally:
+        SENSITIVE.reset(reset)
+
+
+def note_sensitive(marks: Marks, value: Any, *, is_input: bool) -> None:
+    """Has the marked parts of a plain value masked for the attempt that runs here, if any."""
+    if (values := SENSITIVE.get()) is not None:
+        for name, part, is_usable in marks.places(value):
+            values.add(part, name, is_usable=is_usable or not is_input)
 
 
 class Redactor:
-    """Takes the values of secrets out of texts."""
+    """Masks the secrets of a process, and the sensitive values of the attempt that asks.
+
+    Attributes:
+        has_secrets: Whether any secret has been read.
+        longest: The bytes of the longest spelling of a secret.
+    """
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
+        self._masks = Masks()
         self._secrets: dict[str, str] = {}
-        self._inputs: dict[tuple[str, bool], dict[str, str]] = {}
-        self._not_in_results: dict[str, str] = {}
-        self._shown: dict[str, str] = {}
-        """What stands for each text that must not be said, the longest first."""
+        self.has_secrets = False
+        self.longest = 0
 
     def keep_out(self, value: str, name: str) -> None:
-        """From now on this value is never said."""
+        """Adds a secret, for as long as the process lives."""
+        mask, spellings = f"[secret {name}]", _spellings(value)
         with self._lock:
-            self._secrets |= _spelt(value, f"[secret {name}]")
-            self._order()
+            self._secrets = self._secrets | dict.fromkeys(spellings, mask)
+            self._masks.add([*spellings, *_embedded(value)], mask, is_guarded=True)
+            self.longest = max(self.longest, *(len(encoded(each)) for each in spellings))
+            self.has_secrets = True
 
-    def keep_input_out(self, value: str, name: str, *, is_usable: bool = False) -> None:
-        """The same of a sensitive input, until `INPUTS_LIMIT` others have come after it.
+    def _masks_of(self, values: SensitiveValues | None) -> list[Masks]:
+        values = values or SENSITIVE.get()
+        masks = [self._masks] if self.has_secrets else []
+        return masks if values is None or values.masks is None else [*masks, values.masks]
 
-        One that `is_usable` is only taken out of texts: `found_in` does not report it.
-        """
-        if len(value) < VALUE_LEAST:
-            return
-        with self._lock:
-            self._inputs.pop((value, is_usable), None)
-            self._inputs[value, is_usable] = _spelt(value, f"[sensitive {name}]")
-            if len(self._inputs) > INPUTS_LIMIT:
-                del self._inputs[next(iter(self._inputs))]
-            self._order()
+    def clean(self, text: str, values: SensitiveValues | None = None) -> str:
+        """Masks secrets and an attempt's values, by default those of the one that runs here."""
+        masks = self._masks_of(values)
+        return masked(text, masks) if masks else text
 
-    def _order(self) -> None:
-        shown = {text: said for spelt in self._inputs.values() for text, said in spelt.items()}
-        shown |= self._secrets
-        self._shown = dict(sorted(shown.items(), key=lambda pair: -len(pair[0])))
-        guarded = set(self._secrets).union(
-            *(spelt for (_, is_usable), spelt in self._inputs.items() if not is_usable)
-        )
-        self._not_in_results = {text: said for text, said in self._shown.items() if text in guarded}
-
-    def clean(self, text: str) -> str:
-        """The text without secrets."""
-        for value, shown in self._shown.items():
-            if value in text:
-                text = text.replace(value, shown)
-        return text
+    def clean_shared(self, text: str) -> str:
+        """Masks a text that may stem from any attempt, such as what a library's thread prints."""
+        attempts = (each() for each in _in_use.valuerefs())
+        return masked(text, [self._masks, *filter(None, attempts)])
 
     def without_secrets(self, data: bytes) -> bytes:
-        """Encoded text with the names of secrets in place of their values; inputs stay."""
+        """Masks only secrets, in encoded text. Recorded fingerprints depend on the exact result."""
         if not self._secrets:
             return data
         for value, shown in sorted(self._secrets.items(), key=lambda pair: -len(pair[0])):
             data = data.replace(value.encode(), shown.encode())
         return data
 
-    def plain(self, value: Any) -> Any:
-        """A plain value without secrets in its texts."""
-        if not self._shown:
-            return value
-        if isinstance(value, str):
-            return self.clean(value)
-        if isinstance(value, dict):
-            return {self.plain(key): self.plain(each) for key, each in value.items()}
-        if isinstance(value, list | tuple):
-            return [self.plain(each) for each in value]
-        return value
+    def plain(
+        self, value: Any, values: SensitiveValues | None = None, *, numbers: bool = False
+    ) -> Any:
+        """Returns a plain value with `clean` texts, and optionally with masks for its numbers."""
+        masks = self._masks_of(values)
 
-    def found_in(self, encoded: bytes | memoryview, *, but_inputs: bool = False) -> str:
-        """What stands for the first secret in encoded bytes; "" where there is none.
+        def walk(part: Any) -> Any:
+            if isinstance(part, dict):
+                return {key_of(key): walk(each) for key, each in part.items()}
+            if isinstance(part, list | tuple):
+                return [walk(each) for each in part]
+            if isinstance(part, str) or (numbers and isinstance(part, int | float)):
+                shown = masked(str(part), masks)
+                return part if shown == str(part) else shown
+            return part
 
-        With `but_inputs` those of `keep_input_out` may be there.
-        """
-        known = self._secrets if but_inputs else self._not_in_results
-        if not known:
-            return ""
-        data = bytes(encoded)
-        return next((shown for value, shown in known.items() if value.encode() in data), "")
+        def key_of(key: Any) -> Any:
+            is_short_name = isinstance(key, str) and len(key) < VALUE_LEAST and key.isidentifier()
+            return key if is_short_name else walk(key)
+
+        return walk(value) if masks else value
+
+    def secret_in(self, data: bytes | memoryview, least: int = 0) -> str:
+        """Returns the mask of a secret of at least so many bytes in encoded data, or ""."""
+        return self._masks.found_in(bytes(data), least) if self.has_secrets else ""
+
+    def found_in(self, data: bytes | memoryview, *, but_inputs: bool = False) -> str:
+        """Returns the mask of a secret, or of this attempt's sensitive input, in encoded data."""
+        found, values = self.secret_in(data), SENSITIVE.get()
+        if found or but_inputs or values is None or values.masks is None:
+            return found
+        return values.masks.found_in(bytes(data))
 
 
-def _spelt(value: str, shown: str) -> dict[str, str]:
-    lines = [line for line in value.splitlines() if len(line) >= LINE_LEAST]
-    return {text: shown for each in (value, *lines) for text in _spellings(each)}
+def _parts(value: Any) -> Iterator[tuple[str, bool]]:
+    """Yields the texts and numbers of a value, and whether each looks like a field's name."""
+    if isinstance(value, dict):
+        for key, each in value.items():
+            yield str(key), _FIELD_NAME.fullmatch(str(key)) is not None
+            yield from _parts(each)
+    elif isinstance(value, list):
+        for each in value:
+            yield from _parts(each)
+    elif isinstance(value, bytes):
+        yield base64.b64encode(value).decode(), False
+    elif value is not None and not isinstance(value, bool):
+        yield str(value), False
 
 
 def _spellings(value: str) -> list[str]:
-    data = value.encode()
-    return [
-        value,
-        json.dumps(value)[1:-1],
-        json.dumps(value, ensure_ascii=False)[1:-1],
-        repr(value)[1:-1],
-        quote(value, safe=""),
-        base64.b64encode(data).decode(),
-        base64.urlsafe_b64encode(data).decode(),
-    ]
+    spellings = []
+    lines = [line for line in value.splitlines() if LINE_LEAST <= len(line) < len(value)]
+    for text in (value, *lines):
+        data = text.encode()
+        spellings += [
+            text,
+            json.dumps(text)[1:-1],
+            json.dumps(text, ensure_ascii=False)[1:-1],
+            repr(text)[1:-1],
+            quote(text, safe=""),
+            base64.b64encode(data).decode(),
+            base64.urlsafe_b64encode(data).decode(),
+        ]
+    return list(dict.fromkeys(spellings))
+
+
+def _embedded(value: str) -> Iterator[str]:
+    """Yields a text as a part of a URL, or of bytes in base64 at each of the three alignments."""
+    yield from (quote(value), quote_plus(value))
+    for shift, skipped in enumerate((0, 2, 3)):
+        data = bytes(shift) + value.encode()
+        yield base64.b64encode(data).decode()[skipped : len(data) * 4 // 3]
+
+
+def _converted(text: str) -> Iterator[str]:
+    """Yields how a handler would write the bytes or the date that travel as this text."""
+    with contextlib.suppress(ValueError):
+        if _DATE.match(text):
+            kind = date if _DATE.fullmatch(text) else datetime
+            moment = kind.fromisoformat(text.partition("[")[0])
+            yield from (str(moment), repr(moment), moment.isoformat())
+        elif data := base64.b64decode(text, validate=True):
+            yield from (repr(data)[2:-1], data.hex())
+            yield data.decode()
 
 
 redactor = Redactor()
 """That of this process."""
-
-
-def refuse_secrets(skill: str, key: str, inputs: Iterable[bytes | memoryview]) -> None:
-    """Checks what another skill is to be given.
-
-    Raises:
-        Refused: it holds a secret.
-    """
-    for encoded in (key.encode(), *inputs):
-        # A sensitive input is written down already, as any input is.
-        found = redactor.found_in(encoded, but_inputs=True)
-        if found:
-            raise Refused(
-                "SecretInInput",
-                f"the input for {skill} holds {found}, which is not allowed because inputs are "
-                "stored: let its handler read the secret itself",
-            )
 
 
 class CleanStream:
@@ -153,7 +236,7 @@ class CleanStream:
 
     def write(self, text: str) -> int:
         """Writes the text without secrets."""
-        said = redactor.clean(text)
+        said = redactor.clean(text) if SENSITIVE.get() else redactor.clean_shared(text)
         with contextlib.suppress(OSError):
             self._stream.write(said)
         return len(text)

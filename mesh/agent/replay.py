@@ -23,7 +23,7 @@ from mesh.agent.history import History, Request
 from mesh.agent.notes import CALL, DONE, OPEN
 from mesh.agent.outcome import WorkflowChanged
 from mesh.agent.places import is_in_lane
-from mesh.agent.redaction import redactor
+from mesh.agent.redaction import SensitiveValues, redactor, using
 from mesh.agent.replay_port import Ask, ReplayPort
 from mesh.agent.vault import vault
 from mesh.local.errors import Refused
@@ -93,16 +93,20 @@ async def replay_history(
         state=history.go_on_state.raw, budget=history.budget, scheduled_ms=history.scheduled_ms,
         workflow=progress, event=history.event,
     )  # fmt: skip
-    context = _Replaying(job, ReplayPort(steps, read_blob, secret))
-    seen = _Watched(history.task, is_strict=False, is_redriven=history.is_redriven)
-    end = None
-    with anyio.move_on_after(REPLAY_S) as scope:
-        end = await context.replay(skill, seen)
-    if scope.cancelled_caught:
-        seen.note(f"the workflow did not get through its history within {REPLAY_S:g} s")
-    elif not seen.is_broken:
-        for difference in (seen.left_over(has_ended=end is not None), _ends(skill, history, end)):
-            seen.note(difference)
+    with using(SensitiveValues()):
+        context = _Replaying(job, ReplayPort(steps, read_blob, secret))
+        seen = _Watched(history.task, is_strict=False, is_redriven=history.is_redriven)
+        end = None
+        with anyio.move_on_after(REPLAY_S) as scope:
+            end = await context.replay(skill, seen)
+        if scope.cancelled_caught:
+            seen.note(f"the workflow did not get through its history within {REPLAY_S:g} s")
+        elif not seen.is_broken:
+            for difference in (
+                seen.left_over(has_ended=end is not None),
+                _ends(skill, history, end),
+            ):
+                seen.note(difference)
     return ReplayReport(
         task=history.task,
         skill=skill.name,

@@ -12,6 +12,7 @@ import types
 import typing
 from collections import abc
 from collections.abc import Callable
+from contextlib import suppress
 from functools import lru_cache, partial, reduce
 from operator import or_
 from typing import Any, NamedTuple
@@ -22,7 +23,7 @@ from mesh.agent.outcome import Result
 from mesh.agent.outputs import InvalidOutput as InvalidOutput
 from mesh.agent.outputs import Output, ReadOutput, compile_output
 from mesh.agent.outputs import WriteOutput as WriteOutput
-from mesh.agent.redaction import redactor
+from mesh.agent.redaction import note_sensitive
 from mesh.local.conversion import Converter, schema_hook, schema_of, with_choices
 from mesh.local.models import lifted
 from mesh.local.repairs import holds_zones, without_zones
@@ -98,7 +99,7 @@ def compile_signature(function: Callable[..., Any], context: type) -> Signature:
     except (TypeError, ValueError) as error:
         raise TypeError(f"skill {function.__name__}: {error}") from error
     input_schema, output_schema = getattr(function, GIVEN, (input_schema, output_schema))
-    # Internal payloads are never printed, and would push users' inputs out of the redactor.
+    # Internal payloads are large, and are never printed.
     if is_marked(input_schema) and not is_internal(msgspec.json.decode(input_schema)):
         read_input = _discreet(read_input, Marks(input_schema))
     return Signature(
@@ -140,14 +141,18 @@ def is_sensitive_type(kind: Any) -> bool:
         return True
 
 
+def note_received(raw: msgspec.Raw, kind: Any) -> None:
+    """Keeps the sensitive parts of an answer or a message out of this attempt's texts."""
+    if is_sensitive_type(kind):
+        with suppress(TypeError, NameError):  # A type without a schema marks nothing.
+            note_sensitive(Marks(json.dumps(schema_of(kind))), _decode(raw), is_input=False)
+
+
 def _discreet(read: ReadInput, marks: Marks) -> ReadInput:
-    """Reads inputs after what is sensitive among them is kept out of this process's texts."""
+    """Reads inputs after what is sensitive among them is kept out of this attempt's texts."""
 
     def read_discreetly(raw: msgspec.Raw) -> dict[str, Any]:
-        inputs = _decoded(raw)
-        for is_usable in (True, False):
-            for name, text in marks.found(inputs, usable=is_usable):
-                redactor.keep_input_out(text, name, is_usable=is_usable)
+        note_sensitive(marks, _decoded(raw), is_input=True)
         return read(raw)
 
     return read_discreetly

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, overload
 import msgspec
 
 from mesh.agent import event_loop, passing_refusals
+from mesh.agent.egress import refuse_secrets
 from mesh.agent.fingerprints import UNKNOWN, Fingerprint, of_function, of_values
 from mesh.agent.functions import Timeout, name_of_function, outcome_of
 from mesh.agent.history import Request
@@ -45,10 +46,10 @@ from mesh.agent.parts import Yielded
 from mesh.agent.passing_refusals import NO_HOST, NOT_FOUND, NOT_FOUND_TRIES, PAUSES, TIMEOUT, Retry
 from mesh.agent.places import LANE, STEP, first_try
 from mesh.agent.questions import NOTHING, body_of, check_default, question_of
-from mesh.agent.redaction import redactor, refuse_secrets
+from mesh.agent.redaction import redactor
 from mesh.agent.scheduler import After, Function, Host, Leave, Patience, Wait
 from mesh.agent.shared import Asking, Shared
-from mesh.agent.signature import Signature, is_sensitive_type, returned_by
+from mesh.agent.signature import Signature, is_sensitive_type, note_received, returned_by
 from mesh.agent.turn import ActorTerms, Turn, TurnSteps
 from mesh.agent.undo_functions import UNDOING, check_undo
 from mesh.agent.workflow_run import WorkflowRun
@@ -294,7 +295,7 @@ class Steps(Shared):
         """
         self._workflow("send")
         message = {"task": typed("task", task, str), "name": _message_name(name)}
-        refuse_secrets(f"task {task}", "", [encode_plain(value, SENT)])
+        refuse_secrets(f"the input for task {task}", encode_plain(value, SENT))
 
         async def deliver() -> None:
             key = self._options.key or self._key_of(STEP.get())
@@ -767,6 +768,7 @@ class Steps(Shared):
             StepFailed: there is none, or not of that type.
         """
         if step.state == DONE:
+            note_received(step.value, kind)
             try:
                 return read_sent(step.value, kind)
             except msgspec.ValidationError as invalid:

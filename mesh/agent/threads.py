@@ -23,6 +23,7 @@ from mesh.agent.execution import (
 )
 from mesh.agent.inbox import Inbox
 from mesh.agent.outbox import Sender
+from mesh.agent.redaction import SENSITIVE, SensitiveValues
 from mesh.local.messages import JobEnd, LocalJob
 from mesh.local.slots import JOB
 
@@ -155,6 +156,7 @@ class ThreadRunner:
         started_ns = clock_ns()
         context: Context | None = None
         JOB.set(job.job)
+        SENSITIVE.set(SensitiveValues())
         CURRENT.set(partial(self._context, job))
         try:
             inputs = self._skill.signature.read_input(job.input)

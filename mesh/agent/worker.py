@@ -31,6 +31,7 @@ from mesh.agent.blocked_replays import BlockedReplays
 from mesh.agent.code_digest import code_digest
 from mesh.agent.context import Context
 from mesh.agent.coroutines import CoroutineRunner
+from mesh.agent.egress import checked
 from mesh.agent.inbox import Inbox
 from mesh.agent.loading import load_agents
 from mesh.agent.loop import LoopHost
@@ -188,8 +189,8 @@ class Worker:
         return vault.secret(name)
 
     def send(self, message: LocalMessage) -> None:
-        """Sends a message to the peer."""
-        self._outbox.send(message)
+        """Sends a handler's message to the peer."""
+        self._outbox.send(checked(message))
 
     @property
     def children(self) -> "Children":
@@ -418,6 +419,7 @@ class Worker:
 
     def _send_request(self, message: LocalMessage) -> None:
         """Send a handler's request. Steps that end together leave together, to share a commit."""
+        message = checked(message)
         if type(message) is Keep and len(self._on_loop) > 1:
             self._outbox.hold(message)
             self._flush_soon()

@@ -49,6 +49,7 @@ class Marks:
     def __init__(self, schema: str) -> None:
         """Takes JSON text."""
         self._left = 0
+        self._is_marked = is_marked(schema)
         self._schema = json.loads(schema)
         self._defs: Mapping[str, Any] = (
             self._schema.get("$defs", {}) if isinstance(self._schema, dict) else {}
@@ -62,38 +63,30 @@ class Marks:
         except _TooMuch:
             return MASK
 
-    def found(self, value: Any, *, usable: bool = False) -> Iterator[tuple[str, str]]:
-        """The marked texts and numbers in a plain value, each with the name of its place.
-
-        Args:
-            value: a plain value of this schema.
-            usable: find those that are marked as `USABLE`, and not the others.
-        """
-        places: list[tuple[str, Any]] = []
+    def places(self, value: Any) -> list[tuple[str, Any, bool]]:
+        """The marked parts of a plain value, each with its name and whether it is `USABLE`."""
+        places: list[tuple[str, Any, bool]] = []
 
         def see(name: str, found: Any, is_usable: bool) -> Any:
-            if is_usable == usable:
-                places.append((name, found))
+            places.append((name, found, is_usable))
             return found
 
         self._left = VISITS_LIMIT
         try:
             self._walk(self._schema, value, "value", see, 0)
         except _TooMuch:
-            places = [("value", value)]
-        for name, found in places:
-            for text in _texts(found):
-                yield name, text
+            return [("value", value, True), *places]
+        return places
 
     def texts(self, value: Any) -> list[str]:
         """All marked texts and numbers in a plain value, usable or not."""
-        return [
-            text for each in (True, False) for _, text in self.found(value, usable=each) if text
-        ]
+        return [text for _, part, _ in self.places(value) for text in _texts(part) if text]
 
     def _walk(self, schema: Any, value: Any, name: str, see: Seen, depth: int) -> Any:
-        if not isinstance(schema, dict) or depth > SCHEMA_DEPTH:
+        if not isinstance(schema, dict):
             return value
+        if depth > SCHEMA_DEPTH:
+            return see(name, value, True) if self._is_marked else value
         self._left -= 1
         if not self._left:
             raise _TooMuch
@@ -109,6 +102,10 @@ class Marks:
         if isinstance(value, dict):
             known = schema.get("properties", {})
             others = schema.get("additionalProperties")
+            if patterns := schema.get("patternProperties"):
+                others = {"anyOf": [others, *patterns.values()]}
+            if isinstance(keys := schema.get("propertyNames"), dict) and keys.get(KEY) is True:
+                return see(name, value, True)  # Masked keys could not be told apart.
             return {
                 key: self._walk(known.get(key, others), each, str(key), see, depth + 1)
                 for key, each in value.items()

@@ -19,6 +19,7 @@ import msgspec
 from mesh.agent.context import Context
 from mesh.agent.current import CURRENT
 from mesh.agent.execution import end_away, end_stopped, end_with_error, end_with_value, metered
+from mesh.agent.redaction import SensitiveValues, using
 from mesh.local.messages import Ask, Cancel, JobEnd, Keep, Log, Park, Part, Progress, Recall, Submit
 from mesh.runtime.local_server.connection import InsideLink
 from mesh.runtime.workers.attempts import RunningJob, local_job, outcome_of, stop_status
@@ -66,6 +67,7 @@ class Job:
         self.port: JobPort | None = None
         self.script: Script | None = None
         self.context: Context | None = None
+        self.sensitive = SensitiveValues()
         self.has_slot = False
         self.has_begun = False
         self.begun = 0.0
@@ -286,6 +288,10 @@ class HandlerExecutor:
         if self.agents.replays(job.skill):
             self._replay(job)
             return
+        with using(job.sensitive):
+            self._begin_handler(job)
+
+    def _begin_handler(self, job: Job) -> None:
         try:
             inputs = job.skill.signature.read_input(job.run.input)
         except Exception as error:  # noqa: BLE001  # inputs that do not fit end the job
@@ -398,9 +404,10 @@ class HandlerExecutor:
             self._over(job, self._end_of(job, script.value, script.error), seconds)
 
     def _end_of(self, job: Job, value: Any, error: BaseException | None) -> JobEnd:
-        if error is not None:
-            return end_with_error(job.number, 0, error, job.skill.backoff)
-        return end_with_value(job.skill, job.number, 0, value, job.context)
+        with using(job.sensitive):
+            if error is not None:
+                return end_with_error(job.number, 0, error, job.skill.backoff)
+            return end_with_value(job.skill, job.number, 0, value, job.context)
 
     def _over(self, job: Job, end: JobEnd, seconds: float = 0.0) -> None:
         """The handler has ended; its end is told after the time that it takes."""

@@ -5,6 +5,7 @@ from collections.abc import Callable, Coroutine
 from typing import Protocol, TypeVar
 
 from mesh.agent.children import Children, Event
+from mesh.agent.egress import checked
 from mesh.agent.parking import Parking
 from mesh.agent.vault import vault
 from mesh.local.messages import (
@@ -77,6 +78,7 @@ class JobPort:
 
     def send(self, message: LocalMessage) -> None:
         """Passes a message from the handler on to its peer."""
+        message = checked(message)
         if isinstance(message, Submit | Cancel | Ask | Keep | Recall | Part):
             self._host.asked(self.link, message)
         elif isinstance(message, Park | Progress | Log):

@@ -25,8 +25,8 @@ from pydantic import (
 )
 
 from mesh import Sensitive
-from mesh.agent import Agent, outputs, signature
-from mesh.agent.redaction import Redactor
+from mesh.agent import Agent
+from mesh.agent.redaction import Redactor, SensitiveValues, using
 from mesh.agent.signature import InvalidInput, InvalidOutput, returned_by
 from mesh.core.schemas import compile_schema
 from mesh.local.board_requests import Edits, Entry, checked, typed
@@ -45,11 +45,9 @@ NAMES = [f"n{number:02}" for number in range(40)]
 
 
 @pytest.fixture(autouse=True)
-def redactor(monkeypatch):
-    own = Redactor()
-    monkeypatch.setattr(signature, "redactor", own)
-    monkeypatch.setattr(outputs, "redactor", own)
-    return own
+def redactor():
+    with using(SensitiveValues()):
+        yield Redactor()
 
 
 def function_of(hint):

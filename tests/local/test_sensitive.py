@@ -53,9 +53,9 @@ def test_marked_values_are_masked_wherever_they_stand() -> None:
 
 
 def test_marked_texts_and_numbers_are_found_with_their_places() -> None:
-    assert list(Marks(SCHEMA).found(ORDER)) == [
-        ("password", "p1"), ("pin", "1234"), ("hint", "h1"), ("codes", "c1"), ("codes", "c2"),
-        ("pair", "shut"), ("n", "n1"), ("whole", "a"), ("whole", "w1"), ("whole", "7"),
+    assert [place[:2] for place in Marks(SCHEMA).places(ORDER)] == [
+        ("password", "p1"), ("pin", 1234), ("hint", "h1"), ("codes", "c1"), ("codes", "c2"),
+        ("pair", "shut"), ("n", "n1"), ("whole", ORDER["whole"]),
     ]  # fmt: skip
 
 
@@ -80,7 +80,7 @@ def test_a_schema_that_sends_the_search_in_circles_marks_everything(
     circle = {"anyOf": [{"$ref": "#/$defs/X"}, {"$ref": "#/$defs/X"}]}
     marks = Marks(json.dumps({"$ref": "#/$defs/X", "$defs": {"X": circle}}))
     assert marks.masked({"a": 1}) == MASK
-    assert list(marks.found({"a": "text"})) == [("value", "a"), ("value", "text")]
+    assert marks.texts({"a": "text"}) == ["a", "text"]
 
 
 def test_only_marks_mark() -> None:
@@ -94,3 +94,18 @@ def test_what_is_wrong_with_a_sensitive_value_is_told_without_it() -> None:
     assert fault is not None
     assert "987654" not in fault
     assert "account.password" in fault
+
+
+def test_marks_hold_at_any_depth_under_patterns_and_on_keys() -> None:
+    mark, node = {"sensitive": True}, {"$ref": "#/$defs/Node"}
+    deep: Any = {"word": "hidden"}
+    for _ in range(SCHEMA_DEPTH):
+        deep = {"next": deep}
+    for schema, value in (
+        (node | {"$defs": {"Node": {"properties": {"next": node, "word": mark}}}}, deep),
+        ({"patternProperties": {"^a": mark}}, {"a": "hidden"}),
+        ({"propertyNames": mark}, {"hidden": 1}),
+    ):
+        marks = Marks(json.dumps(schema))
+        assert "hidden" not in str(marks.masked(value))
+        assert "hidden" in marks.texts(value)

@@ -76,7 +76,7 @@ class Command:
         """Copies its stderr to this process's, without secrets."""
         with open(descriptor, encoding="utf-8", errors="replace") as errors:
             while line := errors.readline(LINE_LIMIT):
-                if text := redactor.clean(line).rstrip():
+                if text := redactor.clean_shared(line).rstrip():
                     self._said.append(text.lstrip()[:QUOTED_LIMIT])
                     sys.stderr.write(f"{self.name}: {text}\n")
 

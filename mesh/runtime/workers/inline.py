@@ -20,8 +20,10 @@ import trio
 from mesh.agent import Agent, Skill
 from mesh.agent.context import Context, Port
 from mesh.agent.current import CURRENT
+from mesh.agent.egress import checked
 from mesh.agent.execution import clock_ns, end_stopped, end_with_error, end_with_value, metered
 from mesh.agent.loading import load_agents
+from mesh.agent.redaction import SENSITIVE, SensitiveValues
 from mesh.local.messages import (
     Accepted,
     Answer,
@@ -79,6 +81,7 @@ class InlinePort:
 
     def send(self, message: LocalMessage) -> None:
         """Passes on what a handler says."""
+        message = checked(message)
         if isinstance(message, Park | Progress | Log):
             self._said(message)
         else:
@@ -246,6 +249,7 @@ class InlineHost:
         started_ns = clock_ns()
         context: Context | None = None
         JOB.set(job.job)
+        SENSITIVE.set(SensitiveValues())
         CURRENT.set(partial(self._context, job))
         try:
             signature = skill.signature
@@ -276,6 +280,7 @@ class InlineHost:
 
         end: JobEnd | None = None
         JOB.set(job.job)
+        SENSITIVE.set(SensitiveValues())
         CURRENT.set(partial(self._context, job))
         with trio.CancelScope() as scope:
             context: Context | None = None

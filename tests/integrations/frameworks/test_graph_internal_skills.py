@@ -6,7 +6,7 @@ import json
 import pytest
 
 import mesh
-from mesh.agent.redaction import redactor
+from mesh.agent.redaction import SensitiveValues, redactor, using
 from mesh.integrations.langgraph import MeshSaver, MeshStore
 from mesh.integrations.mcp.offer import Offer
 from mesh.local.codec import encode_value
@@ -44,8 +44,9 @@ def test_a_payload_is_masked_without_taking_a_place_in_the_redactor(name):
     if name != "store.write_items":
         assert Marks(signature.output_schema).masked(payload) == MASK
         assert signature.write_output(payload) == encode_value(payload)
-    assert signature.read_input(encode_value(inputs)) == inputs
-    assert redactor.clean(payload) == payload
+    with using(SensitiveValues()):
+        assert signature.read_input(encode_value(inputs)) == inputs
+        assert redactor.clean(payload) == payload
 
 
 @pytest.mark.parametrize(
