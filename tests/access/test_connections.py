@@ -111,6 +111,14 @@ def test_attaching_to_anothers_task_tells_nothing(bob, talk):
     assert talk(Attach(request=1, tasks=[run.id])) == [messages.Attached(1, [run.id])]
 
 
+def test_attaching_to_anothers_sensitive_task_is_forbidden(mesh, bob, talk, monkeypatch):
+    attach = Attach(request=1, tasks=[bob.submit("echo").id])
+    token = mesh.client.tokens.create("dashboard", all_runs=True).token
+    assert "Settled" in kinds(talk(attach, token=token))
+    monkeypatch.setattr("protocols.tasks.catalogue.Catalogue.spec", lambda *_: None)
+    assert kinds(talk(attach, token=token)) == ["Forbidden"]
+
+
 def test_a_submission_does_not_overtake_one_that_is_being_checked(alice, talk):
     texts = [msgspec.to_builtins(alice.blobs.put(b"x")), "second"]
     talk(*[submit(1, "note", {"customer": "alice", "text": text}) for text in texts])

@@ -74,6 +74,8 @@ class KnownTask(NamedTuple):
     skill: str
     is_child: bool = False
     is_shared: bool = False
+    foreign_skill: str = ""
+    """Its skill as ``name@version``, only if the task belongs to another principal."""
 
 
 class Upload(msgspec.Struct, eq=False):

@@ -4,6 +4,7 @@ A request about a task begins with a lookup. Another caller's task is then treat
 that the lookup has not found.
 """
 
+from contextlib import suppress
 from typing import Any
 
 import msgspec
@@ -11,7 +12,9 @@ import msgspec
 from mesh.local.codec import encode_value
 from mesh.local.grants import Grant
 from mesh.local.messages import Answer, Attach, Attached, Cancel
+from mesh.local.sensitive import MASK
 from mesh.runtime.access.blobs import hand_over
+from mesh.runtime.access.masking import marks_of, masked_outcome, masked_parts
 from mesh.runtime.access.requests import KnownTask, Request, forbidden
 from mesh.runtime.access.scopes import prefix_of, scoped
 from mesh.runtime.access.submissions import require_few, require_skill, require_writer
@@ -20,6 +23,7 @@ from mesh.runtime.local_server.refusals import unknown_task
 from protocols.errors import Refused
 from protocols.tasks.ids import drawn_hint
 from protocols.tasks.lifecycle.submission import KEY_LIMIT
+from protocols.tasks.marks import ALL_MARKED, SENSITIVE_VALUE
 from protocols.tasks.messages import Selection
 from protocols.tasks.requests.lookups import UNKNOWN_KEEPER
 from protocols.tasks.state.schedule import SCHEDULE
@@ -41,8 +45,16 @@ def sees(grant: Grant, row: Row) -> bool:
     return grant.all_runs or (is_own and (not actor or grant.may_address(*actor.values())))
 
 
-def _shown(grant: Grant, row: Row) -> Row:
+def _foreign_skill(grant: Grant, row: Row) -> str:
+    return "" if row["principal"] == grant.principal else str(row["skill"])
+
+
+def _shown(request: Request, row: Row) -> Row:
     """Return a task with its keys as its caller gave them, and without the load of the peers."""
+    grant = request.grant
+    is_unknown = marks_of(request.access, _foreign_skill(grant, row)) == ALL_MARKED
+    if is_unknown and row.get("result") is not None:
+        row["result"] = MASK
     for name in ("key", "exclusive"):
         row[name] = row[name] and row[name].removeprefix(prefix_of(grant.principal))
     if "lots" in row and not grant.all_runs:
@@ -55,7 +67,9 @@ def _known(request: Request, row: Row) -> KnownTask:
     is_private = not key or drawn_hint(key) or key.startswith(prefix_of(request.grant.principal))
     is_child = bool(row["parent"] or row["called_by"])
     is_shared = is_child and bool(key or (row["stands_for"] and not row["actor"]))
-    known = KnownTask(row["skill"].rpartition("@")[0], is_child, is_shared)
+    known = KnownTask(
+        row["skill"].rpartition("@")[0], is_child, is_shared, _foreign_skill(request.grant, row)
+    )
     if is_private:  # Another principal may use any other key once this task is forgotten.
         request.access.remember(request.grant.id, row["task"], known)
     return known
@@ -111,7 +125,7 @@ async def look_up(request: Request) -> Any:
         raise unknown_task(task)
     if grant.may_call(_known(request, row).skill):
         await hand_over(request.caller, encode_value(row["result"]))
-    return _shown(grant, row)
+    return _shown(request, row)
 
 
 async def steps(request: Request) -> Any:
@@ -123,9 +137,10 @@ async def steps(request: Request) -> Any:
 async def results(request: Request) -> Any:
     """Answer ``outcome`` and ``parts``, which both wait through a failover."""
     waits, begun = request.access.waits, request.access.waits.time()
-    while not request.grant.all_runs:
+    while True:
         try:
-            _require_use(request.grant, await _named_task(request))
+            known = await _named_task(request)
+            _require_use(request.grant, known)
             break
         except Refused as refused:
             if request.verb == "parts" and refused.retry_after_ns is not None:
@@ -137,6 +152,13 @@ async def results(request: Request) -> Any:
     if request.verb == "outcome":
         request.arguments["principal"] = request.grant.principal
     value = await request.ask_raw(request.verb, request.arguments)
+    if known.foreign_skill and request.verb == "outcome":
+        # The run may have moved to another version, with other marks, while this waited.
+        request.access.known.pop((request.grant.id, request.argument("task", str)), None)
+        with suppress(Refused):
+            known = await _named_task(request)
+    if schema := marks_of(request.access, known.foreign_skill):
+        return (masked_outcome if request.verb == "outcome" else masked_parts)(value, schema)
     await hand_over(request.caller, value)
     return value
 
@@ -156,6 +178,9 @@ async def attach(request: Request, message: Attach) -> Attached:
     for task in message.tasks:
         if (known := await _find(request, task)) is not None:
             _require_use(request.grant, known)
+            if marks_of(request.access, known.foreign_skill):
+                what = "attach to another principal's task with a sensitive result"
+                raise forbidden(what, "ask for its `outcome`, which is masked")
             own.append(task)
     found = set(own)
     if own:
@@ -198,9 +223,16 @@ async def fork(request: Request) -> Any:
 
 async def export(request: Request) -> Any:
     """Answer ``export``."""
+    refusal = forbidden("export sensitive values", "export the run on a peer's host")
     if request.argument("sensitive", bool, False):
-        raise forbidden("export sensitive values", "export the run on a peer's host")
-    return await request.ask_raw(request.verb, request.arguments)
+        raise refusal
+    page = await request.pass_on()
+    # The leader refuses only for the marks of the skills that it knows.
+    skill = (await _named_task(request)).foreign_skill
+    marked = (each["fingerprint"].encode().startswith(SENSITIVE_VALUE) for each in page["steps"])
+    if skill and (marks_of(request.access, skill) or any(marked)):
+        raise refusal
+    return page
 
 
 async def listed(request: Request) -> Any:
@@ -210,7 +242,7 @@ async def listed(request: Request) -> Any:
     page = await _page(request, request.arguments, msgspec.structs.replace(only, key=own_key))
     if only.key and not page["tasks"]:  # Handlers and local clients store their keys unchanged.
         page = await _page(request, request.arguments, only)
-    page["tasks"] = [_shown(grant, row) for row in page["tasks"]]
+    page["tasks"] = [_shown(request, row) for row in page["tasks"]]
     return page if request.argument("everywhere", bool, False) else page["tasks"]
 
 
