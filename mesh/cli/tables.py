@@ -10,6 +10,7 @@ import difflib
 import re
 from collections.abc import Iterator
 from datetime import date, datetime, time, timedelta
+from decimal import Decimal, InvalidOperation
 from typing import Any
 
 import msgspec
@@ -21,10 +22,15 @@ ALIKE = 0.75
 """From how alike on a column may be a misspelt input."""
 DEPTH_LIMIT = 20
 """References that are followed for the type of one input."""
+EXACT_LIMIT = 2**53
+"""From here on, a float cannot hold every whole number."""
+SHORTENED_LEAST = 10**11
+"""From here on, spreadsheets write a number with an exponent, and drop its last digits."""
 _SPACES = "[ \u00a0\u202f'\u2019]"
 """What stands between the thousands of a number, commas and points aside."""
 _SPACED = re.compile(rf"([+-]?[0-9]{{1,3}})((?:{_SPACES}[0-9]{{3}})+)([.,][0-9]+)?")
 _WHOLE = re.compile(r"[+-]?[0-9]{1,4000}")
+_PADDED = re.compile(r"[+-]?[0-9]+(?:\.0*)?")
 _FRACTION = re.compile(r"[+-]?(?:[0-9]+\.?[0-9]*|\.[0-9]+)(?:[eE][+-]?[0-9]+)?")
 _GROUPED = re.compile(r"[+-]?[1-9][0-9]{0,2}(?:([.,])[0-9]{3})(?:\1[0-9]{3})*")
 _TRUTHS = {"true": True, "yes": True, "1": True, "false": False, "no": False, "0": False}
@@ -106,7 +112,7 @@ class Columns:
         if "string" in kinds or not kinds:
             return cell
         if kinds & {"integer", "number"}:
-            return self._number(cell, separator, "number" in kinds)
+            return self._number(cell, separator, kinds)
         if "boolean" in kinds:
             if cell.strip().lower() in _TRUTHS:
                 return _TRUTHS[cell.strip().lower()]
@@ -122,7 +128,7 @@ class Columns:
             return cell
         raise ValueError("the cell is empty, and the skill has no default for it")
 
-    def _number(self, cell: str, separator: str, fractions: bool) -> int | float:
+    def _number(self, cell: str, separator: str, kinds: set[str]) -> int | float:
         text = cell.strip().replace("\u2212", "-")
         if spaced := _SPACED.fullmatch(text):
             text = spaced[1] + re.sub(_SPACES, "", spaced[2]) + (spaced[3] or "")
@@ -134,11 +140,10 @@ class Columns:
         found = float(number[0])
         if found in (float("inf"), float("-inf")):
             raise ValueError(f"{cell!r} is too large to store as a number")
-        if fractions:
+        is_long_whole = abs(found) >= EXACT_LIMIT and _PADDED.fullmatch(number[0])
+        if "number" in kinds and not (is_long_whole and "integer" in kinds):
             return found
-        if not found.is_integer():
-            raise ValueError(f"{cell!r} is not a whole number")
-        return int(found)
+        return _whole_number(cell, number[0])
 
     def _with_point(self, cell: str, text: str, separator: str) -> str:
         """A number without marks between its thousands, and with a point before its fraction."""
@@ -194,6 +199,22 @@ class Columns:
         if "string" in found:
             forms.append(schema.get("format", ""))
         return found
+
+
+def _whole_number(cell: str, text: str) -> int:
+    """The exact value of a whole number that is written with a point or an exponent."""
+    try:
+        exact = Decimal(text)
+    except InvalidOperation:
+        raise ValueError(f"{cell!r} has an exponent that is out of range") from None
+    if exact != exact.to_integral_value():
+        raise ValueError(f"{cell!r} is not a whole number")
+    if abs(exact) >= SHORTENED_LEAST and int(exact.as_tuple().exponent) > 0:
+        raise ValueError(
+            f"{cell!r} may be a longer number that has lost its last digits: write all digits. In "
+            "a spreadsheet, format the column as text before you enter or import them"
+        )
+    return int(exact)
 
 
 _TYPES = {
@@ -284,13 +305,16 @@ def _header(cells: list[str], line: int, columns: Columns) -> list[str]:
         cells.pop()
     names: list[str] = []
     for place, cell in enumerate(cells, 1):
-        if not cell.strip():
+        # pandas and R write the index of the rows first, in columns without a name.
+        if not cell.strip() and any(names):
             raise BadRow(line, f"column {place} has no name; the header names the inputs")
-        name = columns.named(cell)
+        name = cell.strip() and columns.named(cell)
         if name and name in names:
             raise BadRow(line, f"there are two columns {name!r}")
         names.append(name)
-    others = [cell.strip() for cell, name in zip(cells, names, strict=True) if not name]
+    others = [
+        cell.strip() or f"{at + 1} (unnamed)" for at, cell in enumerate(cells) if not names[at]
+    ]
     try:
         columns.check([name for name in names if name], others)
     except ValueError as error:

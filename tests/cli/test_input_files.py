@@ -118,6 +118,10 @@ ROW = {"name": "Anna", "quantity": 3, "price": 99.5}
     ("table", "rows"),
     [
         ("name,quantity,price\nAnna,3,99.5\n", [ROW]),
+        (",name,quantity,price\n0,Anna,3,99.5\n", [ROW]),
+        ('"","","name","quantity","price"\n"1","a","Anna",3,99.5\n', [ROW]),
+        ("name,quantity,price\nAnna,1234567890123456789.0,99.5\nAnna,1e+05,99.5\n",
+         [ROW | {"quantity": 1234567890123456789}, ROW | {"quantity": 100_000}]),
         ("sep=;\nname;quantity;price\nAnna;3;99,5\n", [ROW]),
         ("name;quantity;price;;\r\nAnna;3;99,5;;\r\n;;;;\r\n", [ROW]),
         ('name, quantity, price\n"a, b", 3, 99.5\n', [ROW | {"name": "a, b"}]),
@@ -148,6 +152,9 @@ def test_cells_are_what_the_skill_takes(tmp_path, table, rows):
         ("name,quantity,price,gfit\nA,1,1,1\n", "is the column 'gfit' meant to be 'gift'"),
         ("name,quantity,price\n,1,1\n", "column name: the cell is empty, and the skill has no def"),
         ("name,Name,quantity,price\n", "line 1: there are two columns 'name'"),
+        ("name,quantity,price\nA,1.23457E+15,1\n", "line 2: .* has lost its last digits"),
+        ("name,quantity,price\nA,9007199254740993.5,1\n", "is not a whole number"),
+        ("name,quantity,price\nA,1e-99999999999999999999,1\n", "out of range"),
         ("name,,quantity,price\n", "line 1: column 2 has no name"),
         (
             "name,quantity,price\nA,b,1,1\n",
