@@ -16,6 +16,7 @@ from mesh.cli.output import (
     json_text,
     line_of,
     print_json,
+    print_line,
     print_table,
     say,
 )
@@ -159,7 +160,7 @@ def rm(
     if as_json:
         print_json(actor)
     else:
-        print(f"deleted {_name(actor)}")
+        print_line(f"deleted {_name(actor)}")
     say(
         "its turns still contain what they read and wrote: "
         f"`mesh tasks --actor {_name(actor)}` lists them, and `mesh erase` erases them"

@@ -15,6 +15,7 @@ from mesh.cli.output import (
     fail,
     json_text,
     print_json,
+    print_line,
     print_table,
     print_value,
     say,
@@ -163,7 +164,7 @@ def ls(
         if as_json:
             print_json(_line(entry))
         else:
-            print(f"{entry.key}  {entry.type}  {json_text(entry.value)}")
+            print_line(f"{entry.key}  {entry.type}  {json_text(entry.value)}")
 
 
 def export(
@@ -175,10 +176,11 @@ def export(
     as_json: JsonOption = False,
 ) -> None:
     """Print complete entries, including embeddings, as JSON Lines for `mesh board import`."""
+    from mesh.cli.board_files import exported
 
     def show(board: "Board") -> None:
         for entry in board.export(prefix):
-            print_json(_line(entry))
+            print_json(exported(entry))
 
     _asked(at, show)
 
@@ -196,17 +198,16 @@ def import_entries(
     """Import entries that `mesh board export` printed, from this mesh or another.
 
     Each line replaces the entry at its key. A line needs `key` and `value`, and may have `type`,
-    `expires`, `embedding` and `half_life`.
+    `ttl` or `expires`, `embedding` and `half_life`. All lines are checked before any is written.
     """
-    from mesh.cli.input_files import BadInput, InputFile
-    from mesh.cli.tables import Columns
+    from mesh.cli.board_files import checked_entries
+    from mesh.cli.input_files import BadInput
 
-    lines = InputFile(file, Columns(None))
     try:
-        lines.check()
-        written = _asked(at, lambda board: board.restore(map(_entry, lines.read())))
+        with checked_entries(file) as entries:
+            written = _asked(at, lambda board: board.restore(entries))
     except BadInput as error:
-        fail(str(error), USAGE)
+        fail(f"{error}\nnothing was written", USAGE)
     if as_json:
         print_json({"written": written})
     else:
@@ -261,10 +262,10 @@ def watch(
                     told |= {} if change.entry is None else _line(change.entry)
                     print_json(told | {"cursor": change.cursor, "reset": change.is_reset})
                 elif change.entry is None:
-                    print(f"{change.key}  deleted", flush=True)
+                    print_line(f"{change.key}  deleted")
                 else:
                     shown = json_text(change.entry.value)
-                    print(f"{change.key}  {change.entry.type}  {shown}", flush=True)
+                    print_line(f"{change.key}  {change.entry.type}  {shown}")
                 if number == count:
                     return
         except KeyboardInterrupt:
@@ -400,17 +401,6 @@ def _whole(key: str) -> str:
     from mesh.local.board_requests import full_prefix
 
     return full_prefix(key)
-
-
-def _entry(line: dict[str, Any]) -> "Entry":
-    import msgspec
-
-    from mesh.local.board_requests import Entry
-
-    try:
-        return msgspec.convert({"type": "register", **line}, Entry)
-    except msgspec.ValidationError as error:
-        raise ValueError(f"{json_text(line)[:80]} is not a valid entry: {error}") from None
 
 
 def _line(entry: "Entry") -> dict[str, Any]:
@@ -574,7 +564,7 @@ def _show_event(event: dict[str, Any], as_json: bool) -> None:
     hidden = ("event", "cursor", "time", "peer")
     rest = {name: value for name, value in event.items() if name not in hidden}
     text = json_bytes(rest).decode() if rest else ""
-    print(f"{event['cursor']}  {event['event']}  {text}".rstrip(), flush=True)
+    print_line(f"{event['cursor']}  {event['event']}  {text}".rstrip())
 
 
 def _fail_query(error: Any) -> NoReturn:

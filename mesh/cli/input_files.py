@@ -63,6 +63,7 @@ class InputFile:
     def __init__(self, path: Path, columns: Columns) -> None:
         """Takes where it is (``-`` is stdin), and what the skill takes."""
         self._path = path
+        self._name = "stdin" if str(path) == STDIN else str(path)
         self._columns = columns
         self.taken = self.line = 0
         self.fault = ""
@@ -85,6 +86,10 @@ class InputFile:
                 faults.append(f"line {self.line}: {fault}")
         return faults
 
+    def bad_line(self, why: str) -> BadInput:
+        """The error for the input that was read last."""
+        return BadInput(f"{self._name}, line {self.line}: {why}")
+
     def until_fault(self) -> Iterator[dict[str, Any]]:
         """The inputs before the first fault, which is then in `fault`."""
         try:
@@ -100,7 +105,7 @@ class InputFile:
         Raises:
             BadInput: at the first line that is none.
         """
-        name = "stdin" if str(self._path) == STDIN else str(self._path)
+        name = self._name
         try:
             with _opened(self._path) as text:
                 for line, value in self._values(_pieces(text)):

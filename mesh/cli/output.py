@@ -28,6 +28,7 @@ CONTROLS = (*range(0x20), *range(0x7F, 0xA0), *range(0x2028, 0x202F), *range(0x2
 """Characters that move a terminal's cursor, begin its commands, or turn the text round."""
 _IN_LINES = dict.fromkeys(CONTROLS, " ")
 _IN_TEXTS = {control: " " for control in CONTROLS if chr(control) not in "\n\t"}
+_IN_JSON = {control: f"\\u{control:04x}" for control in CONTROLS if control >= 0x7F}
 
 
 def plain(text: str) -> str:
@@ -41,13 +42,22 @@ def line_of(text: str) -> str:
 
 
 def json_text(value: Any, indent: int | None = None) -> str:
-    """A value as JSON; numbers that it has no word for are texts: "NaN", "Infinity"."""
+    """A value as JSON; numbers that it has no word for are texts: "NaN", "Infinity".
+
+    All control characters are escaped, so the text is safe on a terminal and means the same.
+    """
     try:
-        return json.dumps(value, indent=indent, ensure_ascii=False, default=str, allow_nan=False)
+        text = json.dumps(value, indent=indent, ensure_ascii=False, default=str, allow_nan=False)
     except ValueError:
         from mesh.local.json_values import json_ready
 
-        return json.dumps(json_ready(value), indent=indent, ensure_ascii=False, default=str)
+        text = json.dumps(json_ready(value), indent=indent, ensure_ascii=False, default=str)
+    return text if text.isascii() and "\x7f" not in text else text.translate(_IN_JSON)
+
+
+def print_line(text: str) -> None:
+    """A line with words of others, at once. On a terminal its control characters are spaces."""
+    print(line_of(text) if sys.stdout.isatty() else text, flush=True)
 
 
 def print_json(value: Any) -> None:
@@ -118,7 +128,7 @@ def print_table(rows: list[dict[str, Any]], columns: list[str]) -> None:
         max([len(column), *(len(line[index]) for line in cells)])
         for index, column in enumerate(columns)
     ]
-    heading = [column.upper() for column in columns]
+    heading = [line_of(column.upper()) for column in columns]
     for line in [heading, *cells]:
         print(
             "  ".join(cell.ljust(width) for cell, width in zip(line, widths, strict=True)).rstrip()

@@ -16,6 +16,7 @@ from mesh.cli.output import (
     fail,
     json_text,
     print_json,
+    print_line,
     print_value,
     say,
 )
@@ -163,7 +164,7 @@ def held(name: NameArgument, at: DirOption = None, as_json: JsonOption = False) 
     if as_json:
         print_json({"name": name, "held": _row(holding)})
     elif holding is not None:
-        print(_in_words(holding))
+        print_line(_in_words(holding))
     else:
         say(f"mesh: nobody holds {name}")
     if holding is None:
@@ -223,7 +224,7 @@ def _tell(done: "Transaction", as_json: bool) -> None:
         )
     else:
         for key, value in done.values.items():
-            print(f"{key}  {json_text(value)}")
+            print_line(f"{key}  {json_text(value)}")
         if not done:
             say(f"mesh: nothing was changed: {WHY_NOT.get(done.reason, done.reason)}")
     if not done:

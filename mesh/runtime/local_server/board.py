@@ -21,9 +21,12 @@ from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
 from protocols.blackboard.change_feed import POSITION_BYTES, Change, Prefix
 from protocols.blackboard.commands import Edit, WriteBoard
 from protocols.blackboard.crdts import Entry
+from protocols.blackboard.edits import make_ops
 from protocols.blackboard.events import BoardWritten, EntriesChanged
 from protocols.blackboard.keys import DEFAULT_SPACE, PHEROMONE, full_key
+from protocols.blackboard.replica import Replica
 from protocols.errors import Malformed, Refused
+from protocols.identity import PEER_ID_BYTES
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.wire import encode
 
@@ -287,6 +290,21 @@ def spellings(text: str) -> tuple[str, ...]:
     if text.isascii():
         return (text,)
     return tuple(dict.fromkeys(unicodedata.normalize(form, text) for form in ("NFC", "NFD")))
+
+
+def check_write(requests: list[list[dict[str, Any]]], wall_ms: int) -> None:
+    """Tries the edits of consecutive requests on an empty blackboard without policies.
+
+    Raises:
+        Refused: a peer would refuse them too.
+    """
+    replica, sequence = Replica(), 1
+    for request in requests:
+        wanted = msgspec.convert(request, list[_Wanted])
+        edits = tuple(_edit(each, each.key, wall_ms) for each in wanted)
+        for op, encoded in make_ops(replica, edits, bytes(PEER_ID_BYTES), 1, sequence, wall_ms):
+            replica.apply(op, encoded)
+            sequence += 1
 
 
 def _edit(wanted: _Wanted, key: str, wall_ms: int) -> Edit:
