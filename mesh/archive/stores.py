@@ -60,7 +60,7 @@ def store_at(target: str, content: str = "an archive") -> Store:
 
 
 class Folder:
-    """A folder on a file system that has hard links."""
+    """A folder on a file system that has hard links. Only its owner can read what it creates."""
 
     def __init__(self, path: Path) -> None:
         self._path = path.resolve()
@@ -75,10 +75,11 @@ class Folder:
         """See `Store`. The file is written where readers do not look, and then linked."""
         final, staged = self._path / name, self._path / STAGING / secrets.token_hex(16)
         with self._explained():
-            for folder in (staged.parent, final.parent):
-                folder.mkdir(parents=True, exist_ok=True)
+            for folder in (self._path, staged.parent, final.parent):
+                folder.mkdir(0o700, parents=True, exist_ok=True)
             self._remove_abandoned()
             try:
+                staged.touch(0o600)
                 shutil.copyfile(source, staged)
                 _sync(staged)
                 os.link(staged, final)
