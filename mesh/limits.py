@@ -67,6 +67,10 @@ class TooMuchWork(ValueError):
     """A check that may take too long for a peer, which has others to answer meanwhile."""
 
 
+UNDECODABLE = (msgspec.MsgspecError, RecursionError, UnicodeDecodeError)
+"""All that msgspec raises for damaged bytes. Two of the three are not its own errors."""
+
+
 class NotAValue(ValueError):
     """Bytes that are no value, or one that is beyond the limits; says which."""
 

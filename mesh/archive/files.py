@@ -16,6 +16,7 @@ from mesh.archive.errors import ArchiveError, StoreUnavailable
 from mesh.archive.positions import Position
 from mesh.archive.rows import RowFile
 from mesh.archive.stores import store_at
+from mesh.limits import UNDECODABLE
 from protocols.tasks.replication.feeds import FIRST, LATER
 
 FORMAT = 1
@@ -59,7 +60,7 @@ class Archive:
             )
         try:
             label = msgspec.json.decode(path.read_bytes(), type=_Label)
-        except (msgspec.MsgspecError, OSError) as error:
+        except (OSError, *UNDECODABLE) as error:
             raise self._unreadable(LABEL, error) from None
         if label.format != FORMAT:
             text = f"{self.target} has format {label.format}, and this release reads {FORMAT}"
@@ -94,7 +95,7 @@ class Archive:
             with connect(scratch) as database:
                 (found,) = database.execute(query, [METADATA_KEY.encode()]).fetchone() or (b"{}",)
             position = msgspec.json.decode(found, type=Position)
-        except (duckdb.Error, msgspec.MsgspecError) as error:
+        except (duckdb.Error, *UNDECODABLE) as error:
             raise self._unreadable(f"{file.parent.name}/{file.name}", error) from None
         if position.file != int(file.stem):
             raise self._unreadable(f"{file.parent.name}/{file.name}", "its position is missing")

@@ -15,10 +15,11 @@ from mesh.backup import format as layout
 from mesh.backup.format import BackupDamaged, BackupError, Manifest, ManifestFile, Part
 from mesh.core.records import sort_records
 from mesh.core.routing import RECORD_KINDS
+from protocols.identity import peer_of_text
 from protocols.machine import SECOND_NS
 from protocols.partitions.store import Row
 
-_UNREADABLE = (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, zlib.error)
+_UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError, zlib.error)
 
 
 def backup_store(target: str) -> Store:
@@ -133,6 +134,8 @@ class Backup:
             if layout.digest_of(bytes(file.manifest)) != file.sha256:
                 raise self.damaged(f"{name} has a wrong hash")
             manifest = msgspec.json.decode(file.manifest, type=Manifest)
+            for each in (manifest.mesh, *manifest.peers):
+                peer_of_text(each)
         except _UNREADABLE as error:
             raise self.damaged(f"{name} does not decode ({error})") from None
         if manifest.backup != self._id:

@@ -15,6 +15,7 @@ from typing import Any
 import msgspec
 
 from mesh.bootstrap.store import VALUE, NotYet, Stored
+from mesh.limits import UNDECODABLE
 from protocols.errors import ConfigurationError
 
 SERVICE_ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
@@ -91,7 +92,7 @@ class SecretStore:
                 connection.request(method, url, body and msgspec.json.encode(body), headers)
                 with connection.getresponse() as response:
                     answer = msgspec.json.decode(response.read(ANSWER_LIMIT), type=_Answer)
-        except (OSError, ValueError, http.client.HTTPException, msgspec.MsgspecError) as error:
+        except (OSError, ValueError, http.client.HTTPException, *UNDECODABLE) as error:
             raise NotYet(
                 f"the Kubernetes API gave no valid answer to {method} {url}: {error}"
             ) from None

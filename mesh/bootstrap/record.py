@@ -11,6 +11,7 @@ from typing import Annotated, Any, Generic, Literal, TypeVar
 import msgspec
 
 from mesh.bootstrap.store import NotYet, Store, Stored
+from mesh.limits import UNDECODABLE
 from mesh.local.discovery import SeedEntry
 from mesh.storage.folder import MeshFolder
 from protocols.credentials import SignedCredential, Succession
@@ -127,7 +128,7 @@ class Document(Generic[Value]):
             raise NotYet(f"{self.name!r} is missing from {store}: {self._if_missing}")
         try:
             return self._decoder.decode(stored.value)
-        except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+        except UNDECODABLE as error:
             raise ConfigurationError(
                 f"{self.name!r} in {store} cannot be read ({error}): {self._if_damaged}"
             ) from None

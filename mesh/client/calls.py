@@ -63,7 +63,7 @@ from mesh.local.resumed_streams import ResumingReader, StreamEvent
 from mesh.local.schedules import LISTED, SCHEDULE, schedule_changes, schedule_input, schedule_row
 from mesh.local.searching import MeshList, Moment, StepList, TaskPage, page_of, selection
 from mesh.local.streams import PARTS, Cursor, StreamReader
-from mesh.local.values import decode_value, encode_inputs
+from mesh.local.values import decode_answer, encode_inputs
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
@@ -1629,7 +1629,7 @@ class Calls(TopicCalls):
         if question.answer is None:  # the task has ended first
             carrier.note(partial(carrier.core.drop, question))
             return None
-        return decode_value(question.answer.value)
+        return decode_answer(question.answer.value)
 
 
 def _refuse_unnamed(args: tuple[Any, ...]) -> None:

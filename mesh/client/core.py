@@ -50,7 +50,7 @@ from mesh.local.messages import (
 )
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.options import Options, SkillLike, milliseconds, reader_of, remaining_ms
-from mesh.local.values import encode_inputs
+from mesh.local.values import decode_answer, encode_inputs
 
 CHUNK = 256
 """Tasks in one submission."""
@@ -792,7 +792,10 @@ class ClientCore:
                 if question is not None:
                     question.take(message)
                 elif message.request in self._followed:
-                    end = msgspec.msgpack.decode(message.value, type=SettledTask)
+                    try:
+                        end = decode_answer(message.value, SettledTask)
+                    except Refused as error:
+                        end = error
                     self._end(self._followed.pop(message.request), end)
             case _:
                 pass  # Welcome, Pong and what newer peers say: the connection lives

@@ -26,6 +26,7 @@ from mesh.core.commands import Announce, LinkClosed, LinkOpened, LinkUnanswered,
 from mesh.core.outward import Outward
 from mesh.core.records import StepRecord
 from mesh.core.routing import COMMANDS
+from mesh.limits import UNDECODABLE
 from protocols.errors import MeshError
 from protocols.partitions.store import Row
 from protocols.wire import encode
@@ -232,7 +233,7 @@ def read_blocks(data: memoryview) -> Iterator[Block]:
             block = _decode(payload)
             if isinstance(block, Compressed):
                 block = _decode_steps(lz4.block.decompress(block.data, block.size))
-        except (msgspec.MsgspecError, UnicodeDecodeError, lz4.block.LZ4BlockError) as error:
+        except (lz4.block.LZ4BlockError, *UNDECODABLE) as error:
             raise RecordingDamaged(f"{where} does not decode: {error}") from None
         if index == 0 and not isinstance(block, Opening):
             raise RecordingDamaged(f"{where} is not the header with which a recording must begin")

@@ -5,6 +5,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from mesh.local.options import typed
 from mesh.local.replication import unheard
 from mesh.local.searching import MeshList
@@ -37,7 +38,7 @@ def page_wanted(type: str, limit: int, after: str | None) -> dict[str, Any]:
     try:
         cursor = base64.urlsafe_b64decode(typed("after", after, str))
         address, without = msgspec.msgpack.decode(cursor, type=tuple[list[str], list[int]])
-    except (ValueError, msgspec.MsgspecError):
+    except (ValueError, *UNDECODABLE):
         text = f"{after[:80]!r} is not a cursor: pass the one that a page of actors gave"
         raise ValueError(text) from None
     return {**wanted, "after": address, "without": without}

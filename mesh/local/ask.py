@@ -10,6 +10,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from mesh.local.codec import ProtocolError, encode_arguments, for_local, pack
 from mesh.local.connecting import connected
 from mesh.local.errors import NOT_RUNNING, SILENT, PeerFull
@@ -60,7 +61,10 @@ def ask(address: Path, verb: str, arguments: Any = None, timeout_s: float = 2.0)
         raise QuestionRefused(reply.message)
     if not isinstance(reply, Answer):
         raise NoAnswer(f"{address} answered {type(reply).__name__}", refused=False)
-    return msgspec.msgpack.decode(reply.value)
+    try:
+        return msgspec.msgpack.decode(reply.value)
+    except UNDECODABLE as error:
+        raise NoAnswer(f"the answer of {address} does not decode: {error}", refused=False) from None
 
 
 def greet(address: Path, timeout_s: float = 1.0) -> Welcome:

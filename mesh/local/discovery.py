@@ -16,6 +16,7 @@ from pathlib import Path
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from mesh.local.errors import AFTER_REVOCATION, NoPeer
 
 MESH_FOLDER = ".mesh"
@@ -137,7 +138,7 @@ def read_mesh(folder: Path) -> MeshFile:
             f"there is no mesh in {folder} ({MESH_FILE} is missing): start one with "
             f"`mesh up --dir {shlex.quote(str(folder))}`, or name another folder"
         ) from None
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
+    except (OSError, *UNDECODABLE) as error:
         raise NoMesh(
             f"cannot read {path}: {error}; check its permissions, or restore it from a backup"
         ) from None

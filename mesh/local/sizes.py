@@ -10,6 +10,7 @@ _UNITS: dict[str, int] = {"": 1, "B": 1} | {
 _BY_LOWER: dict[str, int] = {unit.lower(): factor for unit, factor in _UNITS.items()}
 _PATTERN = re.compile(r"\s*([0-9]+(?:\.[0-9]+)?)\s*([A-Za-z]*)\s*")
 
+BYTES_LIMIT = 2**63
 WORKER_LEAST = 40_000_000
 """The least limit of a worker's memory, in bytes: one whose coroutines run holds 30 MB."""
 QUOTA_LEAST = 32_000_000
@@ -26,7 +27,9 @@ def bytes_of(amount: str | int) -> int:
     factor = _BY_LOWER.get(match[2].lower()) if match else None
     if match is None or factor is None:
         raise ValueError(f'{amount!r} is not an amount of memory: write "512MB", "2GiB" or bytes')
-    return round(float(match[1]) * factor)
+    if (size := float(match[1]) * factor) >= BYTES_LIMIT:
+        raise ValueError(f"{str(amount)[:40]!r} is too large: an amount must be below 2**63 bytes")
+    return round(size)
 
 
 def worker_limit(amount: str | int) -> int:

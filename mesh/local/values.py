@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import NotAValue, check_value
+from mesh.limits import UNDECODABLE, NotAValue, check_value
 from mesh.local.codec import encode_value
 from mesh.local.conversion import GIVEN
 from mesh.local.errors import Refused, TaskFailed
@@ -100,13 +100,30 @@ def decode_value(raw: msgspec.Raw) -> Any:
     return _decode(raw)
 
 
+def decode_answer(raw: msgspec.Raw, kind: Any = Any) -> Any:
+    """The value of a peer's answer.
+
+    Raises:
+        Refused: OutcomeUnknown: it does not decode.
+    """
+    try:
+        return msgspec.msgpack.decode(raw, type=kind)
+    except UNDECODABLE as error:
+        text = f"the peer's answer does not decode ({error}): try another peer, or `mesh doctor`"
+        raise Refused("OutcomeUnknown", text) from None
+
+
 def value_of_done(end: SettledTask, read: ReadValue | None) -> Any:
     """The value of a task that is done, as `read` makes it where there is one.
 
     Raises:
-        TaskFailed: InvalidOutput: `read` does not take it.
+        TaskFailed: InvalidOutput: it does not decode, or `read` does not take it.
     """
-    value = decode_value(end.value)
+    try:
+        value = decode_value(end.value)
+    except UNDECODABLE as error:
+        text = f"the result is not valid MessagePack ({error}): check the worker that returned it"
+        raise TaskFailed(end.task, end.state, "InvalidOutput", text, end.attempts) from None
     if read is None:
         return without_zones(value, Any) if holds_zones(end.value) else value
     try:

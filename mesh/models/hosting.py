@@ -27,6 +27,7 @@ from typing import BinaryIO
 import msgspec
 
 from mesh.agent.vault import PREFIX as SECRET_PREFIX
+from mesh.limits import UNDECODABLE
 from mesh.models.errors import NoModel
 from mesh.models.weights import Tell
 
@@ -69,7 +70,7 @@ class ServerFolder:
         """Returns the state that the most recent server wrote. That server may have died since."""
         try:
             return msgspec.json.decode((self.path / "state.json").read_bytes(), type=State)
-        except (FileNotFoundError, msgspec.DecodeError):
+        except (FileNotFoundError, *UNDECODABLE):
             return State()
 
     def write(self, state: State) -> None:

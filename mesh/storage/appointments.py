@@ -4,6 +4,7 @@ from pathlib import Path
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from mesh.storage.files import write_atomically
 from protocols.errors import ConfigurationError
 
@@ -40,7 +41,7 @@ def load_appointments(place: Path) -> list[Appointment]:
         return msgspec.json.decode(path.read_bytes(), type=list[Appointment])
     except FileNotFoundError:
         return []
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
+    except (OSError, *UNDECODABLE) as error:
         raise ConfigurationError(
             f"cannot read {path}: {error}; delete it, and appoint recent newcomers with `mesh "
             "electors add` and `mesh issuer add`"

@@ -13,6 +13,7 @@ from pathlib import Path
 import msgspec
 from cryptography.hazmat.primitives.asymmetric.x25519 import X25519PrivateKey
 
+from mesh.limits import UNDECODABLE
 from mesh.storage.files import make_private_folder, write_atomically
 from mesh.storage.folder import PEERS, MeshFolder
 from mesh.storage.founding import DEFAULT_FOUNDING, FoundingSettings, plan_founding
@@ -325,7 +326,7 @@ def issuer_credential(folder: MeshFolder) -> SignedCredential:
     """
     try:
         return msgspec.msgpack.decode(folder.issuer_credential.read_bytes(), type=SignedCredential)
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
+    except (OSError, *UNDECODABLE) as error:
         raise ConfigurationError(
             f"cannot read {folder.issuer_credential}: {error}; restore it from a backup"
         ) from None

@@ -9,6 +9,7 @@ import contextlib
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from mesh.local.discovery import PeerEntry
 from mesh.storage.files import refusing_unwritable, remove_durably, write_atomically
 from mesh.storage.folder import MeshFolder
@@ -75,7 +76,7 @@ def found_partitions(folder: MeshFolder) -> None:
 def _read_settings(folder: MeshFolder) -> FoundingSettings:
     try:
         return msgspec.json.decode(folder.founding.read_bytes(), type=FoundingSettings)
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
+    except (OSError, *UNDECODABLE) as error:
         raise ConfigurationError(
             f"cannot read {folder.founding}: {error}; no peer of this mesh has run yet, so delete "
             f"{folder.path} and create the mesh again"

@@ -9,6 +9,8 @@ import zlib
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
+
 CHECKSUM_BYTES = 4
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -34,5 +36,5 @@ def decode_row(number: int, row: object) -> list[bytes]:
         raise ValueError("its checksum is wrong")
     try:
         return _decode(body)
-    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+    except UNDECODABLE as error:
         raise ValueError(f"it does not decode: {error}") from None

@@ -13,6 +13,7 @@ from collections.abc import Container
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from mesh.storage.files import remove_durably, write_atomically
 from mesh.storage.folder import PEERS, MeshFolder, PeerFolder
 from mesh.storage.keys import load_peer_keys
@@ -70,7 +71,7 @@ def retire_superseded(place: PeerFolder, mesh: bytes, peer: bytes) -> None:
         recovery = msgspec.json.decode(place.missed_recovery.read_bytes(), type=Recovery)
     except FileNotFoundError:
         return
-    except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
+    except (OSError, *UNDECODABLE) as error:
         raise ConfigurationError(
             f"cannot read {place.missed_recovery}: {error}; run `mesh recover` to write it again"
         ) from None

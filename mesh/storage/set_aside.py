@@ -11,6 +11,7 @@ from pathlib import Path
 import msgspec
 
 from mesh.core.records import SetAside
+from mesh.limits import UNDECODABLE
 from mesh.storage.files import make_private_folder, write_atomically
 
 NAME_BYTES = 8
@@ -46,6 +47,6 @@ def kept_aside(folder: Path) -> dict[Path, Kept]:
     for path in sorted(folder.glob("*.json")):
         try:
             found[path] = msgspec.json.decode(path.read_bytes(), type=Kept)
-        except (OSError, msgspec.MsgspecError):
+        except (OSError, *UNDECODABLE):
             continue  # somebody's own file
     return dict(sorted(found.items(), key=lambda each: each[1].at))

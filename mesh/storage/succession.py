@@ -10,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from mesh.storage.files import refusing_unwritable, write_atomically
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import load_key, load_or_create
@@ -33,7 +34,7 @@ def load_successions(folder: MeshFolder) -> tuple[Succession, ...]:
         return _decoder.decode(folder.roots.read_bytes())
     except FileNotFoundError:
         return ()
-    except (OSError, msgspec.MsgspecError) as error:
+    except (OSError, *UNDECODABLE) as error:
         raise ConfigurationError(
             f"cannot read {folder.roots}: {error}; restore it from a backup"
         ) from None

@@ -5,6 +5,7 @@ from pathlib import Path
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from mesh.storage.event_reader import Cursor, EventReader
 from mesh.storage.folder import ACTIVITY_FILE
 from mesh.telemetry.reading import sources
@@ -85,5 +86,5 @@ class Activity:
                 for line in batch.lines:
                     try:
                         yield _decoder.decode(line)
-                    except (msgspec.MsgspecError, UnicodeDecodeError):
+                    except UNDECODABLE:
                         continue  # A full disk has torn it.

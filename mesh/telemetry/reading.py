@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from mesh.local.discovery import NoMesh, read_mesh
 from mesh.telemetry.files import Follower, lines_of
 
@@ -67,7 +68,7 @@ def event_of(line: bytes) -> Event | None:
     """Parses a line of an event file. Returns None if it is invalid, as after a full disk."""
     try:
         event = _decoder.decode(line)
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except UNDECODABLE:
         return None
     if not isinstance(event.get("time"), int | float) or not isinstance(event.get("event"), str):
         return None

@@ -14,6 +14,7 @@ from typing import Annotated, Any
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from protocols.blackboard.keys import TYPES
 from protocols.blackboard.pheromones import HALF_LIFE_LIMIT_MS
 from protocols.blackboard.replica import POLICIES_PREFIX, Replica, Shown
@@ -235,7 +236,7 @@ class Policies:
     def _parse(self, prefix: str, value: bytes) -> Rule:
         try:
             policy = msgspec.msgpack.decode(value, type=Policy)
-        except (msgspec.MsgspecError, RecursionError) as error:
+        except UNDECODABLE as error:
             raise ValueError(str(error)) from None
         if policy.type and policy.type not in TYPES:
             raise ValueError(f"no type {policy.type!r}; there are: {', '.join(TYPES)}")

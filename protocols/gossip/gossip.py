@@ -42,6 +42,7 @@ from collections.abc import Iterable, Iterator
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from protocols.credentials import may_hold_replicas
 from protocols.effects import Effect
 from protocols.errors import StorageCorrupt
@@ -583,7 +584,7 @@ class Gossip:
 def _stored(envelope: Signed) -> MemberRecord:
     try:
         return _record_decoder.decode(envelope.body)
-    except (msgspec.MsgspecError, UnicodeDecodeError) as error:
+    except UNDECODABLE as error:
         raise StorageCorrupt(f"a stored member record does not decode: {error}") from None
 
 

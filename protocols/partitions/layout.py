@@ -9,6 +9,7 @@ from typing import Annotated, TypeVar
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from protocols.errors import StorageCorrupt
 from protocols.partitions.parameters import PARTITIONS_LIMIT
 from protocols.partitions.routes import Generation
@@ -128,7 +129,7 @@ def decode_stored(data: bytes, kind: type[T]) -> T:
     """
     try:
         return msgspec.msgpack.decode(data, type=kind)
-    except msgspec.MsgspecError as error:
+    except UNDECODABLE as error:
         raise StorageCorrupt(
             f"the store of the partitions holds an unreadable {kind.__name__}: {error}"
         ) from None

@@ -9,6 +9,7 @@ from collections import deque
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from protocols.machine import MILLISECOND_NS, NEVER, Instant
 from protocols.partitions.layout import ChecksumRequest, Founding, entry_decoder
 from protocols.partitions.leadership import Leadership
@@ -268,7 +269,7 @@ class RunningReplica:
             if entry.data:
                 try:
                     content = entry_decoder.decode(entry.data)
-                except msgspec.MsgspecError as error:
+                except UNDECODABLE as error:
                     self.failure = f"its leader committed an entry that it cannot read: {error}"
                     self.due = now
                     break

@@ -10,6 +10,7 @@ from collections.abc import Set as AbstractSet
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from protocols.errors import StorageCorrupt
 from protocols.partitions.inspection import Inspection
 from protocols.partitions.layout import (
@@ -143,7 +144,7 @@ class StoredReplica:
             commits = (each for each in contents if isinstance(each, RowChanges))
             try:
                 self._unapplied_keys = {change.key for each in commits for change in each.changes}
-            except msgspec.MsgspecError:
+            except UNDECODABLE:
                 return None
         return not self._unapplied_keys.isdisjoint(keys)
 

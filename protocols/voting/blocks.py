@@ -20,6 +20,7 @@ from typing import Annotated
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from protocols.credentials import CHAIN_LIMIT, CredentialRefused, decode_chain
 from protocols.errors import Malformed
 from protocols.identity import Keyring
@@ -135,7 +136,7 @@ def are_readable(actions: bytes) -> bool:
     """Whether encoded actions are within their limits: nobody reads an order with others."""
     try:
         _actions_decoder.decode(actions)
-    except msgspec.MsgspecError:
+    except UNDECODABLE:
         return False
     return True
 

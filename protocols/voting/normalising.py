@@ -46,8 +46,7 @@ import unicodedata
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
 
-import msgspec
-
+from mesh.limits import UNDECODABLE
 from protocols.voting.rules import MICRO, MICRO_BYTES, micro_choice, number_choice, number_of
 from protocols.wire import encode
 
@@ -168,7 +167,7 @@ def is_number(choice: bytes, folding: str) -> bool:
         return len(choice) == MICRO_BYTES
     try:
         return number(number_of(choice)) == choice != b""
-    except (msgspec.MsgspecError, NoAnswer):
+    except (NoAnswer, *UNDECODABLE):
         return False
 
 

@@ -3,6 +3,7 @@
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from mesh.archive.stores import Folder
 from mesh.backup import format as layout
@@ -19,14 +20,15 @@ from protocols.partitions.store import Row
 from protocols.voting.ledger import Ledger
 
 MESH, HOUR_NS = b"m" * 32, 3600 * 10**9
+PEER = text_id(b"p" * 32)
 ROWS = [Row(b"%02d" % number, b"value") for number in range(20)]
 BLOB = ShelvedBlob(name_of(4, hashes_of(b"blob")), 4, hashes_of(b"blob"))
 SECTIONS = {
     "partition/0": ROWS,
     "ledger": [Row(b"", Ledger().state())],
-    "tasks/p": [],
-    "board/p": [],
-    "blobs/p": [Row(b"", encode_entries([("blobs", BLOB)]))],
+    f"tasks/{PEER}": [],
+    f"board/{PEER}": [],
+    f"blobs/{PEER}": [Row(b"", encode_entries([("blobs", BLOB)]))],
     "contents": [Row(BLOB.blob, b"blob")],
 }
 
@@ -38,7 +40,7 @@ def begun(path: Path, hour=0, mesh=MESH, absent=(), sections=SECTIONS):
         writer.add(name, rows)
     return writer, Manifest(
         backup=backup_id(mesh, at), mesh=text_id(mesh), release="1", mesh_version=7,
-        started_wall_ns=at, ended_wall_ns=at, replicas=3, generations=[1], peers={"p": "anna"},
+        started_wall_ns=at, ended_wall_ns=at, replicas=3, generations=[1], peers={PEER: "anna"},
         absent=list(absent), sections=writer.sections,
     )  # fmt: skip
 
@@ -80,7 +82,7 @@ def test_every_changed_truncated_or_missing_file_is_noticed(tmp_path: Path) -> N
         ("partition/0", ROWS[::-1], "out of order"),
         ("ledger", [], "strong keys"),
         ("ledger", ROWS, "strong keys"),
-        ("tasks/p", ROWS, "does not decode"),
+        (f"tasks/{PEER}", ROWS, "does not decode"),
         ("contents", [Row(BLOB.blob, b"blot")], "wrong content"),
     ],
 )
@@ -149,3 +151,16 @@ def test_only_a_recent_backup_that_lacks_nothing_is_good_enough(tmp_path, monkey
     written(tmp_path, 100)
     with pytest.raises(BackupError, match="from the future"):
         open_recent(target, 7201)
+
+
+@pytest.mark.parametrize("change", [{"mesh": "é"}, {"mesh": "aa"}, {"peers": {"1": "anna"}}])
+def test_a_manifest_with_an_invalid_id_is_damaged(tmp_path, change) -> None:
+    writer, manifest = begun(tmp_path)
+    writer.finish(replace(manifest, **change))
+    with pytest.raises(BackupError, match="is damaged"):
+        open_backup(str(tmp_path), manifest.backup)
+
+
+def test_only_its_owner_can_read_what_a_folder_store_creates(tmp_path) -> None:
+    written(tmp_path / "new")
+    assert {path.stat().st_mode & 0o777 for path in tmp_path.rglob("*")} == {0o600, 0o700}

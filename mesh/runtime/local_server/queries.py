@@ -18,6 +18,7 @@ import msgspec
 import trio
 
 from mesh.core.peer import PeerCore
+from mesh.limits import UNDECODABLE
 from mesh.local.embedding import packed
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.event_kinds import check_kind
@@ -485,7 +486,7 @@ def _fitting(line: bytes, asked: EventsAsked) -> dict[str, Any] | None:
         return None
     try:
         event = msgspec.json.decode(line, type=dict[str, Any])
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except UNDECODABLE:
         return None
     kind = str(event.get("event", ""))
     fits = not asked.kinds or any(

@@ -11,6 +11,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from mesh.local.json_values import json_bytes
 from protocols.blackboard.crdts import Entry
 from protocols.blackboard.keys import PHEROMONE
@@ -131,7 +132,7 @@ def take_events(connection: sqlite3.Connection, lines: Iterable[bytes], own: str
             event = _decoder.decode(line)
             rows.append((event["time"], event["event"], event.get("peer"), _kept(line)))
             _take_event(connection, event, own)
-        except (msgspec.MsgspecError, UnicodeDecodeError, KeyError, TypeError, ValueError):
+        except (KeyError, TypeError, ValueError, *UNDECODABLE):
             continue
     connection.executemany("insert into _events values (null, ?, ?, ?, ?)", rows)
     for table in BOUNDED:

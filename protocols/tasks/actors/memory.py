@@ -12,6 +12,7 @@ from collections.abc import Iterable
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from protocols.errors import Refused
 from protocols.tasks.messages import NIL, MemoryOperation
 from protocols.tasks.replication.actor_rows import Actor, ActorRows, memory_prefix
@@ -261,7 +262,7 @@ def _check_name(name: str, may_be_empty: bool) -> None:
 def _name_in(values: tuple[msgspec.Raw, ...]) -> str:
     try:
         name = msgspec.msgpack.decode(values[0], type=str) if values else ""
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except UNDECODABLE:
         raise Refused(INVALID, "the name to continue after must be a text") from None
     _check_name(name, may_be_empty=True)
     return name

@@ -10,6 +10,7 @@ from operator import eq
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.lifecycle.outcomes import Outcomes
@@ -144,7 +145,7 @@ class WorkflowOutcomes:
             return
         try:
             parts = _parts.decode(report.parts)
-        except msgspec.MsgspecError:
+        except UNDECODABLE:
             return
         if sum(map(len, (*steps.parts[: report.first_part], *parts))) > INPUT_LIMIT:
             return

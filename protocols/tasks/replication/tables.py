@@ -24,6 +24,7 @@ from collections.abc import Iterable, Iterator, Mapping
 import msgspec
 from msgspec.structs import replace
 
+from mesh.limits import UNDECODABLE
 from protocols.signals import RowChanges
 from protocols.tasks.messages import NIL
 from protocols.tasks.records import KeptStep, KeptTask
@@ -98,7 +99,7 @@ step_decoder = msgspec.msgpack.Decoder(tuple[int, KeptStep])
 _values = msgspec.msgpack.Decoder(tuple[msgspec.Raw, tuple[msgspec.Raw, ...]])
 forward_decoder = msgspec.msgpack.Decoder(Forward)
 staged_decoder = msgspec.msgpack.Decoder(Staged)
-UNREADABLE = (msgspec.MsgspecError, RecursionError, UnicodeDecodeError)
+UNREADABLE = UNDECODABLE
 """What decoding a row may raise."""
 
 

@@ -10,6 +10,7 @@ from typing import Annotated
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from protocols.tasks.messages import NIL, Question
 from protocols.tasks.skills import KnownSkill, SkillSpec
 from protocols.wire import NameField, TextField, encode
@@ -52,7 +53,7 @@ class CheckPut:
         """Return what is wrong with the input, or None if it is valid."""
         try:
             question_of(msgspec.Raw(encode(value)))
-        except msgspec.MsgspecError as error:
+        except UNDECODABLE as error:
             return str(error)
         return None
 

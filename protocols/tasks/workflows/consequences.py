@@ -7,6 +7,7 @@ happens before any new work starts.
 
 import msgspec
 
+from mesh.limits import UNDECODABLE
 from protocols.machine import Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.outcomes import LATE, OVER, PUT, REDRIVEN, UNDO_DUE, Change, Outcomes
@@ -118,7 +119,7 @@ class Consequences:
             return  # it was stopped at once
         try:
             question = question_of(task.input)
-        except msgspec.MsgspecError as error:  # another peer accepted it as a question
+        except UNDECODABLE as error:  # another peer accepted it as a question
             self._outcomes.end(task, FAILED, "InvalidInput", str(error), now, None)
             return
         label = question.text.partition("\n")[0][:NAME_LIMIT]

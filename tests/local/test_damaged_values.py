@@ -1,0 +1,27 @@
+"""Damaged bytes and absurd amounts give the mesh's own errors."""
+
+import msgspec
+import pytest
+
+from mesh.local.errors import Refused, TaskFailed
+from mesh.local.messages import SettledTask
+from mesh.local.sizes import bytes_of
+from mesh.local.values import decode_answer, value_of_done
+from protocols.errors import StorageCorrupt
+from protocols.partitions.layout import decode_stored
+
+
+@pytest.mark.parametrize("data", [b"\x91\xa1\xff", b"\x91" * 500_000, b"\x92"], ids=len)
+def test_bytes_that_do_not_decode(data):
+    with pytest.raises(StorageCorrupt):
+        decode_stored(data, list)
+    with pytest.raises(Refused, match="does not decode"):
+        decode_answer(msgspec.Raw(data))
+    with pytest.raises(TaskFailed, match="not valid MessagePack"):
+        value_of_done(SettledTask("task", "done", msgspec.Raw(data)), None)
+
+
+@pytest.mark.parametrize("amount", ["9" * 400, "99999999TiB", 2**63], ids=range(3))
+def test_an_amount_that_no_format_can_store(amount):
+    with pytest.raises(ValueError, match="too large"):
+        bytes_of(amount)
