@@ -84,6 +84,12 @@ def rejected(end: JobEnd, found: str) -> JobEnd:
     )
 
 
+def check_step(place: str, label: str, body: msgspec.Raw = NIL) -> None:
+    """Checks a new step before it starts, so that a replay, which sends nothing, is refused too."""
+    if redactor.has_secrets:
+        checked(Keep(request=0, task="", attempt=0, place=place, kind="", label=label, body=body))
+
+
 def refuse_secrets(what: str, *values: Any) -> None:
     """Raises what `checked` would raise later for a message with these plain or encoded values."""
     if redactor.has_secrets and (found := redactor.secret_in(_encode(values))):

@@ -18,6 +18,7 @@ import msgspec
 
 from mesh.agent.causes import Causes
 from mesh.agent.deferred_steps import DeferredSteps
+from mesh.agent.egress import check_step
 from mesh.agent.event_loop import time_until
 from mesh.agent.history import History, Request
 from mesh.agent.loop_timeouts import LoopTimeouts, canceller
@@ -407,6 +408,8 @@ class Journal:
         """What `make` came to at a place, now or in an earlier attempt."""
         place = request.place
         step = self.claim(request)
+        if step is None:
+            check_step(place, request.label)
 
         async def work(wait: Wait) -> None:
             while place in self._making:  # An equal step under the same key is running.
@@ -446,6 +449,8 @@ class Journal:
     ) -> KeptStep:
         """How a sleep, a question or a message ended, which takes so many seconds at most."""
         step = self.claim(request)
+        if step is None:
+            check_step(request.place, request.label, body)
         is_limited = patience == "long" and self._has_deadline() and LANE.get() is None
         if step is None and is_limited and seconds >= time_until(self.host.deadline()):
             self.refuse(

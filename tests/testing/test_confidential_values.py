@@ -140,6 +140,30 @@ def test_a_request_with_a_secret_is_refused_in_every_replay(client, way):
     assert SECRET not in repr([client.steps(run.id), client.why(run.id)])
 
 
+def test_undo_steps_after_a_refused_question_are_found(monkeypatch):
+    monkeypatch.setenv("MESH_SECRET_CONFIDENTIAL", SECRET)
+    own, undone = Agent("undoing"), []
+
+    def undo() -> None:
+        undone.append(True)
+
+    @own.workflow(strict=True)
+    async def book(ctx: Context) -> None:
+        with pytest.raises(Refused):
+            await ctx.ask("Which?", options=[ctx.secret("confidential")])
+        await ctx.now()
+        ctx.compensate(undo)
+        await ctx.ask("Well?")
+
+    with LocalMesh(agents=[own], peers=1) as mesh:
+        run = mesh.client.submit("book")
+        with pytest.raises(TimeoutError):
+            run.result(300)
+        run.cancel()
+        run.outcome(300)
+    assert undone == [True]
+
+
 def test_the_end_of_an_attempt_carries_no_secret(client):
     assert client.submit("leak", way="state").outcome(60).error.kind == "SecretInResult"
     turn = client.submit(file, name="a")
