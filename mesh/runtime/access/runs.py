@@ -137,6 +137,7 @@ async def steps(request: Request) -> Any:
 async def results(request: Request) -> Any:
     """Answer ``outcome`` and ``parts``, which both wait through a failover."""
     waits, begun = request.access.waits, request.access.waits.time()
+    known = KnownTask("")
     while True:
         try:
             known = await _named_task(request)
