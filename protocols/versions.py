@@ -18,6 +18,7 @@ INTRODUCED: dict[str, int] = {
     "blobs.drop-copy": 8,
     "tasks.redrive:nonce": 8,
     "protocols.tasks.bounds.Account:redrive_nonce": 8,
+    "step context changes": 9,
     "protocols.tasks.options.Envelope:mesh_version": 9,
     "protocols.tasks.messages.WorkflowProgress:mesh_version": 9,
     "protocols.tasks.messages.RunSummary:mesh_version": 9,

@@ -97,6 +97,7 @@ class Journal:
         is_halted: the worker has read that the attempt has to stop or to wind down, so no new work
             starts. The thread that reads sets this, because a loop that was blocked lets the
             handler go on before it looks at what has arrived.
+        context_watch: what the integrations record the changes of their runs' contexts with.
         on_stuck: called when a handler that only replays has nothing left to go on with.
         on_ends: called when more of the history has been read.
     """
@@ -139,6 +140,7 @@ class Journal:
         self.has_sensitive_values = False
         self.has_lost_key = False
         self.overtaken = 0
+        self.context_watch: object = None
         self.is_halted = False
         self._timeouts = LoopTimeouts(self._limit_began)
         self._outer_deadline = math.inf

@@ -838,6 +838,11 @@ def journal_of(context: Steps | None) -> Journal | None:
     return None if context is None or STEP.get() else context._journal  # noqa: SLF001
 
 
+def handler_module_of(context: Steps | None) -> str:
+    """For integrations: the name of the module that defines the workflow's handler."""
+    return str(getattr(context and context._handler, "__module__", ""))  # noqa: SLF001
+
+
 def forget_undo_steps(context: Steps) -> None:
     """For integrations that own a whole workflow: drops the undo steps registered so far."""
     run = context._run  # noqa: SLF001

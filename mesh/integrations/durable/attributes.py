@@ -14,6 +14,7 @@ import sys
 import uuid
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from functools import lru_cache
 from types import MemberDescriptorType
 from typing import Any
 
@@ -63,7 +64,7 @@ def write_error(error: Exception, depth: int = DEPTH_LIMIT) -> Any:
     budget = iter(range(VALUES_LIMIT))
 
     def write(value: Any, depth: int) -> Any:
-        if (tagged := _scalar(value)) is not None:
+        if (tagged := write_scalar(value)) is not None:
             return tagged
         if depth and next(budget, None) is not None:
             with suppress(Exception):  # the object's own code may raise anything
@@ -82,7 +83,7 @@ def read_error(record: Any) -> Exception:
     """
     if record[0] not in ("error", "invalid"):
         raise ValueError("the recorded value does not describe an exception")
-    error: Exception = _built(record)
+    error: Exception = read_value(record)
     return error
 
 
@@ -105,7 +106,8 @@ def error_class(lineage: list[str]) -> type[Exception]:
     return kind
 
 
-def _scalar(value: Any) -> list[Any] | None:
+def write_scalar(value: Any) -> list[Any] | None:
+    """Returns a value that has no parts as plain data, or None for any other value."""
     kind = type(value)
     if value is None or kind in (bool, float) or (kind is int and abs(value) < 2**63):
         return ["plain", value]
@@ -130,14 +132,14 @@ def _compound(value: Any, write: Callable[[Any], Any]) -> list[Any] | None:
         return ["invalid", value.title, [_each(fault, write) for fault in faults]]
     if isinstance(value, Exception):
         arguments = [write(each) for each in value.args]
-        attributes = _each(dict(_attributes(value)), write)
+        attributes = _each(dict(attributes_of(value)), write)
         return ["error", lineage_of(kind), arguments, attributes, write(value.__cause__)]
     if kind.__module__ in _HTTP_PACKAGES:
         return _http(value)
     name = [kind.__module__, kind.__qualname__]
     if isinstance(value, enum.Enum):
         return ["enum", *name, value.name]
-    return ["object", *name, _each(dict(_attributes(value)), write)] if _is_data(kind) else None
+    return ["object", *name, _each(dict(attributes_of(value)), write)] if _is_data(kind) else None
 
 
 def _each(named: dict[str, Any], write: Callable[[Any], Any]) -> dict[str, Any]:
@@ -163,12 +165,13 @@ def _http(value: Any) -> list[Any] | None:
 
 def _read(record: Any) -> Any:
     try:
-        return _built(record)
+        return read_value(record)
     except (LookupError, StopIteration):  # its class is not loaded
         return NotRecorded(f"<{record[0]} {record[1:3]}>"[:REPR_LIMIT])
 
 
-def _built(record: Any) -> Any:
+def read_value(record: Any) -> Any:
+    """Rebuilds a scalar or any other part of an exception."""
     match record:
         case ["plain", value]:
             return value
@@ -191,9 +194,11 @@ def _built(record: Any) -> Any:
         case ["response", package, status, headers, text, request] if package in _HTTP_PACKAGES:
             make = sys.modules[package].Response
             return make(status, headers=headers, content=text.encode(), request=_read(request))
-        case ["enum", module, name, member] if issubclass(kind := _class(module, name), enum.Enum):
+        case ["enum", module, name, member] if issubclass(
+            kind := loaded_class(module, name), enum.Enum
+        ):
             return kind[member]
-        case ["object", module, name, attributes] if _is_data(kind := _class(module, name)):
+        case ["object", module, name, attributes] if _is_data(kind := loaded_class(module, name)):
             return _filled(object.__new__(kind), attributes)
         case ["other", str(text)]:
             return NotRecorded(text)
@@ -218,7 +223,8 @@ def _fault(record: dict[str, Any]) -> Any:
     return fault
 
 
-def _slots(kind: type) -> dict[str, Any]:
+@lru_cache(maxsize=1024)
+def slots_of(kind: type) -> dict[str, Any]:
     """The attributes that are stored outside ``__dict__``, such as `OSError.errno`."""
     return {
         name: slot
@@ -229,11 +235,12 @@ def _slots(kind: type) -> dict[str, Any]:
     }
 
 
-def _attributes(value: Any) -> Iterator[tuple[str, Any]]:
-    for name, each in getattr(value, "__dict__", {}).items():
+def attributes_of(value: Any) -> Iterator[tuple[str, Any]]:
+    """Yields the stored attributes of an object, without running its properties."""
+    for name, each in getattr(value, "__dict__", {}).copy().items():
         if not name.startswith("__"):
             yield name, each
-    for name, slot in _slots(type(value)).items():
+    for name, slot in slots_of(type(value)).items():
         with suppress(AttributeError):
             each = slot.__get__(value)
             # An unset slot of a built-in error reads as None, but prints differently once set.
@@ -242,7 +249,7 @@ def _attributes(value: Any) -> Iterator[tuple[str, Any]]:
 
 
 def _filled(value: Any, attributes: dict[str, Any]) -> Any:
-    slots = _slots(type(value))
+    slots = slots_of(type(value))
     for name, each in attributes.items():
         if name in slots:
             slots[name].__set__(value, _read(each))
@@ -251,7 +258,8 @@ def _filled(value: Any, attributes: dict[str, Any]) -> Any:
     return value
 
 
-def _class(module: str, qualified_name: str) -> Any:
+def loaded_class(module: str, qualified_name: str) -> Any:
+    """Finds a class without importing anything, or raises `KeyError`."""
     found: Any = sys.modules[module]
     for name in qualified_name.split("."):
         found = vars(found)[name]

@@ -7,7 +7,7 @@ Each failure has a lane with up to three steps: the blamed answers, the error, a
 run was tried again. A redrive removes the error, so the run is then tried again in any case.
 """
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from typing import Any
 
@@ -19,6 +19,7 @@ from mesh.agent.redaction import redactor
 from mesh.agent.wording import name_of, shortened, text_of
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import ANSWERS, Answers, current_answers
+from mesh.integrations.durable.contexts.watching import current_watch
 from mesh.integrations.durable.failures import PLACE, causes_of, error_of, marked, noted_error
 from mesh.local.errors import MeshError
 from mesh.local.messages import KeptStep
@@ -46,18 +47,21 @@ class _Failure:
 
 
 @asynccontextmanager
-async def durable_run(name: str, prompt: str, *, runs_nodes: bool = False) -> AsyncIterator[Branch]:
+async def durable_run(
+    name: str, prompt: str, contexts: Mapping[str, Any] | None = None, *, runs_nodes: bool = False
+) -> AsyncIterator[Branch]:
     """Gives a framework's run its own sequence of steps (a lane), and records how the run fails.
 
     Args:
         name: The name of the agent or graph.
         prompt: Text that distinguishes runs which are started inside another run.
+        contexts: The objects that the run's tools may change, by the names that they know them by.
         runs_nodes: Whether the run can fail in code that is not a step, so that replaying its steps
             need not lead to the same error.
     """
     _, journal = units.workflow()
     outer, is_nested = journal.branch, units.in_run()
-    with units.run(name, prompt) as lane:
+    with units.run(name, prompt) as lane, current_watch().run(lane.place, contexts or {}):
         if is_nested:
             current_answers().settle(outer)
             yield lane

@@ -29,6 +29,7 @@ from mesh.agent.steps import journal_of
 from mesh.agent.streaming_steps import StepParts
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.clients import retry_after
+from mesh.integrations.durable.contexts.watching import current_watch
 from mesh.integrations.durable.failures import error_of, is_transient, marked, noted_error
 from mesh.local.codec import encode_value
 from mesh.local.messages import KeptStep
@@ -202,6 +203,7 @@ async def _requested(
     own = next_lane(f"{label}/{identity}")
     if details and _recorded(own, label) is None:
         own = next_lane(f"{label}/{identity}/{details}")
+    current_watch().settle_hooks(branch.place, f"{own.place}0")
     step, raised = answers.received.get(own.place), None
     if step is None:
         step, raised = await _ended(own, label, body, keeps_errors=True, amend=amend)
@@ -219,14 +221,16 @@ async def _ended(
 ) -> tuple[KeptStep, Exception | None]:
     """The step that ends a unit, and the error if `body` raised one just now."""
     _, journal = workflow()
+    place, watch = f"{own.place}0", current_watch()
     with journal.in_lane(lambda: own):
         if step := _recorded(own, label):
             await journal.answered(step.place)
+            watch.skip(place.__eq__)
             return step, None
         await journal.until_new_work()
         raised: Exception | None = None
         try:
-            with _running(own):
+            with _running(own), watch.unit(place, label):
                 noted = noted_plain(await body())
         except Exception as error:
             if not keeps_errors or isinstance(error, Cancelled | WorkflowChanged):
@@ -234,7 +238,7 @@ async def _ended(
             raised, noted = error, noted_error(error)
         if amend is not None:
             noted = amend(noted)
-        return await journal.keep(f"{own.place}0", NOTE, label[-LABEL_LIMIT:], noted.body()), raised
+        return await journal.keep(place, NOTE, label[-LABEL_LIMIT:], noted.body()), raised
 
 
 @contextmanager

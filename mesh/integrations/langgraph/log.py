@@ -20,11 +20,12 @@ from langgraph.types import Interrupt
 
 from mesh.agent import Refused
 from mesh.integrations.durable import units
+from mesh.integrations.durable.contexts.watching import current_watch
 from mesh.integrations.durable.failures import noted_error
 from mesh.integrations.langgraph.chunks import Chunks, owners_of_checkpoint
 from mesh.integrations.langgraph.left_over import LeftOver
 from mesh.integrations.langgraph.nodes import Started, id_of_node
-from mesh.integrations.langgraph.patches import CONTROL_WRITES
+from mesh.integrations.langgraph.patches import CONTROL_WRITES, ERROR_SOURCE_NODE
 from mesh.integrations.langgraph.records import RecordSteps, StrictSerializer
 from mesh.integrations.langgraph.run_threads import RunThreads
 from mesh.integrations.langgraph.stateful import StatefulCalls
@@ -63,6 +64,7 @@ class Log:
         optional: the calls and subgraphs whose caller has failed since. Any of them may have
             been made because of that failure.
         left_over: the calls and subgraphs on record that their nodes have to ask for again.
+        watch: what records the changes that nodes and tools make to the run's context.
         before_reading: what to do before a namespace is next read, by it and by the `CALL`.
         errors: what nodes raised in this attempt, by the id of their task.
         has_shared_lanes: the newest checkpoint is of the earlier format, so the tool calls that
@@ -92,6 +94,9 @@ class Log:
         self.errors: dict[str, Exception] = {}
         self.has_shared_lanes = False
         self.left_over = LeftOver(units.workflow()[1])
+        self._handled: set[str] = set()
+        """The ids of the nodes whose errors went to an error handler."""
+        self.watch = current_watch()
         self._loop = asyncio.get_running_loop()
         self._lock = asyncio.Lock()
         self._steps = RecordSteps(LABEL, "a checkpoint", self._apply)
@@ -101,10 +106,17 @@ class Log:
     def current(self) -> Iterator[None]:
         """Makes this the log of the code in a ``with`` block."""
         reset = LOG.set(self)
+        self.watch.logs.append(self.is_finished)
         try:
             yield
         finally:
+            self.watch.logs.remove(self.is_finished)
             LOG.reset(reset)
+
+    def is_finished(self, unit: str) -> bool:
+        """Returns whether the node with this namespace, or the tool call with this id, is over."""
+        id = id_of_node(unit)
+        return id in self.finished or id in self._handled or id in self.task_errors.recorded
 
     def take_notes(self, notes: list[bytes]) -> None:
         """Applies the records that were stored in the run's thread."""
@@ -129,6 +141,7 @@ class Log:
 
         async def append() -> None:
             async with self._lock:
+                self.watch.save()
                 if self.chunks is not None:
                     await self.chunks.flush()
                 await self._keep_noted()
@@ -176,7 +189,8 @@ class Log:
             pass
 
     def output_of(self, call: str) -> Any:
-        """What a finished tool call returned."""
+        """Restores what a finished tool call changed in the context, and returns its output."""
+        self.watch.skip(call.__eq__)
         return self.serde.load(self.outputs[call])[-1]
 
     def start(self, work: Coroutine[Any, Any, T]) -> Future[T]:
@@ -258,6 +272,8 @@ class Log:
             self.progressed.add(task)
         if channels - CONTROL_WRITES:
             self.finished.add(task)
+        if ERROR_SOURCE_NODE in channels:
+            self._handled.add(task)
         if INTERRUPT in channels:
             self.stateful.add_interrupt(task)
 

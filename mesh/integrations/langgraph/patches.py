@@ -52,6 +52,10 @@ TASK_ACCEPT = _graph.patch(f"{_LOOP}.accept_push", "self task write_idx call")
 TASK_WRITES = _graph.patch(f"{_LOOP}.put_writes", "task_id writes ...")
 NODE_END = _graph.patch("langgraph.pregel._runner:PregelRunner.commit", "self task exception")
 
+# node_changes.py: a callback can neither enclose a node nor set context variables for it.
+NODE_RUN = _graph.patch("langgraph.pregel._runner:run_with_retry", "task ...")
+NODE_ARUN = _graph.patch("langgraph.pregel._runner:arun_with_retry", "task ...")
+
 # chunks.py: a chunk does not say which work made it. These are wrapped on a streamed run's loops.
 LOOP_START = _graph.patch(f"{_LOOP}._first", "...").name
 LOOP_TICK = _graph.patch(f"{_LOOP}.tick", "self").name
@@ -66,6 +70,7 @@ CONFIG_KEY_RESUMING: str = _graph.find(f"{_CONSTANTS}:CONFIG_KEY_RESUMING")
 CONFIG_KEY_RUNTIME: str = _graph.find(f"{_CONSTANTS}:CONFIG_KEY_RUNTIME")
 CONFIG_KEY_SCRATCHPAD: str = _graph.find(f"{_CONSTANTS}:CONFIG_KEY_SCRATCHPAD")
 CONFIG_KEY_TASK_ID: str = _graph.find(f"{_CONSTANTS}:CONFIG_KEY_TASK_ID")
+ERROR_SOURCE_NODE: str = _graph.find(f"{_CONSTANTS}:ERROR_SOURCE_NODE")
 CONTROL_WRITES: frozenset[str] = _graph.find("langgraph.pregel._task_status:CONTROL_WRITES")
 NODE_CALLER: str = _graph.find("langgraph.pregel._retry:run_with_retry").__module__
 SyncPregelLoop = _graph.find(f"{_LOOPS}:SyncPregelLoop")
@@ -78,6 +83,7 @@ matches_filter = _checkpoint.find(
     "langgraph.store.memory:_compare_values", "item_value filter_value"
 )
 matches_namespace = _checkpoint.find("langgraph.store.memory:_does_match", "match_condition key")
+coerce_context = _graph.find("langgraph.pregel.main:_coerce_context", "context_schema context")
 _output = _graph.find(
     "langgraph.pregel.main:_output",
     "stream_mode print_mode stream_subgraphs getter empty_exc version output_mapper state_mapper",

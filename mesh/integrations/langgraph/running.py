@@ -29,9 +29,14 @@ from mesh.integrations.langgraph.interrupts import INTERRUPTS, Interrupts, wrap_
 from mesh.integrations.langgraph.left_over import wrap_node_ends
 from mesh.integrations.langgraph.log import LOG, Log
 from mesh.integrations.langgraph.models import wrap_chat_models
+from mesh.integrations.langgraph.node_changes import contexts_of, wrap_node_runs
 from mesh.integrations.langgraph.nodes import RUN, Nodes, id_of_node
 from mesh.integrations.langgraph.open_calls import wrap_history_check
-from mesh.integrations.langgraph.patches import build_serde_allowlist, formatted_chunk
+from mesh.integrations.langgraph.patches import (
+    build_serde_allowlist,
+    coerce_context,
+    formatted_chunk,
+)
 from mesh.integrations.langgraph.questions import Refusal, ask
 from mesh.integrations.langgraph.saver import MeshSaver
 from mesh.integrations.langgraph.subgraphs import SUBGRAPHS, Subgraphs, wrap_loops
@@ -46,6 +51,7 @@ wrap_history_check()
 wrap_interrupt()
 wrap_loops()
 wrap_node_ends()
+wrap_node_runs()
 wrap_task_calls()
 wrap_tool_node()
 
@@ -118,7 +124,11 @@ class Run:
         actors, thread_id = self._saver.actors, self._actors_thread()
         _, journal = units.workflow()
         outer = journal.branch
-        async with durable_run(self._graph.get_name(), repr(self._input), runs_nodes=True) as lane:
+        # LangGraph would turn a dict into another instance of the schema for each leg.
+        context = coerce_context(self._graph.context_schema, self._options.get("context"))
+        self._options["context"] = context
+        name, contexts = self._graph.get_name(), contexts_of(context, self._config)
+        async with durable_run(name, repr(self._input), contexts, runs_nodes=True) as lane:
             has_gone_on = journal.has_gone_on(outer)
             thread = ThreadRun(actors, thread_id, lane, has_gone_on=has_gone_on) if actors else None
             async with thread.held() if thread else nullcontext():

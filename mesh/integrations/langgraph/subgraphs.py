@@ -32,10 +32,11 @@ from typing import Any, NamedTuple
 from langchain_core.runnables.config import var_child_runnable_config
 
 from mesh.agent import WorkflowChanged
-from mesh.integrations.durable import units
+from mesh.integrations.durable import contexts, units
 from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.digests import GENERATED_SETTINGS, digest_of
 from mesh.integrations.langgraph.log import Log
+from mesh.integrations.langgraph.node_changes import skip_finished_nodes
 from mesh.integrations.langgraph.nodes import (
     RUN,
     UNKEPT,
@@ -52,7 +53,7 @@ from mesh.integrations.langgraph.patches import (
 from mesh.integrations.langgraph.saver import MeshSaver
 from mesh.integrations.langgraph.stateful import CALL, is_stateful, with_call, without_call
 
-SCHEDULERS = ("asyncio.", "concurrent.", "threading", patches.NODE_CALLER)
+SCHEDULERS = ("asyncio.", "concurrent.", "threading", patches.NODE_CALLER, contexts.__name__)
 """Modules that call the first function of a task, a thread or a node."""
 FRAMEWORKS = ("langgraph.", "langchain_core.", "mesh.integrations.")
 CONSEQUENCE = ", so it continues from the checkpoints of the earlier one"
@@ -120,6 +121,7 @@ class Subgraphs:
         # The callbacks that end nodes and calls have no context variables.
         loop.mesh_log, loop.mesh_left_over = self._log, self._log.left_over
         loop.config = self._log.stateful.resuming_or_not(loop.config)
+        skip_finished_nodes(self._log, loop)
         if self._log.chunks is not None:
             self._log.chunks.watch(loop)
 

@@ -120,6 +120,8 @@ class TaskCalls:
         pushed = push(number)
         if pushed and not pushed.writes and not execution.is_retry:
             self._fail_as_before(pushed, where)
+        if pushed and pushed.writes:
+            self.log.watch.skip(pushed.config["configurable"]["checkpoint_ns"].__eq__)
         return pushed
 
     def _may_continue(self, id: str) -> bool:

@@ -39,6 +39,7 @@ class _Call:
 
     def __init__(self, nodes: Nodes, log: Log, call: dict[str, Any]) -> None:
         self._nodes, self._log = nodes, log
+        self._label = call["name"]
         self._node, outer = position()
         name = fingerprint([outer, call["id"], call["name"], call["args"]])
         numbered = f"{self._node}/{name}/{nodes.count(name)}"
@@ -53,7 +54,8 @@ class _Call:
         reset = TOOL_CALL.set((self._node, self.id))
         reset_lasting = LASTING_CALL.set(self._nodes.lasting_position()[1])
         try:
-            yield
+            with self._log.watch.unit(self.id, self._label):
+                yield
         except Exception as error:
             current_answers().blame(self._nodes.lane(), error)
             raise

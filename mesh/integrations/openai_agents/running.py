@@ -8,6 +8,7 @@ from agents import (
     Agent,
     ItemHelpers,
     ModelBehaviorError,
+    RunContextWrapper,
     Runner,
     RunResult,
     RunResultStreaming,
@@ -154,7 +155,7 @@ async def _run(
 
     origin = IN_TOOL if units.in_run() else MAIN
     async with (
-        durable_run(agent.name, repr(input)) as lane,
+        durable_run(agent.name, repr(input), {"context": _context_of(how)}) as lane,
         nullcontext() if session is None else continued(session),
     ):
         # Requests go by their first item, which has to be the same in each replay.
@@ -204,6 +205,11 @@ def durable_call(thing: Any) -> Callable[[str], Awaitable[Any]] | None:
         return (await run_agent(thing, prompt)).final_output
 
     return call if isinstance(thing, Agent) else None
+
+
+def _context_of(how: dict[str, Any]) -> Any:
+    context = how.get("context")
+    return context.context if isinstance(context, RunContextWrapper) else context
 
 
 def _call_of(item: ToolApprovalItem) -> ToolCall:

@@ -40,6 +40,7 @@ from mesh.agent.places import Branch
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.approvals import ToolCall, approved
+from mesh.integrations.durable.contexts.authors import for_thread
 from mesh.integrations.durable.descriptions import described
 from mesh.integrations.durable.runs import durable_run
 from mesh.integrations.pydantic_ai import patches
@@ -50,6 +51,8 @@ _RUN: ContextVar[Branch | None] = ContextVar("mesh_pydantic_ai_run", default=Non
 """The lane of the run here, unless that is within another."""
 ADDED_USAGE = "mesh_usage"
 """The key in the record of a tool call for what the call added to its run's usage."""
+
+patches.RUN_IN_THREAD.apply(lambda run: lambda func, **how: run(for_thread(func), **how))
 
 
 class MeshDurability(patches.StreamingDurability[AgentDepsT]):
@@ -157,7 +160,8 @@ class MeshDurability(patches.StreamingDurability[AgentDepsT]):
         if not self.in_durable_context:
             return await handler()
         is_nested = units.in_run()
-        async with durable_run(self.name, json.dumps(as_json(ctx.prompt))) as lane:
+        prompt = json.dumps(as_json(ctx.prompt))
+        async with durable_run(self.name, prompt, {"deps": ctx.deps}) as lane:
             reset = _RUN.set(None if is_nested else lane)
             try:
                 with replay_scope():

@@ -23,6 +23,9 @@ _library = Library("pydantic-ai-slim")
 # streaming.py: events are debounced by the clock, which a replay cannot repeat.
 DEBOUNCE = _library.patch("pydantic_ai._utils:group_by_temporal", "aiterable soft_max_interval")
 
+# durability.py: no hook runs in the thread of a synchronous tool, which may change `deps`.
+RUN_IN_THREAD = _library.patch("pydantic_ai._utils:run_sync", "func ...")
+
 # history.py: `run_stream` shows the results of its last tool calls to no hook.
 FINAL_RESULTS = _library.patch("pydantic_ai._agent_graph:final_tool_results_request", "...")
 

@@ -1,0 +1,117 @@
+"""The recorded changes of a workflow's contexts, in the order in which they were made.
+
+They are steps of a lane of their own, each recorded before the outcome of the unit that made it. An
+attempt may drop changes, and put new ones between old ones. So a record says how many changes of
+the previous order stay, and lists those that follow, the old ones by their previous index.
+"""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from functools import partial
+from itertools import takewhile
+from operator import is_
+
+import msgspec
+
+from mesh.agent import Refused
+from mesh.agent.journal import COMPENSATING, Journal
+from mesh.agent.notes import DONE, NOTE, Noted
+from mesh.agent.places import Branch
+from mesh.integrations.durable.contexts.authors import Author
+from mesh.integrations.durable.contexts.snapshots import Edit, overlap
+from mesh.integrations.durable.contexts.values import Path
+from mesh.local.codec import encode_value
+
+LABEL = "context changes"
+RECORD_LIMIT = 4 * 1024 * 1024
+"""Bytes of the changes in one record."""
+
+
+class Change(msgspec.Struct, array_like=True, eq=False):
+    """The edits that were found at one look.
+
+    Attributes:
+        authors: who made them. There are several if threads ran at the same time.
+        may_be_repeated: a hook or the handler ran beside such a thread, and may have made them.
+    """
+
+    authors: list[Author]
+    edits: list[Edit]
+    may_be_repeated: bool = False
+
+    @property
+    def locations(self) -> list[Path]:
+        """The paths of what has changed."""
+        return [edit.location for edit in self.edits]
+
+    def is_within(self, name: str) -> bool:
+        """Returns whether it may have been made inside this run or unit."""
+        return any(name in author for author in self.authors)
+
+    def shared_with(self, locations: list[Path]) -> Iterator[Path]:
+        """Yields those of its locations that overlap with the given ones."""
+        return (own for own in self.locations if any(overlap(own, each) for each in locations))
+
+
+class _Record(msgspec.Struct, array_like=True):
+    kept: int
+    following: list[int | Change]
+    of_hooks: dict[str, list[Edit]]
+
+
+class Changes:
+    """The changes as one attempt knows them. Their order is `made`, and then `pending`.
+
+    Attributes:
+        made: those that this attempt has made or restored.
+        pending: those of earlier attempts that it has neither restored nor dropped.
+        of_hooks: what hooks had changed before a model request or the end of a run.
+        unsaved_size: bytes of the edits that wait for `save`.
+    """
+
+    def __init__(self, journal: Journal) -> None:
+        self._journal, self._lane = journal, Branch(journal.scheduler.root.place).lane(LABEL)
+        self._saved: list[Change] = []
+        self.of_hooks: dict[str, list[Edit]] = {}
+        while step := journal.recorded(self._lane.following, NOTE, LABEL):
+            self._lane.count += 1
+            if not self._take(step.value):
+                journal.stop(Refused("InvalidStep", f"the record of {LABEL} is malformed"))
+        self._saved_hooks = len(self.of_hooks)
+        self.made: list[Change] = []
+        self.pending = list(self._saved)
+        self.unsaved_size = 0
+
+    def is_changed_by_units(self, location: Path) -> bool:
+        """Returns whether any change of a location is certain to be a unit's."""
+        return any(location in each.locations for each in self._saved if not each.may_be_repeated)
+
+    def save(self) -> None:
+        """Has what is new recorded before any later step, without waiting for that."""
+        order, scheduler = self.made + self.pending, self._journal.scheduler
+        has_news = self.unsaved_size or len(order) != len(self._saved)
+        if not has_news or scheduler.error is not None or not scheduler.starts_work:
+            return
+        kept = sum(takewhile(bool, map(is_, order, self._saved)))
+        indexes = {each: index for index, each in enumerate(self._saved[kept:], kept)}
+        of_hooks = dict([*self.of_hooks.items()][self._saved_hooks :])
+        record = _Record(kept, [indexes.get(each, each) for each in order[kept:]], of_hooks)
+        body = Noted(DONE, encode_value(record)).body()
+        self._journal.chore(partial(self._keep, self._lane.following, body))
+        self._lane.count += 1
+        self._saved, self._saved_hooks, self.unsaved_size = order, len(self.of_hooks), 0
+
+    async def _keep(self, place: str, body: msgspec.Raw) -> None:
+        try:
+            await self._journal.children.keep(self._journal.job, place, NOTE, LABEL, body)
+        except Refused as error:
+            if error.kind != COMPENSATING:  # The unit's outcome is then refused as well.
+                raise
+
+    def _take(self, value: msgspec.Raw) -> bool:
+        with suppress(msgspec.DecodeError, IndexError):
+            record, saved = msgspec.msgpack.decode(value, type=_Record), self._saved
+            saved[record.kept :] = [saved[e] if isinstance(e, int) else e for e in record.following]
+            self.of_hooks |= record.of_hooks
+            return True
+        return False

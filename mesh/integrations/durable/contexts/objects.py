@@ -1,0 +1,138 @@
+"""Decides which objects belong to a run's context, and reads what is in them.
+
+Containers, data classes and the application's own objects belong to it. A library's other objects,
+such as clients and locks, stand for the outside world, and so do the values of module variables.
+"""
+
+import array
+import io
+import itertools
+import random
+import sys
+import sysconfig
+import zlib
+from collections import ChainMap, UserDict, UserList, deque
+from contextlib import suppress
+from enum import Enum
+from functools import cached_property, lru_cache
+from types import SimpleNamespace
+from typing import Any
+
+import msgspec
+
+from mesh.integrations.durable.attributes import attributes_of
+
+UNRECORDED = "__mesh_unrecorded__"
+"""The class attribute that lists the attributes which a replay need not restore."""
+PLAIN = frozenset({type(None), bool, int, float, str, bytes})
+Content = dict[Any, Any] | list[Any]
+
+_FIELDS = ("__dataclass_fields__", "__pydantic_fields__", "__attrs_attrs__", "__struct_fields__")
+_HOLDERS = (SimpleNamespace, UserDict, UserList, ChainMap)
+_MODEL_PARTS = ("__pydantic_extra__", "__pydantic_fields_set__")
+_STANDARD_LIBRARY = sysconfig.get_path("stdlib")
+
+
+class Objects:
+    """Tells the application's objects from those of libraries.
+
+    Attributes:
+        shared: the module and the name of each module variable, by the id of its value.
+    """
+
+    def __init__(self, handler_module: str) -> None:
+        self._package = handler_module.partition(".")[0]
+        variables = {
+            (module, name): value
+            for module in filter(self._is_own, tuple(sys.modules))
+            for name, value in tuple(getattr(sys.modules.get(module), "__dict__", {}).items())
+            if type(value) not in PLAIN and not name.startswith("__")
+        }
+        self.shared = {id(value): names for names, value in variables.items()}
+        self._variables = variables
+        self._is_data: dict[type, bool] = {}
+
+    def variable(self, module: str, name: str) -> Any:
+        """Returns the value of one of the application's module variables."""
+        return self._variables[module, name]
+
+    def is_data(self, kind: type) -> bool:
+        """Returns whether the attributes of a class's instances are part of a context."""
+        if kind not in self._is_data:
+            bases = (each for each in kind.__mro__[:-1] if each.__module__ not in ("abc", "typing"))
+            self._is_data[kind] = not issubclass(kind, Enum | type) and (
+                issubclass(kind, _HOLDERS)
+                or any(hasattr(kind, name) for name in _FIELDS)
+                or (self._is_own(kind.__module__) and all(map(self._adds_only_data, bases)))
+            )
+        return self._is_data[kind]
+
+    def content_of(self, value: Any) -> Content | None:
+        """Returns a shallow copy of an object's items or attributes, or None if it is opaque."""
+        kind = type(value)
+        if issubclass(kind, dict):
+            return dict(value)
+        if issubclass(kind, list | tuple | deque):
+            return list(value)
+        if issubclass(kind, set):
+            return dict.fromkeys(value)
+        if not self.is_data(kind):
+            return None
+        has_caches = not (self._is_own(kind.__module__) or kind in _HOLDERS)
+        left_out = _unrecorded(kind)
+        return {
+            name: each
+            for name, each in attributes_of(value)
+            if name not in left_out
+            if not (has_caches and name.startswith("_") and name not in _MODEL_PARTS)
+        }
+
+    def _adds_only_data(self, base: type) -> bool:
+        # A subclass of a library's client has that client's connections among its attributes.
+        return self._is_own(base.__module__) or not {"__init__", "__new__"} & vars(base).keys()
+
+    def _is_own(self, module: str) -> bool:
+        package = module.partition(".")[0]
+        return package != "mesh" and (package == self._package or not _is_installed(package))
+
+
+def checksum_of(value: Any) -> Any:
+    """Summarises data whose changes can be noticed but not recorded. Returns None for the rest."""
+    kind = type(value)
+    package = kind.__module__.partition(".")[0]
+    with suppress(TypeError, ValueError, NotImplementedError):  # It is closed, or has no state.
+        if kind in (bytearray, array.array):
+            return zlib.crc32(value)
+        if kind in (io.StringIO, io.BytesIO):
+            return hash(value.getvalue())
+        if kind is random.Random:
+            return hash(value.getstate())
+        if kind is itertools.count:
+            return repr(value)
+        if package == "numpy" and kind.__name__ == "ndarray":
+            return zlib.crc32(value.ravel().view("u1"))
+        if package == "pandas" and kind.__name__ in ("DataFrame", "Series"):
+            rows = sys.modules[package].util.hash_pandas_object(value).to_numpy()
+            return zlib.crc32(rows), [*getattr(value, "columns", ())]
+    return None
+
+
+def is_hidden_from_gc(value: Any) -> bool:
+    """Returns whether `gc.get_referents` leaves out an object's attributes."""
+    return issubclass(type(value), msgspec.Struct) and not value.__struct_config__.gc
+
+
+@lru_cache(maxsize=1024)
+def _unrecorded(kind: type) -> set[str]:
+    members = (pair for base in kind.__mro__ for pair in vars(base).items())
+    cached = (name for name, each in members if isinstance(each, cached_property))
+    return {*cached, *getattr(kind, UNRECORDED, ())}
+
+
+@lru_cache(maxsize=4096)
+def _is_installed(package: str) -> bool:
+    names = getattr(sys.modules.get(package), "__dict__", {})
+    path = names.get("__file__") or next(iter(names.get("__path__") or ()), "")
+    if not path:
+        return package != "__main__"
+    return path.startswith(_STANDARD_LIBRARY) or "site-packages" in path or "dist-packages" in path
