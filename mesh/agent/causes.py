@@ -56,6 +56,10 @@ class Causes:
         if self._failures or self._timeout is not None:
             self.deeds.append(Deed(places, branch, effect))
 
+    def reopen(self, task: Branch) -> None:
+        """A task is cancelled, so what it does from now on follows from what its creator saw."""
+        task.opened_at = len(self.deeds) + 1
+
     def blame(self, error: BaseException, place: str, branches: Iterable[Branch]) -> None:
         """An error stands for the end of a step, and is raised in these branches."""
         failure = Failure((place,), frozenset(branches), len(self.deeds))

@@ -8,7 +8,7 @@ Invariants:
     one-value-a-place: the value of a step goes to the same step alone.
 """
 
-from collections import OrderedDict
+from collections import OrderedDict, deque
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
@@ -28,7 +28,7 @@ from mesh.agent.notes import (
     STEER,
 )
 from mesh.agent.outcome import WorkflowChanged
-from mesh.agent.places import UNDO, is_added, is_in_lane
+from mesh.agent.places import UNDO, is_added, is_in_lane, tasks_above
 from mesh.agent.redaction import redactor
 from mesh.local.errors import Refused
 from mesh.local.messages import KeptStep
@@ -93,6 +93,10 @@ class History:
         self._unread: OrderedDict[str, None] = OrderedDict()
         """Places of earlier attempts that this one has not asked for."""
         self._begun: set[str] = set()
+        self._unstarted_tasks: dict[str, set[str]] = {}
+        """Tasks with records that this attempt has yet to start, by the step before them."""
+        self._ends_of_tasks: deque[str] = deque()
+        """The places of the ended steps of tasks, in their order, until they are asked for."""
         self.has_fresh_calls = False
         self._labelled: dict[str, Request] = {}
         """What this attempt has asked for under a name or a key."""
@@ -112,6 +116,11 @@ class History:
                 place = place[: max(place.rfind("!"), place.rfind("#"))].partition("!")[0]
             elif not (is_in_lane(place) or place.startswith(UNDO)):
                 self._unread[place] = None
+            tasks = tasks_above(step.place)
+            for task in tasks:
+                self._unstarted_tasks.setdefault(task.rpartition("+")[0], set()).add(task)
+            if tasks and step.state != OPEN and not step.is_withdrawn:
+                self._ends_of_tasks.append(step.place)
             while place and place not in self._begun:
                 self._begun.add(place)
                 place = place.rpartition(".")[0]
@@ -127,6 +136,21 @@ class History:
     def was_begun(self, place: str) -> bool:
         """Whether an earlier attempt began a step at a place, or below it."""
         return place in self._begun
+
+    def start_task(self, place: str) -> None:
+        """This attempt starts the task whose branch has this place."""
+        self._unstarted_tasks.get(place.rpartition("+")[0], set()).discard(place)
+
+    def has_task_after(self, place: str) -> bool:
+        """Whether an earlier attempt started a task after a step, and this one has not yet."""
+        return bool(self._unstarted_tasks.get(place))
+
+    def next_end_of_a_task(self, released: int) -> str:
+        """The place of the first end after a position that a task has yet to ask for, or ""."""
+        ends = self._ends_of_tasks
+        while ends and (ends[0] not in self._unread or self.positions[ends[0]] < released):
+            ends.popleft()
+        return ends[0] if ends else ""
 
     @property
     def has_unread_label(self) -> bool:

@@ -28,6 +28,7 @@ from mesh.agent.notes import (
     MEMORY,
     NOTE,
     OPEN,
+    RUN_END,
     SLEEP,
     UNKNOWN_OUTCOME,
     WITHDRAW,
@@ -38,6 +39,7 @@ from mesh.agent.places import (
     BRANCH,
     LANE,
     STEP,
+    TASK_IN_LANE,
     UNDO,
     Branch,
     branch_of,
@@ -46,12 +48,14 @@ from mesh.agent.places import (
     keyed,
     named,
     once_more,
+    tasks_above,
 )
 from mesh.agent.scheduler import Function, Host, Listener, Patience, Scheduler, Wait, Work
 from mesh.local.codec import encode_value
 from mesh.local.errors import Refused
 from mesh.local.messages import NIL, KeptStep, LocalJob
 from mesh.local.options import milliseconds
+from mesh.local.values import decode_value
 
 if TYPE_CHECKING:
     from mesh.agent.children import Child, Children, Event
@@ -156,7 +160,9 @@ class Journal:
         self._deferred: DeferredSteps | None = None
 
     async def begin(self) -> None:
-        """Read the history, and watch the event loop's time limits from here on."""
+        """Read the history, and watch the event loop's tasks and time limits from here on."""
+        from mesh.agent.asyncio_tasks import watch_tasks  # Plain handlers do not need asyncio.
+
         # An empty history is read too: the answer shows that no other attempt has taken over, as
         # one has if this peer was frozen while the job was on its way.
         if self.job.workflow is not None and self.job.workflow.memory:
@@ -166,6 +172,7 @@ class Journal:
             self.history.load(await self.children.recall(self.job))
         self._outer_deadline = self.host.deadline()
         self._timeouts.watch()
+        watch_tasks(self)
 
     def begin_again(self) -> None:
         """The handler has been put aside; what follows has branches and waits of its own."""
@@ -186,6 +193,18 @@ class Journal:
         return lane[1]() if lane is not None and lane[0] is branch else branch
 
     @property
+    def counting(self) -> Branch:
+        """The same, except that a task which a tool or a node has started counts by itself."""
+        branch, task = self.branch, TASK_IN_LANE.get()
+        return task[1] if task is not None and task[0] is branch else branch
+
+    @property
+    def seed(self) -> str:
+        """What is the same in every attempt and every fork of this history, and in no other."""
+        times, _, *original = decode_value(self.job.state) or (0, None)
+        return f"{original[0] if original else self.job.task}/{times}"
+
+    @property
     def asking(self) -> Branch:
         """The branch that asks, also where it does so from a task that it started by itself."""
         return self.scheduler.current or BRANCH.get() or self.scheduler.root
@@ -196,8 +215,8 @@ class Journal:
         scheduler = self.scheduler
         if scheduler.current is not scheduler.root or LANE.get() is not None:
             return False
-        is_limited = self._timeouts.running or self._has_deadline()
-        return not (scheduler.waits or scheduler.live or is_limited)
+        is_limited = self._timeouts.running or self.has_deadline()
+        return not (scheduler.waits or scheduler.live or is_limited or scheduler.foreground())
 
     @contextmanager
     def in_lane(self, find: Callable[[], Branch]) -> Iterator[None]:
@@ -214,7 +233,9 @@ class Journal:
         """Whether an earlier attempt has run the code that runs here."""
         if self.history.is_empty or STEP.get():
             return False
-        return self.scheduler.is_behind or self.scheduler.is_replay or self.has_gone_on(self.branch)
+        return (
+            self.scheduler.is_behind or self.scheduler.is_replay or self.has_gone_on(self.counting)
+        )
 
     def has_gone_on(self, branch: Branch) -> bool:
         """Whether an earlier attempt began the step that comes next in a branch.
@@ -225,6 +246,8 @@ class Journal:
         if branch is scheduler.root and not scheduler.waits and history.has_unread_label:
             return True
         while not history.was_begun(branch.following):
+            if history.has_task_after(f"{branch.task_prefix}{branch.count}"):
+                return True
             is_new = branch.count and not history.was_begun(f"{branch.place}{branch.count}")
             if is_new or branch.parent is None:
                 return False
@@ -250,7 +273,8 @@ class Journal:
             Cancelled: the handler is to end.
         """
         self.check_open(what)
-        branch = self.branch
+        branch = self.counting
+        self.scheduler.bring_forward(self.asking)
         if name or key:
             place = named(name) if name else keyed(key)
             while may_retry and not name and place in self.abandoned:
@@ -366,7 +390,7 @@ class Journal:
         Raises:
             WorkflowChanged: it was.
         """
-        if self.scheduler.is_all_watched:
+        if self.scheduler.has_caught_up:
             try:
                 for request in requests:
                     if request.place not in self.history.steps:
@@ -395,7 +419,7 @@ class Journal:
 
     def blame(self, error: E, place: str) -> E:
         """Remember that an error stands for the end of a step, and return it."""
-        self.causes.blame(error, place, (self.branch, *self.asking.lineage()))
+        self.causes.blame(error, place, (*self.counting.lineage(), *self.asking.lineage()))
         return error
 
     # Steps.
@@ -453,7 +477,7 @@ class Journal:
         step = self.claim(request)
         if step is None:
             check_step(request.place, request.label, body)
-        is_limited = patience == "long" and self._has_deadline() and LANE.get() is None
+        is_limited = patience == "long" and self.has_deadline() and LANE.get() is None
         if step is None and is_limited and seconds >= time_until(self.host.deadline()):
             self.refuse(
                 "LoopTimeout",
@@ -481,6 +505,20 @@ class Journal:
     async def answered(self, place: str) -> None:
         """For frameworks: wait until it is the turn of a step that has ended."""
         await self.wait(self.waiting_for((place,)))
+
+    async def end_in_order(self, run: Branch) -> None:
+        """For frameworks: record when a run ended, if it is in a task that others may race.
+
+        A framework takes its own time after its last step, so that step does not fix the order.
+        """
+        place = run.place.removesuffix(".")
+        if not tasks_above(place):
+            return
+
+        async def end(_: Wait) -> Noted:
+            return Noted(DONE)
+
+        await self.note(Request(place, NOTE, RUN_END), end)
 
     async def until_new_work(self) -> None:
         """For frameworks: wait until the replay has caught up, so that new work may start."""
@@ -517,7 +555,7 @@ class Journal:
 
     async def wait(self, wait: Wait, work: Work | None = None) -> None:
         """Wait for steps; see `Scheduler.wait`."""
-        wait.has_deadline = self._has_deadline()
+        wait.has_deadline = self.has_deadline()
         if self._timeouts.running or (wait.has_deadline and LANE.get() is None):
             self._limits_apply()
         await self.scheduler.wait(wait, work)
@@ -684,7 +722,9 @@ class Journal:
             self.causes.note(self.withdraw(wait), by)
         elif wait.has_deadline:
             self.causes.timed_out(self.withdraw(wait), wait.owner)
-        elif not is_in_lane(wait.places[0]):
+        elif not is_in_lane(wait.places[0]) or any(
+            each.is_interrupted for each in wait.owner.lineage()
+        ):
             # A framework that cancels its tasks may run them again, and finds their steps then.
             self.causes.cancelled(self.withdraw(wait), wait.owner)
 
@@ -829,7 +869,7 @@ class Journal:
         scheduler = self.scheduler
         if not scheduler.starts_work:
             self.on_stuck()
-        elif not scheduler.is_unwatched:
+        elif not (scheduler.is_unwatched or len(scheduler.foreground()) < len(scheduler.tasks)):
             self._in_vain(scheduler.activity)
         elif self.host.after is not None:
             self.host.after(IN_VAIN_S, partial(self._in_vain, scheduler.activity))
@@ -848,11 +888,13 @@ class Journal:
 
     # Time limits of the event loop.
 
-    def _has_deadline(self) -> bool:
+    def has_deadline(self) -> bool:
+        """Whether the caller is in a cancel scope to which the handler has given a deadline."""
         return -math.inf < self.host.deadline() < self._outer_deadline
 
     def _limit_began(self) -> None:
-        if self.scheduler.waits and self.scheduler.error is None and self.asking.waits:
+        scheduler = self.scheduler
+        if scheduler.waits and scheduler.error is None and (self.asking.waits or scheduler.tasks):
             self._limits_apply()
 
     def _limits_apply(self) -> None:

@@ -6,8 +6,10 @@ follow this one rule, so they see the same order. The order is the custodian's: 
 compete, the ends that were heard are first looked up in the history. New work starts only when no
 recorded end is left to release, so a replay never starts the loser of a race again.
 
-Branches of `ctx.gather` are watched. Tasks that the handler starts by itself, and branches that
-wait for a lock, cannot be: they get `SETTLE_ROUNDS` rounds of the event loop after each release.
+Branches of `ctx.gather` are watched, and so are the asyncio tasks that the handler starts. What the
+loop does between them, such as waking whoever waits for a task or a lock, cannot be, and neither
+can the tasks of frameworks: they get `SETTLE_ROUNDS` rounds of the event loop after each release.
+A replay waits for a task that is late for its recorded step, because it sleeps or does I/O.
 
 A handler all of whose parts wait for steps alone is suspended: at once where they wait for people,
 messages or a long time, and after `AWAY_S` where they wait for other tasks.
@@ -25,6 +27,7 @@ from itertools import count
 from typing import TYPE_CHECKING, Any, Literal, NamedTuple
 
 from mesh.agent.history import History
+from mesh.agent.loop_timeouts import canceller
 from mesh.agent.notes import DONE
 from mesh.agent.outcome import Abandoned, Cancelled
 from mesh.agent.places import BRANCH, UNDO, Branch, is_fresh
@@ -39,6 +42,8 @@ PARK_S = 0.02
 AWAY_S = 10.0
 """A handler that waits for other tasks alone is suspended after so long."""
 SETTLE_ROUNDS = 16
+LATE_S = 60.0
+"""How long a replay waits for a task to ask for the step that ended next."""
 AT_ONCE = -1
 """The position of a wait that goes before all ends, in the order of asking."""
 
@@ -51,6 +56,8 @@ Leave = Callable[[], object]
 """Cancels the handler, to suspend it."""
 After = Callable[[float, Callable[[], None]], object]
 """Calls a function after so many seconds."""
+JoinedBy = Callable[[Branch, object, object], Sequence[Branch] | None]
+"""Given a branch, its coroutine and what that yielded: the tasks that are all that it waits for."""
 
 
 class Host(NamedTuple):
@@ -142,7 +149,7 @@ class Scheduler:
     """The branches and waits of one attempt. Confined to the loop that runs the handler.
 
     Attributes:
-        current: the branch that has the loop; None in a task that the handler started by itself.
+        current: the branch that has the loop; None in a task that is no branch.
         waits: all that have not ended.
         released: the highest position that has been released.
         is_behind: every end so far was dealt with before the handler was last suspended.
@@ -152,6 +159,8 @@ class Scheduler:
         awaited: the places that the handler waits for, once it is suspended.
         error: what every wait raises, once the attempt cannot go on.
         live: the branch whose items the handler is reading while it runs (`mesh.agent.live`).
+        tasks: the branches that are asyncio tasks and have not ended, by place.
+        joined_by: is set once the handler has started such a task.
     """
 
     def __init__(self, history: History, host: Host, listener: Listener, seen: int = 0) -> None:
@@ -170,13 +179,20 @@ class Scheduler:
         self.awaited: list[str] = []
         self.error: Exception | None = None
         self.live: LiveBranch | None = None
+        self.tasks: dict[str, Branch] = {}
+        self.joined_by: JoinedBy | None = None
         self.activity = 0
         """Grows whenever a wait begins or ends."""
         self._is_free = False
         self._busy: set[object] = set()
         """Branches and waits that are about to run."""
-        self._elsewhere: dict[Branch, None] = {}
-        """Branches that wait for something that is no step."""
+        self._elsewhere: dict[str, Branch] = {}
+        """Branches that wait for something that is neither a step nor a branch, by place."""
+        self._beside_tasks: dict[Branch, Callable[[], object] | None] = {}
+        """What cancels each branch that is no task and may be waiting for one."""
+        self._late = ""
+        """The place of the step that a late task was last waited for at."""
+        self._waits_for_late = True
         self._has_own_tasks = False
         self._ready: list[tuple[int, int, Wait]] = []
         self._order = count()
@@ -195,7 +211,17 @@ class Scheduler:
     @property
     def is_unwatched(self) -> bool:
         """Whether a branch waits for something that is no step."""
-        return any(not branch.blocked for branch in self._elsewhere)
+        return any(not (each.blocked or each.is_background) for each in self._elsewhere.values())
+
+    @property
+    def has_caught_up(self) -> bool:
+        """Whether the handler has asked for all records that it will, once none is to release."""
+        return not (self._has_own_tasks or self.is_unwatched)
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the handler has ended, or cannot go on."""
+        return self._is_free or self.error is not None
 
     @property
     def is_all_watched(self) -> bool:
@@ -333,6 +359,7 @@ class Scheduler:
     def _add(self, wait: Wait, branch: Branch | None, *, has_work: bool) -> None:
         self.activity += 1
         self.waits[wait] = wait.owner.waits[wait] = None
+        self.bring_forward(wait.owner)
         if branch is None:
             self._has_own_tasks = True
         else:
@@ -462,18 +489,21 @@ class Scheduler:
                 _wake(wait)
         elif self._busy or self._is_settling or self.error is not None:
             return
-        elif self._has_own_tasks or self._elsewhere:
+        elif self._has_own_tasks or self._elsewhere or self.joined_by is not None:
             self._is_settling = True
             self._host.spawn(self._settle)
         else:
             self._decide()
 
-    async def _settle(self) -> None:
+    async def _until_quiet(self) -> None:
         quiet = 0
         while quiet < SETTLE_ROUNDS:
             activity = self.activity
             await self._host.checkpoint()
             quiet = quiet + 1 if activity == self.activity else 0
+
+    async def _settle(self) -> None:
+        await self._until_quiet()
         self._is_settling = False
         if self._is_free:
             self.dispatch()
@@ -483,6 +513,8 @@ class Scheduler:
     def _decide(self) -> None:
         if self._ready or self._heard or self._unstarted or not self.is_unwatched:
             self._listener.goes_on()
+        if self._is_task_late():
+            return
         while self._ready:
             position, _, wait = heappop(self._ready)
             if not wait.is_gone and not wait.is_released:
@@ -535,8 +567,16 @@ class Scheduler:
         """Run the handler itself."""
 
         async def run() -> Any:
-            value = await handler
+            try:
+                value = await handler
+            except Exception:
+                # `asyncio.gather` leaves the other tasks running when one of them fails.
+                for task in self.foreground() if self.error is None else ():
+                    self.cancel(task, self.root)
+                raise
             await self._after_live_items(self.root)
+            if self.tasks:
+                await self._leave_tasks()
             return value
 
         return await self.watch(self.root, run())
@@ -603,19 +643,30 @@ class Scheduler:
             self._abandon(wait, by)
             if wait.cancel is not None:
                 wait.cancel()
+        if branch.cancel is not None and not branch.is_background:
+            branch.cancel()
+        elif branch.branches and (cancel := self._beside_tasks.get(branch)) is not None:
+            cancel()
         for below in branch.branches:
             self.cancel(below, by)
 
     def resumed(self, branch: Branch) -> None:
         """A branch has the loop."""
         self.current = branch
-        self._elsewhere.pop(branch, None)
+        self._elsewhere.pop(branch.place, None)
+        self._beside_tasks.pop(branch, None)
 
-    def paused(self, branch: Branch, *, has_ended: bool = False) -> None:
-        """A branch waits for something, or has come to its end."""
-        self.current = None
+    def paused(self, branch: Branch, coroutine: object = None, yielded: object = None) -> None:
+        """A branch's coroutine waits for something. Without one, the branch has come to its end."""
+        self.current, has_ended = None, coroutine is None
         if branch.wait is None and not branch.is_split and not has_ended:
-            self._elsewhere[branch] = None
+            tasks = self.joined_by(branch, coroutine, yielded) if self.joined_by else None
+            if self.tasks and branch.cancel is None:
+                self._beside_tasks[branch] = canceller()
+            if tasks is None:
+                self._elsewhere[branch.place] = branch
+            else:
+                self.join(branch, tasks)
         self._rest(branch)
         if branch is not self.root or not has_ended:
             self.dispatch()
@@ -625,6 +676,77 @@ class Scheduler:
         if branch.follower is not None and not branch.is_split:
             branch.follower.set()
             branch.follower = None
+
+    # Branches that are asyncio tasks.
+
+    def task_began(self, task: Branch, cancel: Callable[[], object]) -> None:
+        """A branch has created a task, which is in the background until it is seen to matter."""
+        assert task.parent is not None, "a branch has created it"
+        self.activity += not task.parent.is_background
+        task.cancel, task.is_background, task.is_cancelled = cancel, True, task.parent.is_cancelled
+        self.tasks[task.place], task.parent.branches[task] = task, None
+
+    def task_ended(self, task: Branch) -> None:
+        """A task has ended. Those that it has created may go on."""
+        assert task.parent is not None, "a branch has created it"
+        self.activity += not task.is_background
+        task.cancel = None
+        del self.tasks[task.place]
+        if not task.branches:
+            del task.parent.branches[task]
+
+    def join(self, branch: Branch, tasks: Sequence[Branch]) -> None:
+        """A branch waits for tasks, so they matter as much as it does."""
+        if branch.is_background:
+            branch.joins = tasks
+        else:
+            for task in tasks:
+                self.bring_forward(task)
+
+    def bring_forward(self, branch: Branch) -> None:
+        """From now on a task keeps the workflow in memory while it works, and ends with it."""
+        if branch.is_background:
+            branch.is_background = False
+            self.join(branch, branch.joins)
+
+    def foreground(self) -> list[Branch]:
+        """The running tasks that have taken a step, or that the handler has waited for."""
+        return [task for task in self.tasks.values() if not task.is_background]
+
+    def _is_task_late(self) -> bool:
+        """Whether the next end belongs to a task that is still on its way to that step."""
+        if not (self._elsewhere and self._waits_for_late) or self.live is not None:
+            return False
+        while self._ready and self._ready[0][2].is_gone:
+            heappop(self._ready)
+        place = self._history.next_end_of_a_task(self.released)
+        if not place or (self._ready and self._ready[0][0] < self._history.positions[place]):
+            return False
+        above = place[: place.rfind(".") + 1]
+        while above and above not in self.tasks and above not in self._elsewhere:
+            above = above[: above.rfind(".", 0, -1) + 1]
+        if above not in self._elsewhere or _has_waits(self._elsewhere[above]):
+            return False
+        if place != self._late and self._host.after is not None:
+            self._late = place
+            self._host.after(LATE_S, partial(self._give_up_on_late, place))
+        return True
+
+    def _give_up_on_late(self, place: str) -> None:
+        if place == self._history.next_end_of_a_task(self.released):
+            self._waits_for_late = False
+            self.dispatch()
+
+    async def _leave_tasks(self) -> None:
+        """The handler has returned. Tasks that it has just cancelled withdraw their steps first."""
+        with self.in_one_turn():
+            await self._until_quiet()
+        for task in self.foreground():
+            if task.under_way and not task.is_interrupted:
+                self._history.warn(
+                    f"the workflow returned while a task was still at {task.under_way}, which may "
+                    "never finish: await the task, or cancel it"
+                )
 
     # The slot.
 
@@ -731,12 +853,23 @@ class Scheduler:
                 wait.cancel()
             elif wakes:
                 _wake(wait)
+        cancels = [task.cancel for task in self.foreground()]
+        if cancels:
+            # Otherwise these would take the cancellations for results, or wait at an empty queue.
+            cancels += self._beside_tasks.values()
+        for cancel in filter(None, cancels):
+            cancel()
 
     def let_go(self) -> None:
         """The handler has ended. Tasks that it left running go on, in no particular order."""
         self._is_free = True
         if self.error is None:
             self.dispatch()
+
+
+def _has_waits(branch: Branch) -> bool:
+    """Whether a branch waits for a step, other than through its asyncio tasks."""
+    return bool(branch.waits) or any(not each.cancel for each in branch.branches if each.waits)
 
 
 def _wake(wait: Wait) -> None:
@@ -771,17 +904,20 @@ class _Watched:
                         trap = inner.throw(raised)
                 except StopIteration as end:
                     return end.value
-                scheduler.paused(branch)
+                scheduler.paused(branch, self._awaited, trap)
                 try:
                     sent = yield trap
-                except BaseException as thrown:  # noqa: BLE001  # passed on to the branch
+                except BaseException as thrown:  # passed on to the branch
                     error = thrown
-                    if isinstance(thrown, GeneratorExit | Abandoned):
+                    if isinstance(thrown, GeneratorExit | Abandoned) and not branch.is_background:
                         scheduler.close(
                             Cancelled(
                                 "this execution of the handler was abandoned, so it can no longer "
                                 "use ctx"
                             )
                         )
+                    if isinstance(thrown, GeneratorExit):
+                        inner.close()  # The garbage collector may have closed it first.
+                        raise
         finally:
-            scheduler.paused(branch, has_ended=True)
+            scheduler.paused(branch)

@@ -472,12 +472,9 @@ class Steps(Shared):
             if self._own_random is None:
                 self._own_random = Random(f"{self.task}/{self._job.attempt}")
             return self._own_random
-        branch = self._journal.branch
+        branch = self._journal.counting
         if branch.random is None:
-            # A fork has to draw the numbers that its original drew.
-            times, _, *original = _gone_on(self._job)
-            seed = original[0] if original else self.task
-            branch.random = Random(f"{seed}/{times}/{branch.place}")
+            branch.random = Random(f"{self._journal.seed}/{branch.place}")
         return branch.random
 
     _own_random: Random | None = None

@@ -88,7 +88,7 @@ class VirtualContext(Context):
         return partial(self._script.cancel, self._script.spawn(function()))
 
     async def _checkpoint(self) -> None:
-        """A handler can start no task of its own here, so there is nobody to let go first."""
+        await self._script.checkpoint()
 
     def _loop_deadline(self) -> float:
         return math.inf

@@ -4,6 +4,7 @@ A driven coroutine takes one step at a time: it runs until it awaits a `VirtualE
 goes on some virtual time after that has happened. Nothing else may be awaited.
 """
 
+import asyncio
 import contextlib
 from collections.abc import Callable, Coroutine, Generator
 from contextvars import Context as Variables
@@ -13,6 +14,7 @@ from mesh.agent.outcome import Abandoned
 
 UNWINDING_WAITS = 32
 """How many waits are interrupted while an abandoned coroutine cleans up."""
+UNWINDING_ERRORS = (Exception, Abandoned, BaseExceptionGroup, asyncio.CancelledError)
 ENDED: Any = object()
 """What `DrivenCoroutine.step` returns when there is no next step."""
 
@@ -23,6 +25,7 @@ class VirtualEvent:
     def __init__(self) -> None:
         self._happened = False
         self._waiting: list[DrivenCoroutine] = []
+        self._futures: list[asyncio.Future[None]] = []
 
     @property
     def happened(self) -> bool:
@@ -36,11 +39,24 @@ class VirtualEvent:
             waiting, self._waiting = self._waiting, []
             for coroutine in waiting:
                 coroutine.wake()
+            for future in self._futures:
+                if not future.done():
+                    future.set_result(None)
 
     async def wait(self) -> None:
         """Waits until the event is set."""
         if not self._happened:
             await _Trap(self)
+
+    def trap(self) -> Generator[Any, None, None]:
+        """Yields the event to whoever drives the caller, or a future if that is an asyncio task."""
+        loop: Any = asyncio._get_running_loop()  # noqa: SLF001  # It does not raise.
+        is_virtual = loop is not None and not isinstance(loop, asyncio.AbstractEventLoop)
+        if is_virtual and isinstance(asyncio.current_task(), asyncio.Task):
+            self._futures.append(loop.create_future())
+            yield from self._futures[-1]
+        else:
+            yield self
 
     def join(self, coroutine: "DrivenCoroutine") -> None:
         """Adds a coroutine to the event's waiters."""
@@ -59,7 +75,7 @@ class _Trap:
         self._event = event
 
     def __await__(self) -> Generator[VirtualEvent, None, None]:
-        yield self._event
+        return self._event.trap()
 
 
 class DrivenCoroutine:
@@ -81,7 +97,7 @@ class DrivenCoroutine:
     ) -> None:
         """Takes a coroutine, its context variables, and what arranges for the next step."""
         self._coroutine = coroutine
-        self._variables = variables
+        self.variables = variables
         self._wake = wake
         self.is_due = False
         self.ended = VirtualEvent()
@@ -112,8 +128,8 @@ class DrivenCoroutine:
         error, self.throws = self.throws, None
         try:
             if error is None:
-                return self._variables.run(self._coroutine.send, None)
-            return self._variables.run(self._coroutine.throw, error)
+                return self.variables.run(self._coroutine.send, None)
+            return self.variables.run(self._coroutine.throw, error)
         except StopIteration as finished:
             self.value = finished.value
         except BaseException as raised:  # noqa: BLE001  # kept for whoever awaits it
@@ -123,10 +139,14 @@ class DrivenCoroutine:
     def close(self) -> None:
         """Gives up a coroutine that will take no further step."""
         if not self.ended.happened:
-            # Its cleaning up may fail, or want to wait; nobody is left to care.
-            with contextlib.suppress(Exception, Abandoned):
-                # Before Python 3.13, `close` does not reach into an async generator that waits.
-                for _ in range(UNWINDING_WAITS):
-                    self._variables.run(self._coroutine.throw, Abandoned())
-            with contextlib.suppress(Exception, Abandoned):
-                self._variables.run(self._coroutine.close)
+            unwind(self._coroutine, self.variables)
+
+
+def unwind(coroutine: Any, variables: Variables) -> None:
+    """Ends a coroutine. Its cleaning up may fail, or want to wait; nobody is left to care."""
+    with contextlib.suppress(*UNWINDING_ERRORS):
+        # Before Python 3.13, `close` does not reach into an async generator that waits.
+        for _ in range(UNWINDING_WAITS):
+            variables.run(coroutine.throw, Abandoned())
+    with contextlib.suppress(*UNWINDING_ERRORS):
+        variables.run(coroutine.close)

@@ -1,16 +1,27 @@
 """Detects handlers that try to use a real event loop under `LocalMesh`.
 
 While a handler runs, asyncio sees a stand-in loop that rejects every use, such as `asyncio.sleep`,
-`create_task`, sockets and threads. trio and anyio notice by themselves that they are not running,
-and their errors are recognised.
+sockets and threads, except the tasks of a workflow (`virtual_tasks`). trio and anyio notice by
+themselves that they are not running, and their errors are recognised.
 """
 
-from asyncio import _get_running_loop, _set_running_loop
+import logging
+from asyncio import (
+    Future,
+    Task,
+    _enter_task,
+    _get_running_loop,
+    _leave_task,
+    _set_running_loop,
+    current_task,
+)
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any
+from contextvars import Context, copy_context
+from typing import Any, NoReturn, cast
 
 from mesh.testing.errors import ForeignAwait, foreign_await
+from mesh.testing.virtual_tasks import CALLBACKS, Callbacks
 
 _HOMELESS_KINDS = frozenset({"AsyncLibraryNotFoundError", "NoEventLoopError"})
 _HOMELESS_TEXTS = (
@@ -47,25 +58,48 @@ class RefusingLoop:
         """Returns False. asyncio's own classes call this."""
         return False
 
-    def __getattr__(self, name: str) -> Any:
+    def call_soon(self, callback: Any, *args: Any, context: Context | None = None) -> None:
+        """Schedules a callback in the workflow to which its context belongs."""
+        variables = copy_context() if context is None else context
+        self._callbacks(variables, "call_soon").call_soon(callback, args, variables)
+
+    def create_future(self: Any) -> Future[Any]:
+        """Returns a new future, to a workflow."""
+        self._callbacks(copy_context(), "create_future")
+        return Future(loop=self)
+
+    def create_task(self: Any, coro: Any, **options: Any) -> Task[Any]:
+        """Starts a task, for a workflow."""
+        self._callbacks(copy_context(), "create_task")
+        return Task(coro, loop=self, **options)
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        """Logs an error that nobody has awaited, as asyncio does."""
+        logging.getLogger("asyncio").error(context["message"], exc_info=context.get("exception"))
+
+    def _callbacks(self, variables: Context, use: str) -> Callbacks:
+        return variables.get(CALLBACKS) or self.__getattr__(use)
+
+    def __getattr__(self, name: str) -> NoReturn:
         """Refuses everything else that a loop could do."""
         self._noticed = foreign_await(self._skill, f"asyncio's event loop ({name})")
         raise self._noticed
 
     @contextmanager
-    def guarding(self, skill: str) -> Iterator[None]:
+    def guarding(self, skill: str, task: object = None) -> Iterator[None]:
         """Installs this object as the running loop while a handler of `skill` takes a step.
 
         Raises:
             ForeignAwait: The handler tried to use the loop, even if it caught the resulting error.
         """
-        before = _get_running_loop()
-        self._skill, self._noticed = skill, None
-        _set_running_loop(self)  # type: ignore[arg-type]  # it refuses to be one
+        self._skill = skill
+        if _get_running_loop() is not cast("object", self):
+            self._noticed = None
+        before = _switch(self, task)
         try:
             yield
         finally:
-            _set_running_loop(before)
+            _switch(*before)
         if self._noticed is not None:
             raise self._noticed
 
@@ -73,12 +107,23 @@ class RefusingLoop:
 @contextmanager
 def without_loop() -> Iterator[None]:
     """Hides the running asyncio loop during a ``with`` block, so that code can run its own."""
-    before = _get_running_loop()
-    _set_running_loop(None)
+    before = _switch(None, None)
     try:
         yield
     finally:
-        _set_running_loop(before)
+        _switch(*before)
+
+
+def _switch(loop: Any, task: Any) -> tuple[Any, Any]:
+    """Sets asyncio's running loop and current task, and returns the previous ones."""
+    old_loop: Any = _get_running_loop()
+    old_task = None if old_loop is None else current_task()
+    if old_task is not None:
+        _leave_task(old_loop, old_task)
+    _set_running_loop(loop)
+    if task is not None:
+        _enter_task(loop, task)
+    return old_loop, old_task
 
 
 def homeless(skill: str, error: BaseException | None) -> ForeignAwait | None:

@@ -23,6 +23,7 @@ from mesh.agent.outcome import Abandoned
 from mesh.testing.coroutines import ENDED, DrivenCoroutine, VirtualEvent
 from mesh.testing.errors import foreign_await
 from mesh.testing.foreign import RefusingLoop, homeless
+from mesh.testing.virtual_tasks import CALLBACKS, Callbacks, DrivenTask
 
 T = TypeVar("T")
 
@@ -67,12 +68,15 @@ class Script:
         self.has_waited = False
         self.value: Any = None
         self.error: BaseException | None = None
-        self._coroutines: list[DrivenCoroutine] = []
+        self._coroutines: dict[DrivenCoroutine, DrivenTask] = {}
+        self._callbacks = Callbacks(lambda action: stage.soon(lambda: self._guarded(action)))
+        self._may_start_tasks = skill.is_workflow and agent.loop == "asyncio"
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any]) -> DrivenCoroutine:
         """Begins a branch of the handler."""
         driven = DrivenCoroutine(coroutine, copy_context(), self._wake)
-        self._coroutines.append(driven)
+        driven.variables.run(CALLBACKS.set, self._callbacks if self._may_start_tasks else None)
+        self._coroutines[driven] = DrivenTask(driven)
         driven.wake()
         return driven
 
@@ -80,16 +84,23 @@ class Script:
         """Cancels every branch, the innermost first."""
         self.is_stopped = True
         for coroutine in reversed(self._coroutines):
-            coroutine.cancel(self._cancellation())
+            self.cancel(coroutine)
 
     def close(self) -> None:
         """Unwinds the handler's unfinished coroutines, once it has ended or the mesh is closed."""
+        self._callbacks.close()
         while self._coroutines:  # One that unwinds may start another.
-            self._coroutines.pop().close()
+            self._coroutines.popitem()[0].close()
 
     def cancel(self, coroutine: DrivenCoroutine) -> None:
         """Cancels one branch."""
-        coroutine.cancel(self._cancellation())
+        if coroutine in self._coroutines:
+            self._coroutines[coroutine].interrupt(self._cancellation())
+
+    async def checkpoint(self) -> None:
+        """Lets the handler's asyncio tasks run, if it has any."""
+        if self._callbacks.is_used:
+            await asyncio.sleep(0)
 
     async def run_all(
         self, functions: list[Callable[[], Coroutine[Any, Any, None]]], stop: Event | None = None
@@ -146,13 +157,23 @@ class Script:
         return asyncio.CancelledError() if self._loop == "asyncio" else _trio_cancelled()
 
     def _wake(self, coroutine: DrivenCoroutine) -> None:
-        self._stage.soon(lambda: self._step(coroutine))
+        soon = self._callbacks.add if self._callbacks.is_used else self._stage.soon
+        soon(lambda: self._step(coroutine))
+
+    def _guarded(self, action: Callable[[], None]) -> None:
+        with self._stage.loop.guarding(self.skill.name):
+            action()
+        self._stage.check()
 
     def _step(self, coroutine: DrivenCoroutine) -> None:
         if coroutine not in self._coroutines:
             return  # It was closed.
-        with self._stage.loop.guarding(self.skill.name):
+        task, loop = self._coroutines[coroutine], self._stage.loop
+        with loop.guarding(self.skill.name, task if self._may_start_tasks else None):
             trap = coroutine.step()
+            if asyncio.isfuture(trap) and isinstance(trap.get_loop(), RefusingLoop):
+                task.wait_for(trap, lambda: self._step(coroutine))
+                return
             is_ours = trap is ENDED or trap is None or isinstance(trap, VirtualEvent)
             if not is_ours:
                 coroutine.throws = foreign_await(self.skill.name, f"{type(trap).__name__} {trap!r}")
@@ -161,7 +182,7 @@ class Script:
                 raise refusal
         self._stage.check()
         if trap is ENDED:
-            self._coroutines.remove(coroutine)
+            del self._coroutines[coroutine]
             coroutine.ended.set()
             self._coroutine_ended(coroutine)
         elif trap is None:
@@ -191,7 +212,7 @@ class CoroutineScript(Script):
     def adopt(self, coroutine: Coroutine[Any, Any, Any], trap: VirtualEvent) -> None:
         """Takes over a coroutine that was started on a real loop and is now awaiting `trap`."""
         self._main = DrivenCoroutine(coroutine, copy_context(), self._wake)
-        self._coroutines.append(self._main)
+        self._coroutines[self._main] = DrivenTask(self._main)
         self._await(self._main, trap)
 
     def _coroutine_ended(self, coroutine: DrivenCoroutine) -> None:

@@ -66,6 +66,11 @@ each_limit = pytest.mark.parametrize(
 )
 
 
+def after(limit: Any) -> str:
+    """The place of the step after the limited one, which `wait` runs in a task."""
+    return "1" if limit is wait else "2"
+
+
 def value_of(end: JobEnd) -> Any:
     assert end.status == "ok", end
     return decode(end.value)
@@ -93,10 +98,12 @@ def test_a_limit_that_ran_out_runs_out_in_every_replay(on_asyncio, limit, kind) 
 
     custody = Custody(flow, slow=Custody.OPEN)
     end = custody.attempt_in_worker(on_asyncio)
-    assert (end.status, decode(end.value)) == ("away", ["2"])
+    assert (end.status, decode(end.value)) == ("away", [after(limit)])
     assert "ctx.first" in end.workflow.warnings[0]
-    assert [place for place, step in custody.steps.items() if step.state == "open"] == ["2"]
-    custody.end("2", "gone")
+    assert [place for place, step in custody.steps.items() if step.state == "open"] == [
+        after(limit)
+    ]
+    custody.end(after(limit), "gone")
     assert value_of(custody.attempt_in_worker(on_asyncio)) == ["late", "gone"]
     assert len(began) <= 1
 
@@ -108,8 +115,10 @@ def test_a_call_that_ended_in_time_does_so_in_every_replay(on_asyncio, limit) ->
 
     custody = Custody(flow, quick=7)
     assert custody.attempt_in_worker(on_asyncio).status == "away"
-    assert [place for place, step in custody.steps.items() if step.state == "open"] == ["2"]
-    custody.end("2", "gone")
+    assert [place for place, step in custody.steps.items() if step.state == "open"] == [
+        after(limit)
+    ]
+    custody.end(after(limit), "gone")
     end = custody.attempt_in_worker(on_asyncio)
     assert value_of(end) == [7, "gone"]
     assert len(end.workflow.warnings) == 1
@@ -121,9 +130,10 @@ def test_a_message_that_came_in_time_does_so_in_every_replay(on_asyncio, limit) 
         return await or_late(limit(ctx.receive("news"), LONG_S))
 
     custody = Custody(flow)
-    custody.replies = {"1": "here"}
+    place = "0+receive-1.1" if limit is wait else "1"
+    custody.replies = {place: "here"}
     if custody.attempt_in_worker(on_asyncio).status == "away":
-        custody.end("1", "here")
+        custody.end(place, "here")
     assert [value_of(custody.attempt_in_worker(on_asyncio)) for _ in range(2)] == ["here"] * 2
 
 
@@ -247,7 +257,8 @@ def test_a_shielded_call_outlives_a_limit(on_asyncio) -> None:
         return [await or_late(asyncio.wait_for(asyncio.shield(call), SOON_S)), await call]
 
     custody = Custody(flow)
-    custody.replies, custody.delays = {":slow": "yes"}, {":slow": 6 * SOON_S}
+    assert custody.attempt_in_worker(on_asyncio).status == "away"
+    custody.end(":slow", "yes")
     first = value_of(custody.attempt_in_worker(on_asyncio))
     assert first[1] == "yes"
     assert value_of(custody.attempt_in_worker(on_asyncio)) == first
@@ -265,7 +276,9 @@ def test_the_winner_of_asyncio_wait_is_the_same_in_a_replay(on_asyncio, order) -
         return [tasks[task] for task in done]
 
     custody = Custody(flow)
-    custody.replies, custody.delays = {":approve": 1, ":reject": 2}, {f":{order[1]}": SOON_S}
+    for name in order:
+        assert custody.attempt_in_worker(on_asyncio).status == "away"
+        custody.end(f":{name}")
     assert [value_of(custody.attempt_in_worker(on_asyncio)) for _ in range(2)] == [order[:1]] * 2
 
 

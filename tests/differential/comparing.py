@@ -16,7 +16,7 @@ from mesh.testing import replay
 from tests.differential.interpreter import RUNS, agent
 from tests.differential.judging import judge
 from tests.differential.outside import Outside
-from tests.differential.programs import PROGRAMS
+from tests.differential.programs import PROGRAMS, operations_of
 from tests.differential.running import Conditions, run_with_faults, run_without_faults
 
 BATCH = 4
@@ -69,6 +69,7 @@ def _replay_and_run(runs, loop):
     replays = [Outside(run.program, suspends=run.suspends, redrives=run.redrives) for run in runs]
     RUNS.update(enumerate(replays))
     for run in runs:
-        replay(run.history, agent, loop=loop)
+        has_tasks = any(getattr(each, "tasks", "") for each in operations_of(run.program))
+        replay(run.history, agent, loop="asyncio" if has_tasks else loop)
     programs, choices = [run.program for run in runs], [run.choices for run in runs]
     return replays, run_without_faults(programs, choices)

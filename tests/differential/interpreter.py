@@ -4,6 +4,7 @@ Each branch carries a digest of everything that it has seen, and hands it to eac
 value, error or winner changes all later effects, and the result.
 """
 
+import asyncio
 import contextlib
 import hashlib
 import re
@@ -223,6 +224,29 @@ async def interpret(ctx, run, address, digest, register):
     interpreter = Interpreter(ctx, run, trace, register)
     digest = await interpreter.block(blocks[number], trace.workflow, digest, True)
     return digest if number + 1 == len(blocks) else ctx.go_on([number + 1, digest])
+
+
+async def race_of_tasks(branches, how):
+    """What `ctx.first` and `fail_fast` do, written with asyncio."""
+    if how == "TaskGroup":
+        try:
+            async with asyncio.TaskGroup() as group:
+                tasks = [group.create_task(each) for each in branches]
+        except ExceptionGroup as errors:
+            raise errors.exceptions[0] from None
+        return None, [task.result() for task in tasks]
+    tasks = [asyncio.create_task(each) for each in branches]
+    try:
+        if how == "wait":
+            await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        else:
+            with contextlib.suppress(*CAUGHT):
+                await next(asyncio.as_completed(tasks))
+        winner = [task.done() for task in tasks].index(True)
+        return winner, tasks[winner].result()
+    finally:
+        for task in tasks:
+            task.cancel()
 
 
 class Interpreter:
@@ -537,19 +561,22 @@ class Interpreter:
     @perform.register
     async def _(self, gather: op.Gather, address, digest):
         if gather.mode == "fail_fast":
-            return await self.race(gather.branches, address, digest, is_first=False)
+            return await self.race(gather.branches, address, digest, gather.tasks, is_first=False)
         branches = [
             self.block(branch, f"{address}/g{index}", digest)
             for index, branch in enumerate(gather.branches)
         ]
+        if gather.tasks:
+            found = await asyncio.gather(*branches, return_exceptions=True)
+            return [described(one) if isinstance(one, Exception) else one for one in found]
         found = await self.ctx.gather(*branches, allow_partial=gather.mode == "partial")
         return list(found), [(gap.index, described(gap.error)) for gap in found.missing]
 
     @perform.register
     async def _(self, first: op.First, address, digest):
-        return await self.race(first.branches, address, digest, is_first=True)
+        return await self.race(first.branches, address, digest, first.tasks, is_first=True)
 
-    async def race(self, blocks, address, digest, is_first):
+    async def race(self, blocks, address, digest, tasks, is_first):
         """The choice is the branch that ended the race; None where all of a gather succeeded."""
         steered = (self.outside.steering or {}).get(address)
         errors = {}
@@ -565,7 +592,9 @@ class Interpreter:
 
         branches = [branch(index) for index in range(len(blocks))]
         try:
-            if is_first:
+            if tasks:
+                winner, value = await race_of_tasks(branches, tasks)
+            elif is_first:
                 winner, value = await self.ctx.first(*branches)
             else:
                 winner, value = None, list(await self.ctx.gather(*branches, fail_fast=True))

@@ -163,13 +163,17 @@ class Compensate:
 
 @operation
 class Gather:
+    """Branches of `ctx.gather`, or with `tasks` of what asyncio has under that name."""
+
     mode: str
     branches: tuple
+    tasks: str = ""
 
 
 @operation
 class First:
     branches: tuple
+    tasks: str = ""
 
 
 @operation
@@ -243,6 +247,9 @@ def blocks(depth, most=3):
     compounds = st.one_of(
         st.builds(Gather, MODE, branches),
         st.builds(First, branches),
+        st.builds(Gather, st.just("partial"), branches, st.just("gather"))
+        | st.builds(Gather, st.just("fail_fast"), branches, st.just("TaskGroup")),
+        st.builds(First, branches, one_of("wait", "as_completed")),
         st.builds(Try, st.tuples(STEPS, FAILURES), st.just(()) | inner, one_of(False, False, True)),
         st.builds(Try, inner, st.just(()) | inner, one_of(False, False, True)),
         st.builds(If, inner, inner),

@@ -83,6 +83,7 @@ async def durable_run(
             ANSWERS.reset(reset)
         if caught is not None:
             raise caught
+        await journal.end_in_order(lane)
 
 
 async def _recall(

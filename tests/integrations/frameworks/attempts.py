@@ -1,6 +1,8 @@
 """Attempts at a workflow under asyncio, in the test's process, on a record that it can cut."""
 
 import asyncio
+from contextvars import copy_context
+from functools import partial
 
 import anyio
 
@@ -45,7 +47,8 @@ class Workflow(Custody):
             )
 
         async with anyio.create_task_group() as group:
-            context = Context(self.job(self.inputs), self.port(self, group.start_soon))
+            outside = partial(copy_context().run, group.start_soon)
+            context = Context(self.job(self.inputs), self.port(self, outside))
             task = asyncio.create_task(follow())
             await asyncio.wait([task], timeout=PATIENCE_S)
             await anyio.wait_all_tasks_blocked()

@@ -9,7 +9,7 @@ from pydantic_ai.models.fallback import FallbackModel
 from pydantic_ai.models.function import FunctionModel
 
 import mesh
-from mesh.agent import Refused, current_context
+from mesh.agent import current_context
 from mesh.integrations.pydantic_ai import MeshDurability
 from tests.integrations.frameworks.attempts import AWAY, Workflow
 
@@ -122,10 +122,66 @@ def test_a_run_beside_one_that_asks_is_not_stopped():
     assert asked == ["work"]
 
 
-def test_runs_side_by_side_need_the_gather_of_the_context():
-    agent = agent_of()
-    with pytest.raises(Refused, match=r"ctx\.gather"):
-        Workflow(lambda ctx: asyncio.gather(output(agent), output(agent))).run()
+def test_runs_in_asyncio_tasks_are_suspended_and_go_on_from_any_step():
+    agent, paid = agent_of(("pay", {})), []
+    agent.tool_plain(name="pay", requires_approval=True)(lambda: paid.append(1) or "paid")
+    workflow = Workflow(lambda ctx: asyncio.gather(output(agent), output(agent)))
+    assert workflow.run() is AWAY
+    assert len(workflow.questions()) == 2
+    assert workflow.finish(lambda *_: "yes") == ["paid", "paid"]
+    assert len(paid) == 2
+    assert all(
+        each == ["paid", "paid"] for each in workflow.finish_from_each_step(lambda *_: "yes")
+    )
+
+
+def test_runs_in_asyncio_tasks_end_in_the_same_order_however_long_the_framework_takes():
+    agent, slow = agent_of(), ["a"]
+
+    @agent.output_validator
+    async def check(text: str) -> str:
+        for _ in range(500 * (text in slow)):
+            await asyncio.sleep(0)
+        return text
+
+    async def body(ctx):
+        return [await each for each in asyncio.as_completed(output(agent, each) for each in "ab")]
+
+    workflow = Workflow(body)
+    first = workflow.run()
+    slow[0] = first[0]
+    assert workflow.run() == first
+
+
+def test_a_cancelled_run_withdraws_its_question():
+    agent = agent_of(("pay", {}))
+    agent.tool_plain(name="pay", requires_approval=True)(lambda: "paid")
+
+    async def body(ctx):
+        run = asyncio.create_task(output(agent))
+        await ctx.receive("stop")
+        run.cancel()
+        return await ctx.ask("Anything else?")
+
+    workflow = Workflow(body)
+    assert workflow.run() is AWAY
+    assert [each.text for each in workflow.questions().values()] == ["May clerk call pay?"]
+    workflow.end("1")
+    assert workflow.run() is AWAY
+    assert list(workflow.questions()) == ["2"]
+    assert workflow.finish(lambda *_: "no") == "no"
+
+
+def test_a_tool_gathers_calls_with_asyncio():
+    agent = agent_of(("look", {}))
+
+    @agent.tool_plain
+    async def look() -> str:
+        calls = (current_context().call("upper", text=each) for each in "ab")
+        return "".join(await asyncio.gather(*calls))
+
+    workflow = Workflow(lambda ctx: output(agent), upper=lambda text: text.upper())
+    assert set(workflow.finish_from_each_step(None)) == {"AB"}
 
 
 def failing(*statuses):

@@ -1,0 +1,214 @@
+"""Makes each asyncio task that a workflow starts a branch, like those of `ctx.gather`.
+
+A task gets its place when it is created, from its coroutine's name and its creator's position. So
+the order in which tasks reach their steps does not matter, and a task that only some attempts start
+moves no other. docs/decisions/0039-asyncio-tasks-are-branches.md gives the reasons.
+
+asyncio keeps tasks and coroutines in sets, whose order follows their addresses. Therefore these
+tasks have a hash that is the same in every attempt, and `asyncio.as_completed` is wrapped.
+
+asyncio has no public way to ask what a task waits for, so that is read from its frames. A wait that
+is not recognised counts as I/O, which only keeps the workflow from being suspended.
+"""
+
+import asyncio
+import gc
+import inspect
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
+from contextvars import ContextVar, copy_context
+from functools import cached_property, partial, wraps
+from types import FrameType
+from typing import TYPE_CHECKING, Any
+from weakref import WeakSet
+from zlib import crc32
+
+from mesh.agent.places import LANE, STEP, TASK_IN_LANE, Branch
+
+if TYPE_CHECKING:
+    from mesh.agent.journal import Journal
+
+BRANCHES_SINCE = 9
+"""In a history that began before this mesh version, a task counts its steps with its creator's."""
+LOOP_PACKAGES = ("asyncio", "anyio")
+FRAMEWORK_PACKAGES = frozenset(
+    ("mesh", "agents", "langchain_core", "langgraph", "mcp", "pydantic_ai", "pydantic_graph")
+)
+"""Their own tasks are no branches, because a new release may start different ones."""
+
+
+class BranchTask(asyncio.Task[Any]):
+    """A task that runs as a branch of a workflow."""
+
+    def __init__(
+        self, tasks: "Tasks", branch: Branch, coroutine: Coroutine[Any, Any, Any], **options: Any
+    ) -> None:
+        self.tasks, self.branch = tasks, branch
+        self._hash = crc32(f"{tasks.seed}/{branch.place}".encode())
+        scheduler = tasks.journal.scheduler
+        watched = scheduler.watch(branch, coroutine)
+        watched.__qualname__ = coroutine.__qualname__
+
+        def ended(_: object) -> None:
+            coroutine.close()  # It may have been cancelled before it began.
+            scheduler.task_ended(branch)
+
+        scheduler.task_began(branch, self.cancel)
+        creator = scheduler.current
+        super().__init__(watched, **options)
+        scheduler.current = creator  # An eager task has had the loop already.
+        self.add_done_callback(ended)
+
+    def __hash__(self) -> int:
+        return self._hash
+
+    def cancel(self, msg: Any = None) -> bool:
+        """As `asyncio.Task.cancel`."""
+        # A framework's own time limit also cancels the task in which it runs.
+        if LANE.get() is None and not (self.done() or self.branch.is_interrupted or STEP.get()):
+            self.branch.is_interrupted = True
+            self.tasks.journal.causes.reopen(self.branch)
+        return super().cancel(msg)
+
+
+class Tasks:
+    """Creates the tasks of one attempt, and tells which of them a branch waits for."""
+
+    def __init__(self, journal: "Journal") -> None:
+        self.journal = journal
+        self._scheduler = journal.scheduler
+        self._completing: dict[Branch, bool] = {}
+        """Whether a branch has passed nothing but branches to `as_completed`."""
+
+    @cached_property
+    def seed(self) -> str:
+        """Keeps the tasks of different runs from having equal hashes."""
+        return self.journal.seed
+
+    @property
+    def applies(self) -> bool:
+        """Whether the calling code may take steps."""
+        return not (STEP.get() or self._scheduler.is_over)
+
+    def create(self, loop: Any, plain: Any, coroutine: Any, options: dict[str, Any]) -> Any:
+        """Create a task, with the loop's `plain` method where it is no branch."""
+        journal, name = self.journal, coroutine.__name__
+        for package, frame in _callers():
+            function = frame.f_code.co_qualname
+            if frame.f_globals is globals():
+                continue
+            if package in FRAMEWORK_PACKAGES or (package, function) == ("asyncio", "wait_for"):
+                return plain(coroutine, **options)  # Since Python 3.12, `wait_for` starts no task.
+            if package not in LOOP_PACKAGES:
+                break
+            if (package, function) == ("asyncio", "as_completed"):
+                # It was imported before it was wrapped, and starts coroutines in any order.
+                return plain(coroutine, **_with_variable(options, _TASKS, None))
+            if (package, function) == ("anyio", "TaskGroup._spawn"):
+                name = getattr(frame.f_locals.get("coro"), "__name__", name)
+        branch = journal.counting.task(name)
+        journal.history.start_task(branch.place)
+        if LANE.get() is not None:
+            lanes = (journal.branch, branch)
+            return plain(coroutine, **_with_variable(options, TASK_IN_LANE, lanes))
+        self._scheduler.joined_by = self._joined_by
+        branch.opened_at = len(journal.causes.deeds)
+        return BranchTask(self, branch, coroutine, loop=loop, **options)
+
+    def in_order(self, awaitables: Iterable[Awaitable[Any]]) -> list[asyncio.Future[Any]]:
+        """Start the arguments of `as_completed` in the order in which they were given."""
+        futures = [asyncio.ensure_future(each) for each in dict.fromkeys(awaitables)]
+        asking, branches = self.journal.asking, self._branches_of(futures)
+        self._completing[asking] = branches is not None and self._completing.get(asking, True)
+        self._scheduler.join(asking, branches or ())
+        return futures
+
+    def _joined_by(self, branch: Branch, coroutine: object, future: object) -> list[Branch] | None:
+        if LANE.get() is not None or self.journal.has_deadline():
+            return None
+        if (branches := self._branches_of([future])) is not None:
+            return branches
+        for frame in _awaiting(coroutine):
+            match _package_of(frame), frame.f_code.co_qualname.split("."):
+                case "asyncio", ["wait"]:
+                    return self._branches_of(frame.f_locals.get("fs", [None]))
+                case "asyncio" | "anyio", ["TaskGroup", "__aexit__"]:
+                    return self._branches_of(getattr(frame.f_locals.get("self"), "_tasks", [None]))
+                case "asyncio", [*_, "_wait_for_one"]:
+                    return [] if self._completing.get(branch) else None
+        return None
+
+    def _branches_of(self, futures: Iterable[object]) -> list[Branch] | None:
+        """Return the branches behind tasks and gathers, or None if there is anything else."""
+        found, waiting = [], list(futures)
+        for each in waiting:
+            if isinstance(each, BranchTask) and each.tasks is self:
+                found.append(each.branch)
+            elif asyncio.isfuture(each) and (gathered := getattr(each, "_children", ())):
+                waiting += gathered
+            else:
+                return None
+        return found
+
+
+_TASKS: ContextVar[Tasks | None] = ContextVar("mesh_tasks", default=None)
+_watched: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
+_as_completed: Callable[..., Any] = asyncio.as_completed
+
+
+def watch_tasks(journal: "Journal") -> None:
+    """Make branches of the tasks that the calling task starts from now on."""
+    try:
+        loop = asyncio.get_running_loop()
+    except RuntimeError:
+        return  # It is trio's, which runs its tasks in a random order on purpose.
+    _TASKS.set(Tasks(journal) if journal.mesh_version >= BRANCHES_SINCE else None)
+    if loop not in _watched:
+        _watched.add(loop)
+        # A task factory would be replaced by the next library that sets one.
+        vars(loop)["create_task"] = partial(_create_task, loop, loop.create_task)
+        vars(asyncio)["as_completed"] = _as_completed_in_order
+
+
+def _create_task(loop: Any, plain: Any, coro: Any, **options: Any) -> Any:
+    tasks = _TASKS.get()
+    if tasks is None or not (tasks.applies and inspect.iscoroutine(coro)):
+        return plain(coro, **options)
+    return tasks.create(loop, plain, coro, options)
+
+
+@wraps(_as_completed)
+def _as_completed_in_order(fs: Any, **options: Any) -> Any:
+    tasks = _TASKS.get()
+    if tasks is not None and tasks.applies and not inspect.isawaitable(fs):
+        fs = tasks.in_order(fs)
+    return _as_completed(fs, **options)
+
+
+def _with_variable(options: dict[str, Any], name: ContextVar[Any], value: Any) -> dict[str, Any]:
+    given = options.get("context")
+    context = copy_context() if given is None else given.copy()
+    context.run(name.set, value)
+    return {**options, "context": context}
+
+
+def _package_of(frame: FrameType) -> str:
+    return str(frame.f_globals.get("__name__")).partition(".")[0]
+
+
+def _callers() -> Iterator[tuple[str, FrameType]]:
+    frame = inspect.currentframe()
+    frame = frame and frame.f_back
+    while frame is not None:
+        yield _package_of(frame), frame
+        frame = frame.f_back
+
+
+def _awaiting(awaited: object) -> Iterator[FrameType]:
+    """Yield the frames of a paused coroutine and of those that it awaits, the outermost first."""
+    while awaited is not None:
+        if inspect.iscoroutine(awaited) and awaited.cr_frame is not None:
+            yield awaited.cr_frame
+            awaited = awaited.cr_await
+        else:  # What `async for` awaits has no attribute for its generator.
+            generators = filter(inspect.isasyncgen, gc.get_referents(awaited))
+            awaited = next((each.ag_await for each in generators), None)
