@@ -29,6 +29,9 @@ INTRODUCED: dict[str, int] = {
     "tasks.details:is_for_unread": 9,
     "protocols.tasks.bounds.Budget:is_undoing": 9,
     "protocols.tasks.bounds.Account:undo_spent": 9,
+    "forks.groups": 9,
+    "protocols.tasks.records.WorkflowStatus:fork_group": 9,
+    "protocols.tasks.workflows.fork_groups.Member": 9,
 }
 """The version that introduced each format after `FIRST_VERSION`.
 

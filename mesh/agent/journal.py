@@ -51,6 +51,7 @@ from mesh.agent.places import (
     tasks_above,
 )
 from mesh.agent.scheduler import Function, Host, Listener, Patience, Scheduler, Wait, Work
+from mesh.agent.shared_work import SharedWork
 from mesh.local.codec import encode_value
 from mesh.local.errors import Refused
 from mesh.local.messages import NIL, KeptStep, LocalJob
@@ -102,6 +103,7 @@ class Journal:
             starts. The thread that reads sets this, because a loop that was blocked lets the
             handler go on before it looks at what has arrived.
         context_watch: what the integrations record the changes of their runs' contexts with.
+        shared_work: what follows a replay for undo steps, if a fork shares some of the work.
         on_stuck: called when a handler that only replays has nothing left to go on with.
         on_ends: called when more of the history has been read.
     """
@@ -137,6 +139,7 @@ class Journal:
         self.abandoned: set[str] = set()
         self.abandoned_functions: set[str] = set()
         self.revived: list[str] = []
+        self.shared_work: SharedWork | None = None
         self.on_stuck: Callable[[], None] = _nothing
         self.on_ends: Callable[[], None] = _nothing
         self.recording_s = 0.0
@@ -558,7 +561,12 @@ class Journal:
         wait.has_deadline = self.has_deadline()
         if self._timeouts.running or (wait.has_deadline and LANE.get() is None):
             self._limits_apply()
-        await self.scheduler.wait(wait, work)
+        branch = None if self.shared_work is None else self.branch
+        try:
+            await self.scheduler.wait(wait, work)
+        finally:
+            if self.shared_work is not None and branch is not None:
+                self.shared_work.waited(wait.places, branch, wait.owner.lineage())
 
     async def record(self, wait: Wait, request: Request, body: msgspec.Raw = NIL) -> KeptStep:
         """Have a step recorded for a wait, and return it once it has ended or, a `BEGIN`, begun.

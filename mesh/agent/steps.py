@@ -228,7 +228,9 @@ class Steps(Shared):
             check_undo(function, [*args, *kwargs.values()], Steps)
             returned_by(function)
             undo = partial(self._without_label().step, function)
-        self._run.register(partial(undo, *args, **kwargs))
+        self._run.register(
+            partial(undo, *args, **kwargs), name_of_function(function), (*args, *kwargs.values())
+        )
 
     if TYPE_CHECKING:
 

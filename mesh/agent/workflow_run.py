@@ -7,7 +7,7 @@ The next attempt replays the history, which registers the undo steps again, and 
 order, each as a step below `UNDO`.
 """
 
-from collections.abc import Awaitable, Callable, Coroutine
+from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
@@ -18,6 +18,7 @@ from mesh.agent.mailbox import stop_receiving
 from mesh.agent.notes import AWAIT, BEGIN, CALL, NOTE, OPEN, RUN_END
 from mesh.agent.outcome import Cancelled, OutcomeUnknown
 from mesh.agent.places import UNDO, is_added
+from mesh.agent.shared_work import SharedWork
 from mesh.agent.undo_functions import may_compensate
 from mesh.local.errors import Refused
 from mesh.local.messages import KeptStep, WorkflowReport
@@ -150,11 +151,13 @@ class WorkflowRun:
 
     # Undo steps.
 
-    def register(self, undo: Undo) -> None:
+    def register(self, undo: Undo, name: str, arguments: Sequence[Any]) -> None:
         """The handler registers an undo step."""
         self._journal.check_open("ctx.compensate")
         self._journal.needs_withdrawal("ctx.compensate")
         self._undos.append(undo)
+        if self._journal.shared_work is not None:
+            self._journal.shared_work.register(undo, name, arguments, self._journal.branch)
         if self._journal.scheduler.starts_work:
             self._announce()
 
@@ -219,7 +222,10 @@ class WorkflowRun:
             assert journal.scheduler.error is not None, "it is suspended"
             await journal.host.checkpoint()
             raise journal.scheduler.error
+        shared = SharedWork(journal.history)
+        journal.shared_work = shared if shared.places else None
         await self.replay(handler, is_patient=True)
+        skipped = shared.skipped(self._undos) if shared.places else set()
         troubles: list[str] = []
         if unread := journal.history.unread():
             troubles.append(f"its undo steps may be incomplete, because {unread}")
@@ -227,7 +233,7 @@ class WorkflowRun:
         journal.begin_again()
         await self._let_stopped_work_end()
         try:
-            troubles += await journal.scheduler.follow(self._undo_all())
+            troubles += await journal.scheduler.follow(self._undo_all(skipped))
             return Compensated("; ".join(troubles))
         finally:
             journal.scheduler.let_go()
@@ -250,12 +256,14 @@ class WorkflowRun:
             host.after(seconds, over.set)
             await over.wait()
 
-    async def _undo_all(self) -> list[str]:
+    async def _undo_all(self, skipped: set[int]) -> list[str]:
         """Run the undo steps, the last first. One that fails does not keep the others back."""
         root = self._journal.scheduler.root
         root.place = f"{UNDO}."
         troubles: list[str] = []
         for index, undo in reversed(list(enumerate(self._undos))):
+            if index in skipped:
+                continue
             root.count = index
             try:
                 await undo()

@@ -16,7 +16,7 @@ def consequences(plan: Mapping[str, Any]) -> list[str]:
         and f"For {_count(keyed, 'call')} with a key, it joins the task that the key already has.",
         plan["original_open"] and "The original has not ended, and goes on beside the fork.",
         plan["undo_steps"]
-        and "If either run is cancelled or fails, its undo steps also undo the shared work.",
+        and "The work that both runs share is undone only if both are cancelled or fail.",
         plan["unrepeatable"]
         and f"It repeats steps that are not repeatable: {', '.join(plan['unrepeatable'])}.",
     )

@@ -98,6 +98,7 @@ from protocols.tasks.topics.retention import Retention
 from protocols.tasks.workflows.all_questions import AllQuestions
 from protocols.tasks.workflows.answers import Answers
 from protocols.tasks.workflows.consequences import Consequences
+from protocols.tasks.workflows.fork_groups import ForkGroups
 from protocols.tasks.workflows.forks import Forks
 from protocols.tasks.workflows.key_claims import KeyClaims
 from protocols.tasks.workflows.open_steps import OpenSteps
@@ -180,9 +181,10 @@ class Custodian:
             me, parameters, ids, leaders, store, partitions, pools, gate, outcomes, promotion,
             timers, catalogue, outbox, may_submit, version,
         )  # fmt: skip
+        self._fork_groups = fork_groups = ForkGroups(partitions, outcomes, version)
         self.redrives = Redrives(
             store, partitions, pools, gate, exclusion, outcomes, self.submissions, promotion,
-            catalogue, outbox,
+            catalogue, fork_groups, outbox,
         )  # fmt: skip
         self.replies = replies = StepReplies(self.followers, promotion, outbox)
         self.open_steps = open_steps = OpenSteps(
@@ -191,11 +193,17 @@ class Custodian:
         self.stopping = Stopping(parameters, store, self.attempts, self.followers)
         self.actor_calls = ActorCalls(self)
         withdrawals = Withdrawals(
-            store, self.attempts, open_steps, self.stopping, outbox, self.actor_calls.wind_down
+            store,
+            self.attempts,
+            open_steps,
+            self.stopping,
+            fork_groups,
+            outbox,
+            self.actor_calls.wind_down,
         )
         self.consequences = Consequences(
             parameters, store, partitions, outcomes, open_steps, self.stopping, withdrawals,
-            promotion, outbox,
+            promotion, fork_groups, outbox,
         )  # fmt: skip
         self.register_rows = RegisterRows(leaders, partitions, outbox)
         self.settlements = UncommittedSettlements(outbox)
@@ -221,7 +229,7 @@ class Custodian:
             store, pools, gate, outcomes, registers, self.budgets, firing, cache, self.versions,
             self.mailboxes, self.actor_calls, self.deliveries,
         )  # fmt: skip
-        forks = Forks(store, partitions, leaders, self.submissions, catalogue, outbox)
+        forks = Forks(store, partitions, leaders, self.submissions, catalogue, fork_groups, outbox)
         self.run_requests = RunRequests(
             store, partitions, catalogue, self.versions, open_steps, forks, self.deliveries, outbox
         )
@@ -244,6 +252,7 @@ class Custodian:
             promotion,
             self.gatekeeper,
             turn_steps,
+            fork_groups,
             outbox,
         )
         self.erasure = Erasure(parameters, catalogue, self)
@@ -356,6 +365,7 @@ class Custodian:
         self.open_steps.wake(now)
         self.step_requests.wake(now)
         self.register_rows.sweep(now)
+        self._fork_groups.sweep(now)
         self.attempts.wake_leases(now)
         if mono - self._sweep_at > LATE_NS:
             # After a pause the heartbeats are still unread, so no worker counts as silent.

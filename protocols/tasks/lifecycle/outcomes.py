@@ -253,6 +253,7 @@ class Outcomes:
             self.release(task)
             task.move(ACCEPTED)
             self._gate.enter(task, True)
+        self._gate.touch(task)  # If a budget has kept it at the gate, it now has an allowance.
         self.changed.append(Change(task, UNDO_DUE, task.steps))
 
     def compensated(self, task: Task, trouble: str, now: Now, attempt: Attempt | None) -> None:

@@ -36,6 +36,7 @@ from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import CLIENT, TaskStore
 from protocols.tasks.state.task import DEAD, FAILED, UNDECIDED, Task
 from protocols.tasks.stored.listing import Listing
+from protocols.tasks.workflows.fork_groups import ForkGroups
 
 BUSY_RETRY_NS = 100 * MILLISECOND_NS
 REMEMBERED_NS = 10 * SECOND_NS
@@ -61,6 +62,7 @@ class Redrives:
         submissions: Submissions,
         promotion: Promotion,
         catalogue: Catalogue,
+        fork_groups: ForkGroups,
         outbox: CustodianOutbox,
     ) -> None:
         self._store = store
@@ -73,6 +75,7 @@ class Redrives:
         self._submissions = submissions
         self._promotion = promotion
         self._catalogue = catalogue
+        self._fork_groups = fork_groups
         self._outbox = outbox
         self._done: dict[tuple[bytes, int, int, Position | None], int] = {}
         """Until when a completed request may arrive again, by peer, boot, number and page."""
@@ -138,7 +141,9 @@ class Redrives:
         self, link: bytes, wanted: Iterable[str], request: RedriveWanted, now: Now
     ) -> RedriveTold:
         page_in = partial(self._partitions.page_in, now=now)
-        plan = Plan(self._store, self._catalogue, request, now.wall_ns, page_in)
+        plan = Plan(
+            self._store, self._catalogue, request, now.wall_ns, page_in, self._fork_groups.undoer_of
+        )
         chosen: list[Task] = []
         resumed: list[Task] = []
         refused: list[tuple[str, str]] = []
@@ -204,6 +209,7 @@ class Redrives:
             self._exclusion.purge(task)
         for task, entry in entries.items():
             self._store.reopen(task, entry, now)
+            self._fork_groups.redriven(task)
             if task.steps is not None:
                 self._outcomes.changed.append(Change(task, REDRIVEN, task.steps))
             task.pool = self._pools.like(task)

@@ -10,7 +10,7 @@ Invariants:
     undone-stays: a run never goes forward again once one of its undo steps may have run.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
@@ -67,8 +67,10 @@ class Plan:
         request: RedriveWanted,
         wall_ns: int,
         page_in: Callable[[str, int], object],
+        undoer_of: Callable[[Task, Iterable[KeptStep]], str],
     ) -> None:
-        """`page_in` loads a child that is stored apart, from its caller's partition."""
+        """`page_in` loads a child that is stored apart. `undoer_of` is that of `ForkGroups`."""
+        self._undoer_of = undoer_of
         self._store = store
         self._page_in = page_in
         self._catalogue = catalogue
@@ -164,6 +166,11 @@ class Plan:
         dropped: list[str] = []
         resumed: list[str] = []
         if task.envelope.is_workflow and task.steps is not None:
+            if undoer := self._undoer_of(task, task.steps.by_place.values()):
+                raise Objection(
+                    f"it shares work with task {undoer} through a fork, and the undo steps of that "
+                    f"task are due or have run: {ADVICE}"
+                )
             for step in _steps_to_retry(task, task.steps):
                 is_resumed = self._is_resumed(step, added, path)
                 if is_stray(step.place) and not is_resumed:

@@ -473,7 +473,9 @@ class TaskStore:
             steps.status = msgspec.structs.replace(status, warnings=others, undo_failures=None)
         else:
             steps.status = WorkflowStatus(
-                status.warnings, mailbox_closed_at=status.mailbox_closed_at
+                status.warnings,
+                mailbox_closed_at=status.mailbox_closed_at,
+                fork_group=status.fork_group,
             )
         steps.awaited = ()
 

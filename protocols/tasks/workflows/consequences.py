@@ -33,6 +33,7 @@ from protocols.tasks.state.steps import Steps, ended_call
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import CANCELLED, DEAD, FAILED, UNDECIDED, WAITING, Task
 from protocols.tasks.workflows.apart import set_apart
+from protocols.tasks.workflows.fork_groups import ForkGroups
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.withdrawals import Withdrawals
 from protocols.wire import encode
@@ -55,6 +56,7 @@ class Consequences:
         stopping: Stopping,
         withdrawals: Withdrawals,
         promotion: Promotion,
+        fork_groups: ForkGroups,
         outbox: CustodianOutbox,
     ) -> None:
         self._parameters = parameters
@@ -65,6 +67,7 @@ class Consequences:
         self._stopping = stopping
         self._withdrawals = withdrawals
         self._promotion = promotion
+        self._fork_groups = fork_groups
         self._outbox = outbox
 
     def follow(self, now: Now) -> None:
@@ -154,6 +157,7 @@ class Consequences:
         if task.state == DEAD:
             self._promotion.want_later(task)  # somebody may redrive it
         if task.state != DONE:
+            self._fork_groups.stopped(task)
             self._stopping.stop_below(task.id, WHY[task.state])
         elif task.partition == LOCAL:
             for child_id in self._store.children.get(task.id, ()):

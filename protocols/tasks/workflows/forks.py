@@ -1,8 +1,8 @@
 """Starts a new run with the earlier steps of another, in the partition of that run.
 
 The task and its inherited steps are committed together. The request's key decides the new id, so a
-request that comes again finds its task. The original is not changed. `fork_plan.py` chooses the
-steps.
+request that comes again finds its task. The original's history is not changed. `fork_plan.py`
+chooses the steps, and `fork_groups.py` decides which run may undo them.
 """
 
 import re
@@ -38,6 +38,7 @@ from protocols.tasks.state.mailbox import taken_by
 from protocols.tasks.state.steps import Steps, busy, size_of, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.workflows.fork_groups import ForkGroups
 from protocols.tasks.workflows.fork_plan import is_repeatable, split_history, unrepeatable
 from protocols.wire import encode
 
@@ -64,6 +65,7 @@ class Forks:
         leaders: Leaders,
         submissions: Submissions,
         catalogue: Catalogue,
+        fork_groups: ForkGroups,
         outbox: CustodianOutbox,
     ) -> None:
         self._store = store
@@ -71,6 +73,7 @@ class Forks:
         self._leaders = leaders
         self._submissions = submissions
         self._catalogue = catalogue
+        self._fork_groups = fork_groups
         self._outbox = outbox
 
     def fork(
@@ -111,6 +114,7 @@ class Forks:
             )
         envelope = envelope_for()
         inherited, others = split_history(original, wanted.place)
+        kin = self._fork_groups.plan(original, task_id, inherited, now)
         told = self._told(original, envelope, inherited, others)
         if told.unrepeatable and not (wanted.is_dry_run or wanted.may_repeat):
             raise Refused(
@@ -132,6 +136,7 @@ class Forks:
         self._submissions.accept(command, groups, original.partition, link, now)
         task = self._store.tasks[task_id]
         task.steps = steps
+        self._fork_groups.add(kin, original, task, now)
         # A redrive changes the order of a history, and only a redriven run's replay allows for it.
         task.redriven_wall = now.wall_ns if original.redriven_wall else 0
         self._store.steps_bytes += steps.size

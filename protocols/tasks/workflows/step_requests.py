@@ -70,6 +70,7 @@ from protocols.tasks.state.steps import (
 )
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED, Task
+from protocols.tasks.workflows.fork_groups import ForkGroups
 from protocols.tasks.workflows.key_claims import Claim, KeyClaims
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.step_replies import StepReplies
@@ -106,6 +107,7 @@ class StepRequests:
         promotion: Promotion,
         gatekeeper: Gatekeeper,
         turn_steps: TurnSteps,
+        fork_groups: ForkGroups,
         outbox: CustodianOutbox,
     ) -> None:
         self._parameters = parameters
@@ -120,6 +122,7 @@ class StepRequests:
         self._promotion = promotion
         self._gatekeeper = gatekeeper
         self._turn_steps = turn_steps
+        self._fork_groups = fork_groups
         self._outbox = outbox
         self._parked: dict[Wanted, tuple[StepsWanted, int]] = {}
         """Requests that wait for a skill's spec, and until when."""
@@ -421,6 +424,8 @@ class StepRequests:
             raise InputRefused(calls[refused.index][0], refused.kind, refused.message) from None
         if children is not None:
             self._release(task, claims)
+            if keyed := [step.place for _, step, call in calls if call.key]:
+                self._fork_groups.calls_by_key(task, keyed, now)
         return children
 
     def _release(self, task: Task, claims: list[Claim | None]) -> None:

@@ -22,6 +22,7 @@ from protocols.tasks.state.mailbox import taken_by
 from protocols.tasks.state.steps import is_undo, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import CANCELLED, UNDECIDED, WAITING, Task
+from protocols.tasks.workflows.fork_groups import ForkGroups
 from protocols.tasks.workflows.open_steps import OpenSteps
 
 GIVEN_UP = "its parent stopped waiting for it"
@@ -36,6 +37,7 @@ class Withdrawals:
         attempts: Attempts,
         open_steps: OpenSteps,
         stopping: Stopping,
+        fork_groups: ForkGroups,
         outbox: CustodianOutbox,
         wind_down_turn: Callable[[Task, Task, str], bool],
     ) -> None:
@@ -45,6 +47,7 @@ class Withdrawals:
         self._attempts = attempts
         self._open_steps = open_steps
         self._stopping = stopping
+        self._fork_groups = fork_groups
         self._outbox = outbox
 
     def withdraw(self, task: Task, steps: Iterable[KeptStep], now: Now) -> None:
@@ -72,6 +75,8 @@ class Withdrawals:
             withdrawn = replace(withdrawn, child="", source=step.child)
             self._store.reshelve(self._store.release(task, (step,)), now.monotonic_ns)
             self._stopping.queue.append((step.child, GIVEN_UP))
+        if step.place == UNDO and task.ending is not None:
+            withdrawn = replace(withdrawn, value=self._fork_groups.claim(task, now))
         was_open = step.place in steps.open
         withdrawn = replace(
             withdrawn, state=CANCELLED, error_kind="Cancelled", body=NIL,

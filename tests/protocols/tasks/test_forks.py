@@ -7,7 +7,7 @@ from protocols.tasks import commands, events
 from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import EraseWanted, ForkWanted, RunAnswer
 from protocols.tasks.records import KeptStep
-from protocols.tasks.workflows import forks
+from protocols.tasks.workflows import fork_groups, forks
 from protocols.tasks.workflows.fork_plan import is_repeatable
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import note, timed
@@ -85,6 +85,18 @@ def test_a_repeated_request_does_not_bring_an_erased_fork_back():
     assert not answered(made, EraseWanted(0, task, accepted.accepted_wall_ns), "d").answer.refusal
     assert (fork(made, original).refusal, made.starts(task)) == ("KeyConflict", 1)
     assert fork(made, original, key="another").refusal == ""
+
+
+def test_the_row_of_a_group_goes_with_its_last_member():
+    made, original = ended_run()
+    forked = fork(made, original).fork.task
+    Attempt(made, forked).end()
+    made.run(61 * SECOND_NS)
+    for task, left in ((original, 1), (forked, 0)):
+        accepted = answered(made, EraseWanted(0, task, is_dry_run=True), "d").answer.erased
+        answered(made, EraseWanted(0, task, accepted.accepted_wall_ns), "d")
+        made.run(4 * fork_groups.SWEEP_NS)
+        assert sum(key.startswith(fork_groups.GROUPS) for key in made.rows()) == left
 
 
 def test_a_dry_run_starts_nothing():
