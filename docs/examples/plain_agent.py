@@ -1,7 +1,7 @@
 """An agent that has sockets and JSON and nothing else: plain_agent.py SOCKET.
 
 A pattern for any language. It runs one job at a time, and hears what it is told meanwhile
-when that has ended. A job that is to stop and does not, within two seconds, costs it its
+when that has ended. A job that is to stop and does not, within two seconds, may cost it its
 connection, and so its end: whoever keeps agents running starts it anew.
 """
 

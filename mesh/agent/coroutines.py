@@ -53,6 +53,7 @@ class CoroutineRunner:
         self._cancels: dict[int, Callable[[], object]] = {}
         self._contexts: dict[int, Context] = {}
         self._started: set[int] = set()
+        self._abandoned: set[int] = set()
 
     def take(self, jobs: list[LocalJob]) -> None:
         """Take jobs, to be run in this order. The caller has the loop call `fill` afterwards."""
@@ -92,6 +93,12 @@ class CoroutineRunner:
                 self._contexts[job].stop(reason)
             self._cancels[job]()
 
+    def abandon(self, job: int) -> None:
+        """Let another job have the slot of one that does not stop."""
+        if job in self._started:
+            self._abandoned.add(job)
+            self.fill()
+
     def give_back(self, jobs: list[int]) -> list[JobEnd]:
         """Take out those of these jobs that have not begun, and return their ends."""
         found = [self._waiting.pop(job, None) for job in jobs]
@@ -104,7 +111,7 @@ class CoroutineRunner:
 
     def fill(self) -> None:
         """Start a task for each queued job that has a slot."""
-        while self._queue and self._running < self._skill.slots:
+        while self._queue and self._running < self._skill.slots + len(self._abandoned):
             job = self._queue.popleft()
             if job in self._waiting:
                 self._running += 1
@@ -171,6 +178,7 @@ class CoroutineRunner:
     def _finish(self, job: LocalJob, started_ns: int, end: JobEnd | None) -> None:
         del self._cancels[job.job]
         self._started.discard(job.job)
+        self._abandoned.discard(job.job)
         context = self._contexts.pop(job.job, None)
         reason = self._stops.pop(job.job, "")
         if reason == AWAY and context is not None:

@@ -5,12 +5,13 @@ import threading
 import traceback
 from collections import deque
 from collections.abc import Callable, Coroutine
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import Future
 from contextvars import Context
 from types import FrameType
 from typing import TYPE_CHECKING, Any, TypeVar
 
 from mesh.agent.agent import Loop
+from mesh.agent.left_threads import CountedExecutor
 
 if TYPE_CHECKING:
     from mesh.agent.children import Event
@@ -144,7 +145,7 @@ class LoopHost:
 
         loop = asyncio.new_event_loop()
         asyncio.set_event_loop(loop)
-        loop.set_default_executor(ThreadPoolExecutor(EXECUTOR_THREADS, "asyncio"))
+        loop.set_default_executor(CountedExecutor(EXECUTOR_THREADS, "asyncio"))
         tasks: set[asyncio.Task[Any]] = set()
 
         def spawn(function: Callable[..., Coroutine[Any, Any, Any]], *arguments: Any) -> Any:

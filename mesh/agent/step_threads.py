@@ -18,6 +18,8 @@ from typing import Any
 import anyio
 from anyio.lowlevel import RunVar
 
+from mesh.agent.left_threads import counted
+
 ACTIVE_LIMIT = 40
 """Functions that run at once in a worker, besides those that were given up or take long."""
 LONG_S = 5.0
@@ -114,7 +116,7 @@ class StepThreads:
             with suppress(RuntimeError):  # The loop has ended.
                 self._call_on_loop(ended)
 
-        calls.put(call)
+        calls.put(counted(call))
         try:
             await turn.ended.wait()
         finally:

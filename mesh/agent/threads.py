@@ -52,6 +52,7 @@ class ThreadRunner:
         self._idle: list[threading.Lock] = []
         self._threads = 0
         self._parked = 0
+        self._abandoned: set[int] = set()
         self._was_short = False
         self._stops: dict[int, str] = {}
         self._contexts: dict[int, Context] = {}
@@ -77,6 +78,14 @@ class ThreadRunner:
             context = self._contexts.get(job)
         if context is not None:
             context.stop(reason)
+
+    def abandon(self, job: int) -> None:
+        """Let another job have the slot of one that does not stop."""
+        with self._lock:
+            if job in self._stops and job not in self._abandoned:
+                self._abandoned.add(job)
+                self._parked += 1
+                self._wake(len(self._queue))
 
     def give_back(self, jobs: list[int]) -> None:
         """The peer wants back what has not begun."""
@@ -140,6 +149,9 @@ class ThreadRunner:
             with self._lock:
                 self._stops.pop(job.job, None)
                 self._contexts.pop(job.job, None)
+                if job.job in self._abandoned:
+                    self._abandoned.remove(job.job)
+                    self._parked -= 1
             if self._was_short and not self._queue:
                 self._inbox.read_for(self, self._queue_length)
 

@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
-from mesh.agent import interpreter, process
+from mesh.agent import interpreter, left_threads, process
 from mesh.agent.agent import Agent, Loop, Skill
 from mesh.agent.asking import Asking
 from mesh.agent.blocked_replays import BlockedReplays
@@ -42,6 +42,7 @@ from mesh.agent.vault import vault
 from mesh.local.agent_files import BadAgentFile, split_target
 from mesh.local.messages import (
     Accepted,
+    Alive,
     Answer,
     Goodbye,
     Hello,
@@ -50,6 +51,7 @@ from mesh.local.messages import (
     Kept,
     LocalJob,
     LocalMessage,
+    Overdue,
     Refused,
     Register,
     Replay,
@@ -62,7 +64,7 @@ from mesh.local.messages import (
     Waiting,
     Welcome,
 )
-from mesh.local.slots import Refuse, host_here
+from mesh.local.slots import JOB, Refuse, host_here
 from mesh.local.worker_command import EXIT_BAD_AGENT, EXIT_REFUSED, INHERITED
 
 if TYPE_CHECKING:
@@ -104,6 +106,10 @@ class Worker:
         self._on_loop: dict[int, LocalJob] = {}
         self._parkings: dict[int, Parking] = {}
         self._scopes: dict[int, list[Any]] = {}
+        self._need_loop: list[int] = []
+        """The jobs whose threads are waiting for the event loop."""
+        self._overdue: Overdue | None = None
+        """The message that the loop has yet to answer."""
         self.peer = ""
         self.labels = tuple(sorted({label for agent in agents for label in agent.labels}))
         for agent in agents:
@@ -142,6 +148,7 @@ class Worker:
     def _watch_loop(self, runners: list[CoroutineRunner]) -> None:
         """Tell the peer what a blocked loop holds up, because it cannot see that by itself."""
         before: set[int] = set()
+        has_asked = False
         blocked = BlockedReplays(self._loop, WAITING_S)
         while True:
             time.sleep(WAITING_S)
@@ -151,6 +158,8 @@ class Worker:
             if still := [job for job in waiting if job in before]:
                 self._outbox.send(Waiting(jobs=still))
             before = set(waiting)
+            if not has_asked and (has_asked := left_threads.are_too_many(self._runner_of)):
+                self._outbox.send(Alive(retire=True))
 
     def _register(self, askings: list[Asking]) -> None:
         for asking in askings:
@@ -166,6 +175,7 @@ class Worker:
                     labels=list(agent.labels),
                     returns=True,
                     replays=True,
+                    abandons=True,
                     code=self._code,
                 )
             )
@@ -232,7 +242,11 @@ class Worker:
                     scopes.remove(scope)
             raise Cancelled("the job was stopped while it waited for a child")
 
-        return self._loop.call(run)
+        self._need_loop.append(job)
+        try:
+            return self._loop.call(run)
+        finally:
+            self._need_loop.remove(job)
 
     # For clients that handlers open themselves: see `mesh.local.slots`.
 
@@ -302,6 +316,8 @@ class Worker:
             case Stop():
                 for job in message.jobs:
                     self._stop(job, message.reason)
+            case Overdue():
+                self._answer_overdue(message)
             case Return():
                 self._give_back(message.jobs)
             case Resume():
@@ -379,7 +395,7 @@ class Worker:
             if self._scopes.get(job):
                 self._loop.post(self._cancel_waits, job)
         elif runner is not None and (end := runner.stop_waiting(job, reason)):
-            # If this waited for a blocked loop, the peer would kill the worker with all its jobs.
+            # If this waited for a blocked loop, the peer would retire the worker.
             self._outbox.add(end)
             self._forget(job)
             self._outbox.flush()
@@ -387,7 +403,29 @@ class Worker:
             runner.halt(job)
             self._loop.post_or_call(runner.stop, job, reason)
 
+    def _answer_overdue(self, message: Overdue) -> None:
+        """Free the abandoned slots, and answer unless an overdue job holds up all the others."""
+        runners = self._runner_of.copy()
+        for job in message.abandoned:
+            if isinstance(runner := runners.get(job), ThreadRunner):
+                runner.abandon(job)
+        others = runners.keys() - set(message.jobs)
+        in_threads = {job for job in others if isinstance(runners[job], ThreadRunner)}
+        if in_threads - set(self._need_loop) or self._loop.running_context().get(JOB) in others:
+            self._outbox.send(Alive())
+        if self._overdue is None:
+            self._overdue = message
+            self._loop.want()
+            self._loop.post(self._answer_on_loop, message)
+
     # On the loop.
+
+    def _answer_on_loop(self, message: Overdue) -> None:
+        self._overdue = None
+        for job in message.abandoned:
+            if isinstance(runner := self._runner_of.get(job), CoroutineRunner):
+                runner.abandon(job)
+        self._outbox.send(Alive())
 
     async def _replay(self, request: Replay) -> None:
         from mesh.agent.replay_requests import answer_replay

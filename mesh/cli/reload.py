@@ -171,7 +171,7 @@ def _stamps(files: list[Path]) -> dict[Path, tuple[int, int]]:
 
 def _reload(entry: "PeerEntry", file: Path | None) -> list[dict[str, Any]]:
     from mesh.local.ask import NoAnswer, QuestionRefused, ask
-    from mesh.runtime.workers.replacing import REPLACE_S
+    from mesh.local.worker_command import REPLACE_S
 
     wanted = "" if file is None else str(file.resolve())
     within_s = REPLACE_S * max(1, len(entry.agents)) + MARGIN_S

@@ -318,6 +318,8 @@ class Register(LocalMessage, frozen=True, tag="register"):
     """This worker knows `Replay`."""
     code: str = ""
     """A digest of the source that this worker has loaded."""
+    abandons: bool = False
+    """This worker knows `Overdue`."""
 
 
 class SkillPrice(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -501,6 +503,22 @@ class Stuck(LocalMessage, frozen=True, tag="stuck"):
     message: str = ""
 
 
+class Overdue(LocalMessage, frozen=True, tag="overdue"):
+    """These jobs have not stopped, and the `abandoned` ones no longer count against the slots.
+
+    The peer repeats this while the worker ought to be replaced. The answer is `Alive`.
+    """
+
+    jobs: list[int]
+    abandoned: list[int] = []
+
+
+class Alive(LocalMessage, frozen=True, tag="alive"):
+    """The jobs that are not overdue can go on. With `retire`, the worker asks to be replaced."""
+
+    retire: bool = False
+
+
 class Progress(LocalMessage, frozen=True, tag="progress"):
     """How far a job is: a fraction from 0 to 1, and a text."""
 
@@ -620,12 +638,12 @@ class Goodbye(LocalMessage, frozen=True, tag="goodbye"):
 FromLocal = (
     Hello | Submit | Attach | Cancel | Ask | Watch | Ping
     | Register | Price | Health | Ended | Park | Progress | Log | Goodbye | Keep | Recall | Part
-    | Replayed | Waiting | Stuck
+    | Replayed | Waiting | Stuck | Alive
 )  # fmt: skip
 """What a peer receives on its local socket."""
 
 FromPeer = (
     Welcome | Refused | Accepted | Settled | Attached | Answer | EventSeen | Pong
-    | Run | Resume | Stop | Return | Goodbye | Kept | Replay
+    | Run | Resume | Stop | Return | Goodbye | Kept | Replay | Overdue
 )  # fmt: skip
 """What a client or worker receives."""

@@ -7,3 +7,7 @@ EXIT_REFUSED = 4
 """The peer would not have this worker."""
 INHERITED = "fd:"
 """Starts a socket's address if it is the number of a descriptor that is connected already."""
+REPLACE_S = 60.0
+"""How long a worker that replaces another may take to import its file and register."""
+RETIRING_LIMIT = 4
+"""The replaced processes with handlers that do not stop, for one agent file or `mesh worker`."""

@@ -83,7 +83,7 @@ SOCKET_NS = 20 * MICROSECOND_NS
 STEP_MOST_NS = 50 * MICROSECOND_NS
 """The maximum random delay before a coroutine that is ready takes its next step."""
 GRACE_S = 2.0
-"""The seconds that a stopped handler has to end, before its agent's process is killed."""
+"""The seconds that a stopped handler has to end, before it is killed."""
 PROGRESS_INTERVAL_S = 0.1
 TEXT_LIMIT = 4096
 
@@ -229,23 +229,15 @@ class HandlerExecutor:
         if job.context is not None:
             job.context.stop(reason)
         self.soon(job, script.stop)
-        self.later(round(GRACE_S * SECOND_NS), job, partial(self._kill_worker, job))
+        self.later(round(GRACE_S * SECOND_NS), job, partial(self._kill, job))
 
-    def _kill_worker(self, deaf: Job) -> None:
-        """A handler did not stop: the process of its agent is killed, and all that it ran."""
-        for job in list(self.handlings.values()):
-            if job.agent is not deaf.agent or not job.has_begun or job.is_over:
-                continue
-            killed = bool(job.stopped)
-            end = JobEnd(
-                job=job.number,
-                status=stop_status(job.stopped) if killed else "crashed",
-                error_kind="Killed" if killed else "WorkerCrashed",
-                error_message=f"its worker was killed, because it did not stop ({job.stopped})"
-                if killed
-                else "the worker process ended",
-            )
-            self._finish(job, end)
+    def _kill(self, job: Job) -> None:
+        """End a handler that did not stop. A real peer lets the others in its process finish."""
+        why = f"its worker was killed, because it did not stop ({job.stopped})"
+        status = stop_status(job.stopped)
+        self._finish(
+            job, JobEnd(job=job.number, status=status, error_kind="Killed", error_message=why)
+        )
 
     # Time.
 

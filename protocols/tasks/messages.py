@@ -181,7 +181,7 @@ TOO_LATE = "too-late"
 RETURNED = "returned"
 NOT_HELD = "not-held"
 NOT_STOPPED = "NotStopped"
-"""The error kind of an attempt that was told to stop, if its remote worker did not confirm that."""
+"""The error kind of an attempt that was told to stop, if its worker did not confirm that."""
 
 
 class Rejected(Message, frozen=True, array_like=True, tag="tasks.rejected"):
@@ -262,7 +262,7 @@ class Beat(Message, frozen=True, array_like=True, tag="tasks.beat"):
     """Heartbeat from running work: every attempt that this peer still holds for the custodian.
 
     `parked` are those that wait for a child and have given their slot back. `waiting` are the first
-    of `running` that came with a lot and have not started, because all places are busy.
+    of `running` that have not started, because all places are busy.
     """
 
     boot: CountField

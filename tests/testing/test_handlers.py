@@ -138,15 +138,15 @@ def test_plain_handlers_that_wait_are_told_to_stop() -> None:
         assert diary == ["polls", "stopped", "Cancelled", "sleeps_in_a_thread"]
 
 
-def test_a_handler_that_does_not_stop_is_killed_with_its_process() -> None:
+def test_a_handler_that_does_not_stop_is_killed_alone() -> None:
     with LocalMesh(peers=1, agents=everybody, seed=2) as mesh:
         bystander = mesh.client.submit("slow_double", n=1, seconds=30)
         with pytest.raises(TaskFailed, match="Killed"):
             mesh.client.options(timeout=5).call("deaf")
         assert mesh.now == pytest.approx(7, abs=0.5)
         assert bystander.result() == 2
-        assert bystander.outcome().attempts == 2  # its process was the deaf one's
-        assert diary.count("begin 1") == 2
+        assert bystander.outcome().attempts == 1
+        assert diary.count("begin 1") == 1
 
 
 def test_work_takes_the_virtual_time_that_the_test_states() -> None:

@@ -393,6 +393,7 @@ class PeerProcess:
             labels=tuple(self._entry.labels),
             name=self._name,
             secrets=self._entry.secrets,
+            has_lease=lambda *attempt: self._core.tasks.lease_until(*attempt) > time.monotonic_ns(),
         )
         self._membership.watch_hosting_limit(self._workers.limit_to)
         self._add_agents()

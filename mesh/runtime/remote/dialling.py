@@ -66,6 +66,17 @@ class Dialler:
         shown = sorted(reasons.items())[:REASONS_SHOWN]
         raise LinkLost("; ".join(f"{door}: {reason}" for door, reason in shown))
 
+    def dial_again(self, link: Link) -> Link:
+        """Open a second link to the same peer.
+
+        Raises:
+            LinkLost: The peer has not accepted it.
+        """
+        try:
+            return self._attach(Address.parse(link.address), link.key, (), ())
+        except (OSError, zmq.ZMQError) as error:
+            raise LinkLost(str(error)) from None
+
     def _vetted(self, link: Link) -> Link:
         """Ask other peers for their revocations, because no peer reports its own.
 

@@ -15,8 +15,8 @@ from pathlib import Path
 
 import msgspec
 
-from mesh.local.codec import LENGTH_BYTES, RECEIVE_BYTES, ProtocolError
-from mesh.local.messages import MESSAGE_LIMIT, Ended, JobEnd
+from mesh.local.codec import LENGTH_BYTES, RECEIVE_BYTES, ProtocolError, pack
+from mesh.local.messages import MESSAGE_LIMIT, Ended, Goodbye, JobEnd
 from mesh.local.worker_command import INHERITED
 from mesh.runtime.workers.forked_worker import command, fork_connected
 from mesh.runtime.workers.lifeline import lifeline
@@ -46,6 +46,7 @@ class HandlerProcess:
 
     Attributes:
         is_registered: It has declared all its agents.
+        is_asked_to_retire: The peer has said that it should be replaced.
         unsent: The peer's messages that it has not read yet.
         pong: The number of the last ping that the peer has answered.
     """
@@ -66,7 +67,7 @@ class HandlerProcess:
                 )  # fmt: skip
                 self._pid = self._spawned.pid
         self._lifeline = lifeline(self._pid)
-        self.is_registered = False
+        self.is_registered = self.is_asked_to_retire = False
         self.unsent = bytearray()
         self.pong = 0
         self._from_peer, self._from_handlers = bytearray(), bytearray()
@@ -97,6 +98,8 @@ class HandlerProcess:
                 self._replays.add(header.request)
             elif header.type == "pong":
                 self.pong = header.request
+            elif header.type == "overdue":
+                self.is_asked_to_retire = True
             self.unsent += frame
 
     def flush(self) -> None:
@@ -128,12 +131,22 @@ class HandlerProcess:
                 self.is_registered = not header.more
         return b"".join([frame for _, frame in messages]) if data else None
 
-    def crashed(self, kind: str, why: str) -> Ended:
-        """Return the ends of the attempts that it will never report."""
+    def last_words(self, kind: str, why: str) -> bytes:
+        """Return its goodbye, and the ends of the attempts that it will never report."""
+        # A crash uses up a retry, unlike a lost link, or one bad task would go round for ever.
         crash = partial(JobEnd, status="crashed", error_kind=kind, error_message=why)
-        return Ended(ends=[crash(job=job) for job in sorted(self._jobs)])
+        ends = [crash(job=job) for job in sorted(self._jobs)]
+        return pack(Goodbye(reason=why)) + pack(Ended(ends=ends))
 
-    def is_over_memory_limit(self) -> bool:
+    def fault(self) -> tuple[str, str] | None:
+        """Return what to say and the kind of error, if it has ended or must be killed."""
+        if self.has_ended():
+            return "", "WorkerCrashed"
+        if self._is_over_memory_limit():
+            return "was killed for using more memory than its agents allow", "OutOfMemory"
+        return None
+
+    def _is_over_memory_limit(self) -> bool:
         """Return whether it uses more than its agents allow together. Only Linux tells."""
         if self.is_registered and all(self._memory):
             with contextlib.suppress(OSError):

@@ -2,7 +2,7 @@
 
 import os
 import time
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 
 import zmq
 from zmq.utils import z85
@@ -141,6 +141,20 @@ class Link:
 
     def _has_frame(self) -> bool:
         return bool(int(self.socket.get(_EVENTS)) & _POLLIN)
+
+    def receive(self, ready: Container[object]) -> Iterator[bytes]:
+        """Read if the socket is among the `ready` ones, and then check that the link still holds.
+
+        Raises:
+            LinkLost: It does not.
+        """
+        if self.socket in ready:
+            yield from self.read()
+        self.check_revocations()
+        if self.monitor in ready:
+            raise LinkLost("the connection was closed")
+        if now() >= self.ends_s:
+            raise LinkLost("it has not renewed this worker's lease in time")
 
     def read(self) -> Iterator[bytes]:
         """Handle the messages that have arrived, and yield the bytes of the local protocol.

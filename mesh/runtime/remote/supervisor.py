@@ -2,16 +2,16 @@
 
 No handler runs here, so a busy one delays no heartbeat, and a stuck one can be killed. All slots
 are offered over the *active* link. When that is lost, running attempts are killed before the
-*standby* link takes its place, so the worker never runs more than its slots.
+*standby* link takes its place, so they do not run beside new ones. `handover` replaces a process
+in which a handler does not stop.
 """
 
-import contextlib
 import random
 import signal
 import socket
-import threading
 from collections.abc import Callable
 from concurrent.futures import Future
+from functools import partial
 from typing import Any, Protocol
 
 import zmq
@@ -21,6 +21,7 @@ from mesh.local.messages import Goodbye, Ping
 from mesh.local.worker_command import EXIT_BAD_AGENT
 from mesh.runtime.remote.dialling import Dialler
 from mesh.runtime.remote.handlers import HandlerProcess
+from mesh.runtime.remote.handover import Handover, close_dialled, dial_in_thread
 from mesh.runtime.remote.link import Link, LinkLost, now
 from mesh.runtime.remote.wire import BEAT_S, WINDOW_BYTES
 from protocols.errors import ConfigurationError
@@ -71,6 +72,7 @@ class Supervisor:
         self._is_draining = self._is_settled = False
         self._peer = ""
         self._woken, self._wake = socket.socketpair()
+        self._handover = Handover(dialler, restart, reporter.warn, self._wake)
 
     def run(self) -> None:
         """Work until SIGTERM or SIGINT, and then drain. A second signal stops at once.
@@ -87,11 +89,14 @@ class Supervisor:
                 if not self._is_draining:
                     self._keep_links()
                     self._keep_handlers()
+                self._hand_over()
                 self._relay(self._wait())
                 self._keep_time()
         finally:
             if self._handlers is not None:
                 self._handlers.kill()
+            for handlers in self._handover.processes:
+                handlers.kill()
             self._reporter.working_for("")
 
     def _signalled(self, *_: object) -> None:
@@ -99,19 +104,20 @@ class Supervisor:
 
     def _has_drained(self) -> bool:
         link, handlers = self._active, self._handlers
-        if link is None or handlers is None:
-            return True
         if self._signals > 1 or now() >= self._stop_at:
-            if not handlers.is_idle:
+            if self._handover.processes or not (handlers is None or handlers.is_idle):
                 self._reporter.warn("stopping attempts that have not finished")
             return True
         if not self._is_draining:
             self._is_draining, self._stop_at = True, now() + self._drain_s
-            link.outgoing += pack(Goodbye(reason="the worker is stopping"))
+            if link is not None:
+                link.outgoing += pack(Goodbye(reason="the worker is stopping"))
+        if link is None or handlers is None:
+            return not self._handover.links
         if handlers.is_idle and not self._is_settled:
             self._ping(link)  # Its answer shows that all results have arrived, and no job follows.
         self._is_settled = handlers.is_idle
-        return self._is_settled and handlers.pong == self._pings
+        return self._is_settled and handlers.pong == self._pings and not self._handover.links
 
     def _ping(self, link: Link) -> None:
         self._pings += 1
@@ -127,19 +133,11 @@ class Supervisor:
             self._dialler.doors = self._links[0].doors
             self._dial_at = min(self._dial_at, now() + STANDBY_REDIAL_S)
         if self._dialling is None and len(self._links) < LINKS and now() >= self._dial_at:
-            self._dialling = Future()
             linked = {link.key: link.address for link in self._links}
-            threading.Thread(target=self._dial, args=(self._dialling, linked), daemon=True).start()
+            self._dialling = dial_in_thread(partial(self._dialler.dial, linked), self._wake)
 
     def _lacks_link(self) -> bool:
         return not self._links or len(self._links) < min(LINKS, len(self._dialler.doors))
-
-    def _dial(self, dialled: Future[Link], linked: dict[bytes, str]) -> None:
-        try:
-            dialled.set_result(self._dialler.dial(linked))
-        except Exception as error:  # noqa: BLE001  # The main thread raises it.
-            dialled.set_exception(error)
-        self._wake.send(b"\0")
 
     def _take(self, dialled: Future[Link]) -> None:
         try:
@@ -167,7 +165,7 @@ class Supervisor:
         self._redial_after(STANDBY_REDIAL_S if was_refused else REDIAL_S / 10)
         if not self._links and self._dialling is not None:
             # The search for a standby leaves out this peer, which may be the only reachable one.
-            self._dialling.add_done_callback(_close_dialled)
+            self._dialling.add_done_callback(close_dialled)
             self._dialling = None
         if link is self._active:
             self._active = None
@@ -189,6 +187,15 @@ class Supervisor:
             self._active.outgoing += handlers.introduce()
             self._ping(self._active)
 
+    def _hand_over(self) -> None:
+        if self._is_draining or self._handlers is None or self._active is None:
+            self._handover.call_off()
+        elif successor := self._handover.advance(self._handlers, self._active):
+            self._links.remove(self._active)
+            self._handlers, self._active = successor
+            self._handlers.pong = self._pings
+            self._links.append(self._active)
+
     def _end_handlers(self, what: str = "", kind: str = "WorkerCrashed") -> None:
         handlers, self._handlers = self._handlers, None
         assert handlers is not None, "only a running process ends"
@@ -203,27 +210,28 @@ class Supervisor:
         self._pause_s = min(most_s, max(least_s, 2 * self._pause_s)) if handlers.is_idle else 0.0
         self._restart_at = now() + self._pause_s
         if self._active is not None:
-            # A crash uses up a retry, unlike a lost link, or one bad task would go round for ever.
-            self._active.outgoing += pack(Goodbye(reason=why)) + pack(handlers.crashed(kind, why))
+            self._active.outgoing += handlers.last_words(kind, why)
             self._active.closing, self._active = why, None
 
     # The loop.
 
     def _wait(self) -> dict[Any, int]:
         """Send what can be sent, and wait for input or for the next deadline."""
-        handlers, active = self._handlers, self._active
+        processes = {self._handlers: self._active} | self._handover.processes
+        links = dict.fromkeys(self._links, self._handlers) | self._handover.links
         watched: list[tuple[Any, int]] = [(self._woken.fileno(), _IN)]
-        if handlers is not None:
-            handlers.flush()
-            reads = _IN if active is None or len(active.outgoing) < WINDOW_BYTES else 0
-            watched.append((handlers.socket.fileno(), reads | (_OUT if handlers.unsent else 0)))
-        for link in self._links:
+        for handlers, its in processes.items():
+            if handlers is not None:
+                handlers.flush()
+                reads = _IN if its is None or len(its.outgoing) < WINDOW_BYTES else 0
+                watched.append((handlers.socket.fileno(), reads | (_OUT if handlers.unsent else 0)))
+        for link, handlers in links.items():
             link.flush(has_room=handlers is None or len(handlers.unsent) < WINDOW_BYTES)
             watched += [(link.socket, _IN), (link.monitor, _IN)]
         time = now()
         deadlines = (self._dial_at, self._choose_at, self._restart_at, self._stop_at)
         due = min(self._beat_at, *[each for each in deadlines if each > time], time + BEAT_S)
-        due = min([due, *[link.ends_s for link in self._links]])
+        due = min([due, *[link.ends_s for link in links]])
         return dict(zmq.zmq_poll(watched, max(0, int((due - time) * 1000) + 1)))
 
     def _relay(self, ready: dict[Any, int]) -> None:
@@ -240,29 +248,22 @@ class Supervisor:
                 self._read(link, ready)
             except (LinkLost, ProtocolError) as lost:
                 self._lose(link, lost)
+        self._handover.relay(ready)
 
     def _read(self, link: Link, ready: dict[Any, int]) -> None:
-        for data in link.read() if link.socket in ready else ():
+        for data in link.receive(ready):
             if link is self._active and self._handlers is not None:
                 self._handlers.give(data)
                 self._is_settled = self._is_settled and self._handlers.is_idle
-        link.check_revocations()
-        if link.monitor in ready:
-            raise LinkLost("the connection was closed")
-        if now() >= link.ends_s:
-            raise LinkLost("it has not renewed this worker's lease in time")
 
     def _keep_time(self) -> None:
         if is_due := now() >= self._beat_at:
             self._beat_at = now() + BEAT_S
             for link in self._links:
                 link.beat()
-            if self._handlers is not None and self._handlers.has_ended():
-                self._end_handlers()
-            elif self._handlers is not None and self._handlers.is_over_memory_limit():
-                self._end_handlers(
-                    "was killed for using more memory than its agents allow", "OutOfMemory"
-                )
+            self._handover.beat()
+            if self._handlers is not None and (fault := self._handlers.fault()):
+                self._end_handlers(*fault)
         is_offered = self._handlers is not None and self._handlers.pong == self._pings
         peer = self._active.peer if self._active and is_offered and not self._signals else ""
         if is_due or peer != self._peer:
@@ -273,8 +274,3 @@ class Supervisor:
 def _give_up_if_final(why: Exception) -> None:
     if isinstance(why, LinkLost) and why.is_final:
         raise ConfigurationError(str(why))
-
-
-def _close_dialled(dialled: Future[Link]) -> None:
-    with contextlib.suppress(LinkLost):
-        dialled.result().close()

@@ -2,7 +2,7 @@
 
 Jobs come from the core by (custodian, task, attempt) and go to workers under numbers.
 Invariant: every job that was taken ends exactly once, as its worker says, as
-``crashed`` when its process dies, as its stop's reason when it was killed for not
+``crashed`` when its process dies, as its stop's reason when it was killed or abandoned for not
 stopping, or as ``cancelled`` when its process was killed for another one. The jobs of a
 remote worker that has gone are ``lost``, like those of a peer, and so use up no retry.
 """
@@ -77,6 +77,12 @@ class WorkerLink:
         """It gives back jobs that have not begun."""
         self.is_leaving = False
         """Another one has its place; it finishes what it runs."""
+        self.abandons = False
+        """It can free the slot of a job that does not stop."""
+        self.overdue: dict[int, RunningJob] = {}
+        """The jobs that it has not stopped in time, including those that have ended here."""
+        self.wants_to_retire = False
+        self.silent_looks = 0
         self.is_killed = False
         """By its peer, for a job that did not stop; the others that it ran cannot help it."""
 
@@ -97,12 +103,17 @@ class WorkerLink:
 class RunningJob:
     """One attempt that this peer runs."""
 
-    __slots__ = ("agent", "id", "keeps_steps", "link", "number", "shown_at", "stopped", "stuck")
+    __slots__ = (
+        "agent", "id", "is_exclusive", "is_workflow", "keeps_steps", "link", "number", "shown_at",
+        "stopped", "stuck",
+    )  # fmt: skip
 
     def __init__(self, number: int, job: RunJob) -> None:
         self.number = number
         self.id: JobId = (job.custodian, job.task, job.attempt)
         self.keeps_steps = job.steps > 0
+        self.is_exclusive = job.fencing_token > 0
+        self.is_workflow = job.workflow is not None
         self.link: WorkerLink | None = None
         self.agent = ""
         self.stopped = ""
@@ -239,7 +250,7 @@ class Attempts:
     Args:
         driver: takes `JobsEnded`, `JobsWaiting`, `JobParked` and `JobProgress`.
         show: takes log lines of handlers, as events.
-        forget: is told the number of each that ended.
+        forget: is told the number of each that ended or was abandoned.
 
     Attributes:
         running: those that have not ended, by number.
@@ -308,12 +319,30 @@ class Attempts:
         if outcomes:
             self._driver.submit(JobsEnded(tuple(outcomes)))
 
-    def ended_by(self, worker: WorkerLink, ends: Iterable[JobEnd]) -> None:
+    def ended_by(self, worker: WorkerLink, ends: list[JobEnd]) -> None:
         """A worker says how jobs of its own ended."""
+        worker.silent_looks = 0
+        for end in ends if worker.overdue else ():
+            worker.overdue.pop(end.job, None)
         mine = [end for end in ends if self.are_of(worker, end.job)]
         for end in mine:
             worker.jobs.pop(end.job, None)
         self.end({end.job: end for end in mine}.values())
+
+    def abandon(self, worker: WorkerLink, job: RunningJob) -> None:
+        """Free the slot of a job whose handler does not stop. This may be repeated."""
+        if job.number not in worker.jobs:
+            return
+        if job.is_exclusive or job.is_workflow:
+            # Its key must not pass on, nor its undo steps begin, before it has really stopped.
+            self._forget(job.number)
+            self._driver.submit(JobParked(*job.id, True))
+            return
+        del worker.jobs[job.number]
+        why = f"its handler did not stop ({job.stopped}), and runs on until its worker has retired"
+        status = stop_status(job.stopped)
+        end = JobEnd(job=job.number, status=status, error_kind=NOT_STOPPED, error_message=why)
+        self.end([end if job.stuck is None else _lost(job, worker)])
 
     def lost_with(self, worker: WorkerLink) -> None:
         """A worker is gone; what it ran has crashed, or could not help that it was killed."""

@@ -3,7 +3,6 @@
 What runs at this moment, and how it ended, is kept by `attempts`.
 """
 
-from collections import deque
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
@@ -14,6 +13,7 @@ import trio
 from mesh.agent import Agent
 from mesh.agent.vault import name_sources
 from mesh.local.messages import (
+    Alive,
     Ended,
     Goodbye,
     Health,
@@ -45,6 +45,7 @@ from mesh.runtime.workers.forked_worker import ForkedWorker
 from mesh.runtime.workers.hosted_skills import HostedSkills, SkillConflict
 from mesh.runtime.workers.inline import InlineHost, InlinePort, SendInside, inline_skills
 from mesh.runtime.workers.replacing import Replacements
+from mesh.runtime.workers.retiring import Retirements
 from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols import errors
 from protocols.hosting import HostingLimit
@@ -53,7 +54,7 @@ from protocols.tasks.events import ResumeJobs, ReturnJobs, RunJobs, StopJobs
 from protocols.tasks.messages import RETURNED
 
 STOP_GRACE_S = 2.0
-"""How long a stopped job may go on before its process is killed."""
+"""How long a stopped job may go on before its worker is retired."""
 
 
 class WorkerHost:
@@ -69,6 +70,7 @@ class WorkerHost:
         labels: what the peer is fit for without any agent.
         secrets: the file that says where workers find secrets; "" for the environment alone.
         name: the peer's, for inline handlers.
+        has_lease: whether an exclusive attempt, given by task and number, may still run.
     """
 
     def __init__(
@@ -84,12 +86,12 @@ class WorkerHost:
         labels: tuple[str, ...] = (),
         secrets: str = "",
         name: str = "",
+        has_lease: Callable[[str, int], bool] = lambda task, attempt: False,
     ) -> None:
         name_sources(secrets)
         self._driver = driver
         self._socket = socket
         self._logs = logs
-        self._grace_s = stop_grace_s
         self._memory = memory
         self._python = python
         self._skills: HostedSkills[WorkerLink] = HostedSkills(labels)
@@ -105,8 +107,6 @@ class WorkerHost:
         self._processes: list[WorkerProcess] = []
         self._links: dict[LocalConnection, WorkerLink] = {}
         self._waiting: list[LocalJob] = []
-        self._overdue: deque[tuple[float, int]] = deque()
-        self._stopping = trio.Event()
         self._nursery: trio.Nursery | None = None
         self._log = get_logger("mesh.workers")
         self._port = InlinePort(self._inline_said, name, labels)
@@ -114,6 +114,9 @@ class WorkerHost:
         self._attempts = Attempts(driver, show, self._forget)
         self._reports = AgentReports(driver, self._skills, show, self._declare)
         self._replacements = Replacements(self, self._skills, self._reports, show)
+        self._retirements = Retirements(
+            self._attempts, stop_grace_s, self._replacements.replace_stuck, has_lease
+        )
 
     # What there is to run.
 
@@ -182,7 +185,7 @@ class WorkerHost:
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             nursery.start_soon(self._inline.run)
-            nursery.start_soon(self._kill_overdue)
+            nursery.start_soon(self._retirements.run)
             nursery.start_soon(self._reports.run)
             nursery.start_soon(self._expire_prices)
             for process in self._processes:
@@ -199,16 +202,16 @@ class WorkerHost:
 
     # What a replacement needs.
 
-    def start_trial(self, target: str) -> WorkerProcess:
+    def start_trial(self, old: WorkerProcess) -> WorkerProcess:
         """Starts a worker that shall take another one's place."""
-        process = self._process(target, python=self._python)
-        process.is_trial = True
+        process = self._process(old.target, python="" if old.is_lazy else self._python)
+        process.is_trial, process.is_lazy = True, old.is_lazy
         self._add_process(process)
         return process
 
-    def draining(self, target: str) -> int:
-        """How many workers of a file finish what they run, and have made way for newer ones."""
-        return len([p for p in self._processes if p.is_retired and p.target == target])
+    def draining(self, target: str) -> list[WorkerProcess]:
+        """The workers of a file that finish what they run, and have made way for newer ones."""
+        return [p for p in self._processes if p.successor and p.target == target]
 
     def workers_of(self, process: WorkerProcess) -> list[WorkerLink]:
         """The connection of a process, if it has one."""
@@ -365,8 +368,7 @@ class WorkerHost:
         job.stopped = reason
         if job.link is not None:
             job.link.connection.send(Stop(jobs=[number], reason=reason))
-            self._overdue.append((trio.current_time() + self._grace_s, number))
-            self._stopping.set()
+            self._retirements.stopped(job)
         elif any(waiting.job == number for waiting in self._waiting):
             self._waiting = [waiting for waiting in self._waiting if waiting.job != number]
             self._attempts.end([JobEnd(job=number, status=stop_status(reason))])
@@ -400,24 +402,6 @@ class WorkerHost:
             else:
                 self._port.resume(number)
 
-    async def _kill_overdue(self) -> None:
-        while True:
-            await self._stopping.wait()
-            self._stopping = trio.Event()
-            while self._overdue:
-                due, number = self._overdue.popleft()
-                await trio.sleep_until(due)
-                job = self._attempts.running.get(number)
-                if job is not None and job.link is not None:
-                    self._kill(job.link, job.id[1], job.stopped)
-
-    def _kill(self, worker: WorkerLink, task: str, reason: str) -> None:
-        self._log.warning("worker-killed", task=task, reason=reason)
-        worker.is_killed = True
-        if worker.process is not None:
-            worker.process.kill()
-        worker.connection.close()
-
     # From workers.
 
     def connect_inside(self, send: SendInside) -> None:
@@ -445,11 +429,8 @@ class WorkerHost:
                     self._attempts.said(message)
             case Waiting():
                 self._attempts.wait_at(worker, message.jobs)
-            case Stuck():
-                if self._attempts.are_of(worker, message.job):
-                    job = self._attempts.running[message.job]
-                    job.stuck = message.message
-                    self._kill(worker, job.id[1], "stuck")
+            case Stuck() | Alive():
+                self._retirements.heard(worker, message)
             case Register() | Price() | Health() | Goodbye() if worker.is_remote:
                 self._heard_remote(worker, message)
             case Register():
@@ -478,11 +459,12 @@ class WorkerHost:
         self, worker: WorkerLink, message: Register | Price | Health | Goodbye
     ) -> None:
         if isinstance(message, Goodbye):
+            worker.is_leaving = True
             self.fleet.drain(worker)
             if worker.returns and worker.jobs:
                 worker.connection.send(Return(jobs=list(worker.jobs)))
         elif isinstance(message, Register):
-            worker.returns = message.returns
+            worker.returns, worker.abandons = message.returns, message.abandons
             try:
                 self.fleet.register(worker, message, self._own)
             except errors.Refused as error:
@@ -495,7 +477,7 @@ class WorkerHost:
     def _register(self, worker: WorkerLink, message: Register) -> None:
         self._skills.label(worker, worker.process, message.agent, message.labels)
         worker.memory.append(message.memory)
-        worker.returns = message.returns
+        worker.returns, worker.abandons = message.returns, message.abandons
         if worker.process is not None:
             worker.process.code = message.code
             worker.process.limit_memory(worker.memory)

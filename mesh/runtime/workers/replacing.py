@@ -16,13 +16,12 @@ import msgspec
 import trio
 
 from mesh.local.messages import Goodbye, Register
+from mesh.local.worker_command import REPLACE_S, RETIRING_LIMIT
 from mesh.runtime.workers.agent_reports import AgentReports
 from mesh.runtime.workers.attempts import WorkerLink
 from mesh.runtime.workers.hosted_skills import HostedSkills, SkillConflict
 from mesh.runtime.workers.worker_process import WorkerProcess
 
-REPLACE_S = 60.0
-"""How long a new worker may take to import its file and register."""
 DRAINING_LIMIT = 4
 """Workers of one file that may finish what they run while newer ones are there."""
 
@@ -30,11 +29,11 @@ DRAINING_LIMIT = 4
 class Host(Protocol):
     """Who has the workers."""
 
-    def start_trial(self, target: str) -> WorkerProcess:
+    def start_trial(self, old: WorkerProcess) -> WorkerProcess:
         """Starts a worker that shall take another one's place."""
 
-    def draining(self, target: str) -> int:
-        """How many workers of a file have made way and finish what they run."""
+    def draining(self, target: str) -> list[WorkerProcess]:
+        """The workers of a file that have made way and finish what they run."""
 
     def workers_of(self, process: WorkerProcess) -> list[WorkerLink]:
         """The connection of a process, if it has one."""
@@ -50,8 +49,9 @@ class Host(Protocol):
 class _Replacement:
     """One replacement under way."""
 
-    def __init__(self, old: WorkerProcess) -> None:
+    def __init__(self, old: WorkerProcess, *, is_stuck: bool = False) -> None:
         self.old = old
+        self.is_stuck = is_stuck
         self.registered: list[tuple[WorkerLink, Register]] = []
         self.kept: list[str] = []
         self.error = ""
@@ -102,22 +102,45 @@ class Replacements:
         Returns:
             `{"target", "replaced", "error", "kept"}`; `kept` are inline skills, which stay.
         """
+        while old.successor is not None:  # It was retired while other files were reloaded.
+            old = old.successor
         replacement = _Replacement(old)
-        draining = self._host.draining(old.target)
+        for other in self._under_way.values():
+            if other.old is old and other.is_stuck:
+                other.settle("a reload replaces it instead")  # The file may have changed since.
+        draining = sum(not each.is_stuck for each in self._host.draining(old.target))
         if draining >= DRAINING_LIMIT:
             replacement.settle(
                 f"{draining} older workers of this agent are still finishing their tasks"
             )
-        elif any(other.old is old for other in self._under_way.values()):
+        elif self._is_under_way(old):
             replacement.settle("it is being replaced already")
         else:
             await self._try(replacement)
+        return self._tell(replacement)
+
+    async def replace_stuck(self, old: WorkerProcess) -> bool:
+        """Replace a worker whose handler does not stop, if there is room. False if that fails.
+
+        Such workers have a limit of their own, so that callers cannot prevent a reload.
+        """
+        retiring = sum(each.is_stuck for each in self._host.draining(old.target))
+        if retiring >= RETIRING_LIMIT or old.is_retired or self._is_under_way(old):
+            return True
+        replacement = _Replacement(old, is_stuck=True)
+        await self._try(replacement)
+        return bool(self._tell(replacement)["replaced"])
+
+    def _is_under_way(self, old: WorkerProcess) -> bool:
+        return any(it.old is old and not it.settled.is_set() for it in self._under_way.values())
+
+    def _tell(self, replacement: _Replacement) -> dict[str, Any]:
         told = replacement.told()
         self._show({"event": "agent.replaced" if told["replaced"] else "agent.kept", **told})
         return told
 
     async def _try(self, replacement: _Replacement) -> None:
-        new = self._host.start_trial(replacement.old.target)
+        new = self._host.start_trial(replacement.old)
         self._under_way[new] = replacement
         try:
             with trio.move_on_after(REPLACE_S):
@@ -161,6 +184,7 @@ class Replacements:
             self._reports.left(worker)
             worker.connection.send(Goodbye(reason="replaced"))
         self._skills.withdraw_promise(old)
+        old.successor, old.is_stuck = new, replacement.is_stuck
         old.retire()
         if not leaving:
             old.kill()

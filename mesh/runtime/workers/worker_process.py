@@ -57,6 +57,7 @@ class WorkerProcess:
         is_trial: it is not restarted before it was ready once.
         code: the digest of the source that it has loaded.
         is_retired: it is not restarted at all.
+        is_stuck: it was replaced because a handler did not stop.
         memory: how many bytes it may hold; 0 for no limit.
         socket: where it finds its peer.
         overfull: the pid of the process that was killed for holding more, and how much it held.
@@ -83,7 +84,8 @@ class WorkerProcess:
         self.error = ""
         self.is_trial = False
         self.code = ""
-        self.is_retired = False
+        self.is_retired = self.is_stuck = False
+        self.successor: WorkerProcess | None = None
         self.is_lazy = lazy
         self.memory = self.memory_usual = memory
         self.overfull = (0, 0)

@@ -579,6 +579,8 @@ class Attempts:
         self._suspected.pop(link, None)
         tasks = self._store.tasks
         unwanted: list[JobKey] = []
+        waiting = {(key.task, key.attempt) for key in message.waiting}
+        self._exclusion.still_held(link, message)
         for keys in (message.running, message.parked):
             for key in keys:
                 task = tasks.get(key.task)
@@ -593,6 +595,8 @@ class Attempts:
                 elif attempt.number == key.attempt and attempt.peer == link:
                     attempt.seen = now.monotonic_ns
                     attempt.is_heard = True
+                    if (key.task, key.attempt) in waiting:
+                        attempt.queued_at = now.monotonic_ns
         for at in range(0, len(unwanted), BATCH_LIMIT):
             self._outbox.send(link, CancelJobs(tuple(unwanted[at : at + BATCH_LIMIT])))
 
@@ -709,7 +713,8 @@ class Attempts:
             elif task.envelope.timeout_ms:
                 # The worker's timeout starts with the job, which may be queued behind others.
                 patience = task.envelope.timeout_ms * MILLISECOND_NS * attempt.patience
-                if now.monotonic_ns - attempt.started >= patience + self._parameters.grace_ns:
+                began = max(attempt.started, attempt.queued_at)
+                if now.monotonic_ns - began >= patience + self._parameters.grace_ns:
                     self._dirty[task.pool] = None
                     self._cancel(task, attempt)
                     message = (

@@ -435,7 +435,10 @@ class Outcomes:
             state = DEAD if task.envelope.retries else FAILED
             self.end(task, state, kind, message, now, attempt)
             return
-        self._breakers.failed(breaker, status == CRASHED, attempt.started, now.monotonic_ns)
+        if status == "timeout" and not _had_usual_time(task, attempt):
+            self._breakers.inconclusive(breaker)
+        else:
+            self._breakers.failed(breaker, status == CRASHED, attempt.started, now.monotonic_ns)
         if status in RETRIED_STATUSES:
             task.failures += 1
             if task.failures <= task.envelope.retries + UNDO_RETRIES * (task.ending is not None):
@@ -806,6 +809,14 @@ class Suspicions:
     def _has_just_begun(self, task: Task, now: Now) -> bool:
         assert task.current is not None, "one-attempt-out: in flight without an attempt"
         return 0 <= now.wall_ns - task.current.started_wall <= self._parameters.poison_ns
+
+
+def _had_usual_time(task: Task, attempt: Attempt) -> bool:
+    """Return whether a skill has a timeout of its own, which the caller did not cut short."""
+    known, envelope = task.pool.known, task.envelope
+    usual_ms = 0 if known is None else known.spec.timeout_ms
+    is_cut = 0 < envelope.deadline_wall_ns < attempt.started_wall + usual_ms * MILLISECOND_NS
+    return 0 < usual_ms <= envelope.timeout_ms and not is_cut
 
 
 def _keeps_input(task: Task) -> bool:

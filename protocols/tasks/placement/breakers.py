@@ -160,6 +160,11 @@ class Breakers:
         elif breaker.state == CLOSED and self._is_spent(breaker, now):
             self._open(breaker, now)
 
+    def inconclusive(self, breaker: Breaker) -> None:
+        """Let another probe through after an attempt that says nothing about its peer."""
+        if breaker.state == HALF_OPEN:
+            self._half_open(breaker)
+
     def excused(self, breaker: Breaker, now: int) -> None:
         """Take back a worker crash that has turned out to be the fault of its task."""
         breaker.count(ENDED, -1, now)

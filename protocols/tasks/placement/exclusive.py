@@ -2,7 +2,9 @@
 
 No attempt at an exclusive task starts without a lease. Each attempt has its own lease, and
 therefore its own fencing token. Only one task of a key holds the lease at a time, and the others
-wait. A lease is released when its attempt is known to have ended. Otherwise it expires.
+wait. A lease is released when its attempt is known to have ended. Otherwise it expires. But
+while a worker reports a cancelled or timed-out attempt as running, its lease is renewed, because
+the worker could enforce its end only by killing other callers' attempts too.
 
 A suspended workflow keeps its key and its token, as it would if it stayed in memory. Its lease is
 then renewed less often and for longer, and is renewed for the usual time before the handler runs
@@ -19,12 +21,13 @@ Invariants:
 """
 
 from collections import OrderedDict, deque
+from dataclasses import dataclass
 
 from protocols.machine import SECOND_NS, Now
 from protocols.signals import TENANT_MARK
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.events import LeaseAsked
-from protocols.tasks.messages import AWAY, Extended, LeaseEnd, ResultsAck
+from protocols.tasks.messages import AWAY, Beat, Extended, LeaseEnd, ResultsAck
 from protocols.tasks.parameters import (
     LAPSING_LIMIT,
     LEASE_TTL_MS,
@@ -64,6 +67,16 @@ RELEASES_LIMIT = 1024
 RELEASE_TRIES = 5
 
 
+@dataclass
+class _Stopping:
+    """The lease of an attempt that was told to stop, and its unanswered renewal, if any."""
+
+    peer: bytes
+    name: str
+    token: int
+    request: int = 0
+
+
 class Exclusion:
     """The leases of one custodian's exclusive tasks.
 
@@ -98,6 +111,8 @@ class Exclusion:
         """Releases that have not been answered yet: the name, the token, the time of the next try,
         and the number of tries left."""
         self._lapsing: OrderedDict[tuple[str, int], tuple[str, int]] = OrderedDict()
+        self._stopping: OrderedDict[tuple[str, int], _Stopping] = OrderedDict()
+        """By task and attempt. Unlike `_lapsing`, these stay when their task is paged out."""
         self._unsure: dict[tuple[bytes, int], int] = {}
         """For each batch of results, how many of its results the log has not confirmed yet."""
         self.due = NEVER
@@ -205,9 +220,38 @@ class Exclusion:
         self._lapsing[(task.id, attempt.number)] = (lease.name, lease.token)
         if len(self._lapsing) > LAPSING_LIMIT:
             self._lapsing.popitem(last=False)
+        if attempt.status in ("cancelled", "timeout"):
+            self._stopping[task.id, attempt.number] = _Stopping(
+                attempt.peer, lease.name, lease.token
+            )
+            if len(self._stopping) > LAPSING_LIMIT:
+                self._stopping.popitem(last=False)
+
+    def still_held(self, peer: bytes, beat: Beat) -> None:
+        """Renew the leases of the attempts in a heartbeat that should have stopped."""
+        for key in (*beat.running, *beat.parked) if self._stopping else ():
+            held = self._stopping.get((key.task, key.attempt))
+            if held is not None and held.peer == peer:
+                self._stopping.move_to_end((key.task, key.attempt))
+                self._counter += 1
+                held.request = held.request or self._counter
+                self._outbox.emit(
+                    LeaseAsked(held.request, RENEW, held.name, "", held.token, LEASE_TTL_MS)
+                )
+
+    def _extend_stopping(self, command: LeaseTold) -> None:
+        for key, held in self._stopping.items():
+            if held.request == command.request:
+                held.request = 0
+                if command.is_done:
+                    self._outbox.send(held.peer, Extended((LeaseEnd(*key, command.ends_ms),)))
+                elif command.reason == "ended":
+                    del self._stopping[key]
+                return
 
     def heard_end(self, task: str, number: int) -> None:
         """Release the lease of an abandoned attempt that is now known to have ended."""
+        self._stopping.pop((task, number), None)
         lapsing = self._lapsing.pop((task, number), None)
         if lapsing is not None:
             self._release(*lapsing)
@@ -361,6 +405,7 @@ class Exclusion:
             return None
         lease = self._asked.pop(command.request, None)
         if lease is None:
+            self._extend_stopping(command)
             self._came_late(command)
             return None
         lease.request = 0
@@ -480,7 +525,7 @@ class Exclusion:
     def check(self) -> None:
         """Check the invariants listed in the module docstring."""
         assert len(self._active) <= LEASES_LIMIT + SUSPENDED_LIMIT, "bounded-leases"
-        assert len(self._lapsing) <= LAPSING_LIMIT, "bounded-leases"
+        assert max(len(self._lapsing), len(self._stopping)) <= LAPSING_LIMIT, "bounded-leases"
         for name, lease in self._active.items():
             assert lease.task.lease is lease, "one-holder: a task has another lease"
             assert lease.name == name == lease_name(lease.task), "one-holder: misfiled"

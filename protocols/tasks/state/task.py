@@ -102,6 +102,7 @@ class Attempt:
         "number",
         "patience",
         "peer",
+        "queued_at",
         "reclaimed_at",
         "requests",
         "seen",
@@ -129,6 +130,8 @@ class Attempt:
         self.status = ""
         self.message = ""
         self.patience = 1
+        self.queued_at = 0
+        """When its worker last said that it had not started."""
         self.has_advanced = False
         """Its workflow has recorded a new step while it was out, as far as this leader has seen."""
         self.requests = 0

@@ -742,7 +742,7 @@ def beat_of(boot: int, jobs: Iterable[HeldJob]) -> Beat:
     waiting: list[JobKey] = []
     for job in jobs:
         (parked if job.state == PARKED else running).append(key_of(job))
-        if job.may_go_back and not job.is_direct and len(waiting) < BATCH_LIMIT:
+        if job.may_go_back and len(waiting) < BATCH_LIMIT:
             waiting.append(key_of(job))
     return Beat(boot, tuple(running), tuple(parked), tuple(waiting))
 

@@ -139,6 +139,8 @@ class Peer:
         self.machine: Tasks | None = None
         self.skills: tuple[tuple[SkillSpec, int], ...] = ()
         self.run: Run = echo()
+        self.is_deaf = False
+        """Its handlers ignore that they are told to stop."""
         self.events: list[Any] = []
         self.settled: dict[str, Settled] = {}
         self.effects: list[Effect] = []
@@ -441,7 +443,7 @@ class Mesh:
             case events.RunJobs(jobs):
                 for one in jobs:
                     self._run(peer, one)
-            case events.StopJobs(jobs, reason):
+            case events.StopJobs(jobs, reason) if not peer.is_deaf:
                 status = "timeout" if reason == "timeout" else "cancelled"
                 for key in jobs:
                     outcome = Outcome(key[1], key[2], status, NIL, 0, "Stopped", reason)

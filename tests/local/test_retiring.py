@@ -1,0 +1,60 @@
+"""The limits of retiring a worker, with real workers and a short grace period."""
+
+import time
+from functools import partial
+
+import pytest
+
+from mesh.client import Client
+from mesh.runtime.workers import replacing, retiring
+from tests.local.fake_peer import running_peer
+from tests.processes.gates import PATIENCE_S, TENANTS, Call
+
+GRACE_S = 0.2
+
+
+@pytest.fixture
+def call(tmp_path):
+    with (
+        running_peer(tmp_path, files=[TENANTS], grace_s=GRACE_S) as peer,
+        Client(address=peer.socket) as client,
+    ):
+        yield partial(Call, client, tmp_path)
+
+
+def kind_of(call):
+    return call.handle.outcome(PATIENCE_S).error.kind
+
+
+@pytest.mark.parametrize("skill", ["in_thread", "ignores_cancel"])
+def test_a_worker_that_cannot_retire_frees_a_limited_number_of_slots(call, monkeypatch, skill):
+    monkeypatch.setattr(replacing, "RETIRING_LIMIT", 0)
+    monkeypatch.setattr(retiring, "ABANDONED_LIMIT", 2)
+    other = call("leaves_thread").begun()
+    stuck = [call(skill).cancelled() for _ in range(3)]
+    assert {each.pid for each in stuck} == {other.pid}
+    time.sleep(3 * GRACE_S)
+    other.finish()
+    assert list(map(kind_of, stuck)) == ["NotStopped", "NotStopped", "Killed"]
+    assert call(skill).finish() != other.pid
+
+
+@pytest.mark.slow
+def test_a_loop_that_stays_blocked_is_killed_after_the_threads_have_finished(call):
+    thread, coroutine = call("in_thread").begun(), call("leaves_thread").begun()
+    assert kind_of(call("blocks_loop").cancelled()) == "NotStopped"
+    outlast_the_silence()
+    thread.finish()
+    coroutine.until_killed()
+
+
+@pytest.mark.slow
+def test_a_handler_that_blocks_the_loop_is_not_killed_for_anothers_cancel(call):
+    coroutine, blocking = call("leaves_thread").begun(), call("blocks_loop").begun()
+    assert kind_of(coroutine.cancelled()) == "NotStopped"
+    outlast_the_silence()
+    blocking.finish()
+
+
+def outlast_the_silence():
+    time.sleep(1.5 * GRACE_S * retiring.SILENT_LOOKS / retiring.LOOKS_PER_GRACE)
