@@ -22,6 +22,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.agent.annotations import parameters_of
 from mesh.agent.context import Context
 from mesh.agent.outcome import Result
 from mesh.agent.signature import GIVEN, compile_signature
@@ -79,7 +80,7 @@ def handler_of(thing: Any, name: str, *, loop: str, method: str, argument: str) 
     if inspect.isfunction(call) and not argument:
         return call
     try:
-        parameters = list(inspect.signature(call).parameters.values())
+        parameters = parameters_of(call)
     except (TypeError, ValueError):
         raise TypeError(
             f"skill {name}: cannot read the signature of {thing!r}: wrap it in a function of your "
@@ -123,7 +124,7 @@ def _durable_call(thing: Any) -> Callable[[Any], Any] | None:
 
 
 def _workflow_of(call: Callable[[Any], Any], name: str, argument: str) -> Any:
-    (first,) = inspect.signature(call).parameters.values()
+    (first,) = parameters_of(call)
     if first.name not in WHOLE:
         argument = argument or first.name
     handler = _taking_all(call, name, first, _hints(call), argument)

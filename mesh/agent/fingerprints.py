@@ -1,34 +1,42 @@
 """Fingerprints of steps: what a step was asked for with, so that a replay can compare it.
 
 A fingerprint is a digest of the function, a digest of the arguments, and a short description for
-people. It is the same in every process, under every hash seed and Python version. The body
+people. It is the same in every process and under every hash seed. The body
 of a named function is no part of it, because fixing a step's code is normal. Objects that are no
 data, such as clients and connections, count by their type alone.
+
+Three things can change while the workflow's source does not: how Python compiles a lambda, the
+internals of the standard library, and where our own functions live. A step that involves one of
+them also has a *portable* digest, which leaves them out and decides after an upgrade.
 """
 
 import dataclasses
-import dis
 import enum
 import hashlib
 import inspect
 import os
 import re
+import sys
 import traceback
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
+from contextvars import ContextVar
 from datetime import date, time, timedelta
 from decimal import Decimal
 from functools import lru_cache, partial
 from itertools import chain, islice, repeat, zip_longest
 from numbers import Number
+from pathlib import Path
 from types import CodeType, FunctionType, ModuleType
 from typing import Any, NamedTuple, TypeGuard, get_type_hints
 from uuid import UUID
 
 import msgspec
 
+from mesh.agent.annotations import annotations_of
 from mesh.agent.credential_guessing import without_credentials
+from mesh.agent.lambdas import CODES_REMEMBERED, is_simple, names_of, tokens_of
 from mesh.agent.redaction import redactor
 from mesh.local.sensitive import KEY as SENSITIVE
 
@@ -43,15 +51,29 @@ SENSITIVE_VALUE = "!"
 INPUTS_LIMIT = 6
 """Inputs of a call that its description tells apart."""
 DEPTH_LIMIT = 32
-FRAMES_LIMIT = 12
+FRAMES_LIMIT = 13
 ITEMS_LIMIT, SAMPLE_SIZE = 2000, 200
-CODES_REMEMBERED = 1024
 _IMMUTABLE = (
     str, bytes, int, float, type(None), Decimal, date, time, timedelta, UUID, enum.Enum,
     os.PathLike,
 )  # fmt: skip
 _SCALARS = frozenset((str, bytes, int, float, bool, type(None)))
-_TELLING = ("LOAD_CONST", "LOAD_SMALL_INT", "RETURN_CONST", "BINARY_OP", "COMPARE_OP")
+PORTABLE_SINCE = 9
+"""The mesh version from which histories have portable digests."""
+PYTHON = "{}.{}".format(*sys.version_info)
+RECORDED_MODULES = {
+    "Exchanges": "mesh.integrations.a2a.exchanges",
+    "MeshStore": "mesh.integrations.langgraph.store",
+    "Model": "mesh.models.model",
+    "_at_most_once": "mesh.integrations.mcp.tools",
+    "new_message_id": "mesh.integrations.a2a.workflow",
+}
+"""The modules under which our own steps are recorded, by their outermost class or function.
+
+These are stored data, and stay as they are when the code moves.
+"""
+_COMPREHENSIONS = ("", "<listcomp>.", "<dictcomp>.", "<setcomp>.", "<listcomp>.<listcomp>.")
+"""What Python 3.11 may put before the name of a lambda, and later ones do not."""
 
 
 class Fingerprint(NamedTuple):
@@ -60,6 +82,10 @@ class Fingerprint(NamedTuple):
     Attributes:
         whole: a digest of the collections that the other two only sample, in a strict workflow.
         is_sensitive: the type of the step's value has a sensitive part. A replay ignores this.
+        portable: the portable digest of the function and its arguments, where one is needed.
+        python: the version under which the other digests are sure to come out the same, if any.
+        aliases: for a history without portable digests, what `function` may be under another
+            Python or release, or None if that cannot be computed. It is not recorded.
     """
 
     function: str = ""
@@ -67,11 +93,14 @@ class Fingerprint(NamedTuple):
     description: str = ""
     whole: str = ""
     is_sensitive: bool = False
+    portable: str = ""
+    python: str = ""
+    aliases: tuple[str, ...] | None = ()
 
     @property
     def text(self) -> str:
         """As it is recorded."""
-        arguments = f"{self.arguments}+{self.whole}" if self.whole else self.arguments
+        arguments = f"{self.arguments}+{self.whole}+{self.portable}+{self.python}".rstrip("+")
         mark = SENSITIVE_VALUE if self.is_sensitive else ""
         return f"{mark}{self.function} {arguments} {self.description}" if self.arguments else mark
 
@@ -80,8 +109,18 @@ class Fingerprint(NamedTuple):
         """The fingerprint that a record has."""
         function, _, rest = text.removeprefix(SENSITIVE_VALUE).partition(" ")
         digests, _, description = rest.partition(" ")
-        arguments, _, whole = digests.partition("+")
-        return cls(function, arguments, description, whole, text.startswith(SENSITIVE_VALUE))
+        arguments, whole, portable, python, *_ = f"{digests}+++".split("+")
+        is_sensitive = text.startswith(SENSITIVE_VALUE)
+        return cls(function, arguments, description, whole, is_sensitive, portable, python)
+
+    def matches(self, recorded: "Fingerprint") -> bool:
+        """Whether a record is of the same step, perhaps under another Python or release."""
+        if self.arguments == recorded.arguments and (
+            self.function == recorded.function or recorded.function in (self.aliases or ())
+        ):
+            return True
+        must_be_equal = self.python and self.python == recorded.python
+        return bool(self.portable) and self.portable == recorded.portable and not must_be_equal
 
     def differs_beyond_sample(self, other: "Fingerprint") -> bool:
         """Whether both cover their large collections in full, and these differ."""
@@ -89,6 +128,37 @@ class Fingerprint(NamedTuple):
 
 
 UNKNOWN = Fingerprint()
+
+
+@dataclasses.dataclass(slots=True)
+class _Pass:
+    """One pass over a function and its arguments.
+
+    Attributes:
+        is_portable: it leaves out what another Python or release may change.
+        varies: it has met such a thing.
+        is_unpredictable: what that would be elsewhere cannot be computed here.
+        is_ours: the function is a named one of this package, whose module may change.
+        lambda_identity: what the function's digest was made of, if it is a lambda.
+    """
+
+    is_portable: bool = False
+    varies: bool = False
+    is_unpredictable: bool = False
+    is_ours: bool = False
+    lambda_identity: bytes = b""
+
+
+_PASS: ContextVar[_Pass | None] = ContextVar("mesh_fingerprint", default=None)
+"""The encoder's hook takes no other argument than the value."""
+
+
+def _leaves_out(*, is_unpredictable: bool = False) -> bool:
+    """Note something that another Python or release may change, and say whether to omit it."""
+    current = _PASS.get() or _Pass()
+    current.varies = True
+    current.is_unpredictable |= is_unpredictable
+    return current.is_portable
 
 
 def of_function(
@@ -99,6 +169,7 @@ def of_function(
     is_whole: bool = True,
     *,
     is_strict: bool = False,
+    has_portable: bool = True,
 ) -> Fingerprint:
     """The fingerprint of a function that is a step of `handler`.
 
@@ -106,9 +177,43 @@ def of_function(
     handler's own records as arguments, and its other mutable variables as part of the function.
     Unless `is_whole`, a large collection counts by its length and a sample. With `is_strict` all
     of it counts too, in a digest of its own, so that a record without that digest still compares.
+    `has_portable` says whether the run's history has portable digests.
     """
     if not kwargs and _is_global(function) and _SCALARS.issuperset(map(type, args)):
         return _of_scalars(function, args, handler)
+    first = _Pass()
+    reset = _PASS.set(first)
+    try:
+        found = _of_any(first, function, args, kwargs, handler, is_whole, is_strict)
+        if not first.varies:
+            return found
+        if not has_portable:
+            aliases = None if first.is_unpredictable else _aliases(first.lambda_identity)
+            return found._replace(aliases=aliases)
+        _PASS.set(second := _Pass(is_portable=True))
+        portable = _of_any(second, function, args, kwargs, handler, is_whole, False)
+    finally:
+        _PASS.reset(reset)
+    python = "" if first.is_ours else PYTHON
+    return found._replace(portable=portable.function + portable.arguments, python=python)
+
+
+def _aliases(lambda_identity: bytes) -> tuple[str, ...]:
+    before, name, after = lambda_identity.partition(b"<lambda>")
+    before = re.sub(rb"<\w+comp>\.", b"", before)
+    identities = [before + each.encode() + name + after for each in _COMPREHENSIONS if name]
+    return tuple(_digest(each, FUNCTION_BYTES) for each in identities)
+
+
+def _of_any(
+    current: _Pass,
+    function: Callable[..., Any],
+    args: Sequence[Any],
+    kwargs: Mapping[str, Any],
+    handler: Callable[..., Any] | None,
+    is_whole: bool,
+    is_strict: bool,
+) -> Fingerprint:
     while isinstance(function, partial):
         args, kwargs = (*function.args, *args), {**function.keywords, **kwargs}
         function = function.func
@@ -117,12 +222,14 @@ def of_function(
     identity: list[Any] = [_name_of(plain, handler)]
     captured: dict[str, Any] = {"self": owner} if owner is not None and _is_fixed(owner) else {}
     changing: dict[str, Any] = {}
-    if isinstance(plain, FunctionType):
+    is_lambda = isinstance(plain, FunctionType) and plain.__name__ == "<lambda>"
+    # The standard library may implement the same function in C in its next version.
+    if isinstance(plain, FunctionType) and not (current.is_portable and _is_standard(plain)):
         fixed, changing = _captured(plain, handler)
         captured |= fixed
         identity += [
             {name: _sample(each) for name, each in changing.items()},
-            _tokens(plain.__code__) if plain.__name__ == "<lambda>" else (),
+            _tokens(plain.__code__) if is_lambda else (),
         ]
     parameters = (
         plain.__code__.co_varnames[owner is not None : plain.__code__.co_argcount]
@@ -147,7 +254,10 @@ def of_function(
     is_by_type = owner is not None and "self" not in captured and not isinstance(owner, ModuleType)
     identity += _loose([owner] if is_by_type and not _is_shared(owner, handler) else [])
     identity += _loose(filter(_is_opaque, [*args, *(kwargs[name] for name in sorted(kwargs))]))
-    digests = _digest(_encoded(identity), FUNCTION_BYTES), _digest(said, ARGUMENTS_BYTES)
+    encoded = _encoded(identity)
+    current.is_ours = _package_of(plain) == "mesh" and _may_move(plain) and not is_lambda
+    current.lambda_identity = encoded if is_lambda else b""
+    digests = _digest(encoded, FUNCTION_BYTES), _digest(said, ARGUMENTS_BYTES)
     sampled = [changing[name] for name in sorted(changing)]
     sampled += [] if is_whole else [each for _, _, each in named]
     large = [_encoded(each) for each in sampled if is_strict and _is_large(each)]
@@ -218,9 +328,50 @@ def _name_of(function: Any, handler: Callable[..., Any] | None = None) -> str:
     """A function's name, with its module where that is not the handler's own."""
     named = function if hasattr(function, "__qualname__") else type(function)
     name = str(named.__qualname__).rpartition("<locals>.")[2]
-    module = getattr(named, "__module__", None) or ""
-    is_own = handler is None or module == getattr(handler, "__module__", None)
+    module = _module_of(named)
+    is_own = handler is None or module == _module_of(handler)
+    if _may_move(named) and _leaves_out(is_unpredictable=not is_own):
+        # A method of the standard library may move to a base class, too.
+        name = name.rpartition(".")[2] if _is_standard(named) else name
+        return f"{_package_of(named).lstrip('_')}.{name}"
+    if name.endswith("<lambda>") and _leaves_out():
+        name = "<lambda>"
     return name if is_own else f"{module.rpartition('.')[2]}.{name}"
+
+
+def _package_of(named: Any) -> str:
+    return str(getattr(named, "__module__", "")).partition(".")[0]
+
+
+def _is_standard(named: Any) -> bool:
+    package = _package_of(named)
+    return package in sys.stdlib_module_names and not _is_shadowed(package)
+
+
+@lru_cache(CODES_REMEMBERED)
+def _is_shadowed(package: str) -> bool:
+    """Whether an agent's file has taken the name of a standard module, such as ``mailbox``."""
+    file = getattr(sys.modules.get(package), "__file__", None) or ""
+    return file.endswith(".py") and not Path(file).is_relative_to(Path(inspect.__file__).parent)
+
+
+def _recorded_module(named: Any) -> str:
+    if _package_of(named) != "mesh":
+        return ""
+    name = getattr(getattr(named, "__code__", None), "co_qualname", "")
+    return RECORDED_MODULES.get(name.partition(".")[0], "")
+
+
+def _module_of(named: Any) -> str:
+    return _recorded_module(named) or getattr(named, "__module__", None) or ""
+
+
+def _may_move(named: Any) -> bool:
+    """Whether another Python or release may have a function or a class in another module."""
+    package = _package_of(named)
+    if package == "mesh":
+        return not _recorded_module(named)
+    return package != "builtins" and _is_standard(named)
 
 
 def _is_global(function: Any) -> TypeGuard[FunctionType]:
@@ -229,7 +380,7 @@ def _is_global(function: Any) -> TypeGuard[FunctionType]:
         type(function) is FunctionType
         and "<" not in function.__code__.co_qualname
         and function.__name__ != "<lambda>"
-        and not vars(function)
+        and not (vars(function) or _may_move(function))
     )
 
 
@@ -295,33 +446,21 @@ def _is_fixed(value: Any) -> bool:
     return isinstance(value, _IMMUTABLE) or getattr(parameters, "frozen", False)
 
 
-@lru_cache(CODES_REMEMBERED)
 def _tokens(code: CodeType) -> tuple[str, ...]:
-    """The names, constants and operators in a lambda, which has nothing else to be known by."""
-    instructions = list(dis.get_instructions(code))
-    variables = dict.fromkeys(each.argval for each in instructions if each.opname == "LOAD_DEREF")
-    tokens = {*code.co_names, ",".join(variables)}
-    for instruction in instructions:
-        value = instruction.argval
-        if isinstance(value, CodeType):
-            tokens.update(_tokens(value))
-        elif instruction.opname in _TELLING and instruction.opname.endswith("_OP"):
-            tokens.add(instruction.argrepr.removeprefix("bool(").removesuffix(")"))
-        elif instruction.opname in _TELLING and isinstance(value, str | int | float):
-            tokens.add(repr(value))
-    return tuple(sorted(tokens - {"[]", ""}))
+    return names_of(code) if _leaves_out(is_unpredictable=not is_simple(code)) else tokens_of(code)
 
 
 def _takes_sensitive(function: FunctionType) -> bool:
-    if not function.__annotations__:
-        return False
+    with suppress(NameError):
+        if not function.__annotations__:
+            return False
     if function.__code__ not in _sensitive:
         if len(_sensitive) >= CODES_REMEMBERED:
             _sensitive.clear()
         try:
             hints = get_type_hints(function, include_extras=True)
         except Exception:  # noqa: BLE001  # Its hints name what is not there.
-            hints = function.__annotations__
+            hints = annotations_of(function)
         _sensitive[function.__code__] = SENSITIVE in repr(list(hints.values())).lower()
     return _sensitive[function.__code__]
 
@@ -386,6 +525,10 @@ def _stand_in(value: Any) -> Any:
 def _attributes(value: Any) -> dict[str, Any]:
     """The attributes of an ordinary object that holds nothing but immutable values."""
     found = _fields(value)
+    if found and _is_standard(type(value)) and _leaves_out(is_unpredictable=_is_opaque(value)):
+        if _is_opaque(value):
+            return {}
+        found = {name: each for name, each in found.items() if name[0] != "_"} or {"": str(value)}
     is_secret = hasattr(value, "get_secret_value")
     return found if not is_secret and all(map(_is_fixed, found.values())) else {}
 

@@ -232,13 +232,21 @@ class History:
         is_named_alike = recorded.label == request.label or (is_known and request.kind == ASK)
         if recorded.kind != request.kind or not is_named_alike:
             raise self._changed(_against(request, recorded, step))
-        if not is_known or asked[:2] == had[:2]:
+        if not is_known or asked.matches(had):
             if asked.differs_beyond_sample(had):
                 self.differs(_against(request, recorded, step))
             return
         if asked.arguments != had.arguments and (request.is_exact or step.kind == BEGIN):
             raise self._changed(_against(request, recorded, step))
         other = self._place_of(request)
+        if other is None and asked.aliases is None and asked.arguments == had.arguments:
+            self._mistaken[recorded.identity] = step.place
+            self.warn(
+                f"{request} at place {step.place} was given the recorded outcome, although its "
+                "function looks different. An upgrade of Python or of the mesh can cause that, and "
+                "this run began too early to tell it from a change of the code"
+            )
+            return
         if other is None:
             self._mistaken[recorded.identity] = step.place
         elif other in self._unread or request.identity in self._mistaken:

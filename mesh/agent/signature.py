@@ -19,6 +19,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
+from mesh.agent.annotations import hints_of, parameters_of
 from mesh.agent.outcome import Result
 from mesh.agent.outputs import InvalidOutput as InvalidOutput
 from mesh.agent.outputs import Output, ReadOutput, compile_output
@@ -80,7 +81,7 @@ def compile_signature(function: Callable[..., Any], context: type) -> Signature:
     Raises:
         TypeError: a parameter or a type that cannot be filled from keyword inputs.
     """
-    parameters = list(inspect.signature(function).parameters.values())
+    parameters = parameters_of(function)
     hints = _type_hints(function, context)
     takes_context = bool(parameters) and _is_context(parameters[0], hints, context)
     if takes_context:
@@ -160,8 +161,7 @@ def _discreet(read: ReadInput, marks: Marks) -> ReadInput:
 
 def _type_hints(function: Callable[..., Any], context: type) -> dict[str, Any]:
     """The hints, with Context known even where it was imported for type checkers only."""
-    names = {context.__name__: context}
-    hints = typing.get_type_hints(function, localns=names, include_extras=True)
+    hints = hints_of(function, {context.__name__: context})
     return {name: _any_for_object(hint) for name, hint in hints.items()}
 
 

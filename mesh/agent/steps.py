@@ -20,7 +20,7 @@ import msgspec
 
 from mesh.agent import event_loop, passing_refusals
 from mesh.agent.egress import refuse_secrets
-from mesh.agent.fingerprints import UNKNOWN, Fingerprint, of_function, of_values
+from mesh.agent.fingerprints import PORTABLE_SINCE, UNKNOWN, Fingerprint, of_function, of_values
 from mesh.agent.functions import Timeout, name_of_function, outcome_of
 from mesh.agent.history import Request
 from mesh.agent.journal import SHORT_SLEEP_S, Journal
@@ -186,9 +186,11 @@ class Steps(Shared):
         kwargs: Mapping[str, Any],
         schema: str,
     ) -> Fingerprint:
+        journal = self._workflow("step")
         fingerprint = of_function(
             function, args, kwargs, self._handler, not self._options.repeatable,
-            is_strict=self._workflow("step").history.is_strict,
+            is_strict=journal.history.is_strict,
+            has_portable=journal.mesh_version >= PORTABLE_SINCE,
         )  # fmt: skip
         return fingerprint._replace(is_sensitive=True) if is_marked(schema) else fingerprint
 

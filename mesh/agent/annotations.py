@@ -1,0 +1,44 @@
+"""Reads a function's annotations alike under every Python.
+
+Since Python 3.14 they are evaluated when they are read, so they may name what only a type checker
+imports. Such a name is treated as if it were in quotes.
+"""
+
+import inspect
+import sys
+import typing
+from collections.abc import Callable
+from types import SimpleNamespace
+from typing import Any
+
+_LAZY: dict[str, Any] = {}
+if sys.version_info >= (3, 14):
+    from annotationlib import Format
+
+    _LAZY["format"] = Format.FORWARDREF
+
+
+def annotations_of(function: Callable[..., Any]) -> dict[str, Any]:
+    """The annotations as they were written."""
+    return inspect.get_annotations(function, **_LAZY)
+
+
+def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
+    """The parameters of its signature."""
+    options = {f"annotation_{name}": value for name, value in _LAZY.items()}
+    return list(inspect.signature(function, **options).parameters.values())
+
+
+def hints_of(function: Callable[..., Any], names: dict[str, Any]) -> dict[str, Any]:
+    """The evaluated annotations, which may also use these names.
+
+    Raises:
+        NameError: They use another name that is not defined.
+    """
+    try:
+        return typing.get_type_hints(function, localns=names, include_extras=True)
+    except NameError:
+        if not _LAZY:
+            raise
+    quoted = SimpleNamespace(__annotations__=annotations_of(function), __wrapped__=function)
+    return typing.get_type_hints(quoted, localns=names, include_extras=True)
