@@ -16,6 +16,9 @@ OLDEST_VERSION = 7
 NEWEST_VERSION = 9
 INTRODUCED: dict[str, int] = {
     "blobs.drop-copy": 8,
+    "blobs.held:upload": 9,
+    "blobs.removed": 9,
+    "blobs.take-copy:is_routine": 9,
     "tasks.redrive:nonce": 8,
     "protocols.tasks.bounds.Account:redrive_nonce": 8,
     "step context changes": 9,

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 import msgspec
 
 from protocols.blobs import commands, jobs
-from protocols.blobs.naming import CHUNK_BYTES, Index, chunk_count
+from protocols.blobs.naming import CHUNK_BYTES, Index, chunk_count, hashes_of
 from protocols.machine import MICROSECOND_NS, Instant
 
 if TYPE_CHECKING:
@@ -19,7 +19,6 @@ if TYPE_CHECKING:
     from simulations.peer import SimulatedPeer
     from simulations.world import World
 
-BLOB_JOBS = (jobs.OpenBlob, jobs.WriteChunk, jobs.CloseBlob, jobs.ReadChunk, jobs.DropBlob)
 JOB_NS = 200 * MICROSECOND_NS
 SYNC_NS = 3000 * MICROSECOND_NS
 
@@ -56,6 +55,8 @@ class BlobFiles:
             if peer.paused_until > world.now:
                 world.at(peer.paused_until, done)
                 return
+            if isinstance(job, jobs.DropBlob) and core.blobs.has(job.blob):
+                return  # It was put again meanwhile.
             end = self._perform(job)
             if end is not None:
                 peer.submit(end)
@@ -82,6 +83,9 @@ class BlobFiles:
                 start = job.chunk * CHUNK_BYTES
                 data = self.whole.get(job.blob, b"")[start : start + CHUNK_BYTES]
                 return commands.ChunkRead(job.number, data)
+            case jobs.CheckBlob():
+                found = hashes_of(self.whole.get(job.blob, b""))
+                return commands.BlobChecked(job.blob, found == job.hashes)
             case jobs.DropBlob():
                 self.whole.pop(job.blob, None)
                 self.parts.pop(job.blob, None)

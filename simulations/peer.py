@@ -19,6 +19,7 @@ from mesh.core.peer import PeerCore
 from mesh.core.records import StepRecord, sort_records
 from mesh.core.routing import RECORD_KINDS
 from mesh.core.schemas import compile_schema
+from protocols.blobs.jobs import JOBS as BLOB_JOBS
 from protocols.credentials import NO_CURVE
 from protocols.errors import Refused, StorageCorrupt
 from protocols.gossip.commands import Contact, Join
@@ -30,7 +31,7 @@ from protocols.tasks.commands import FreezeLocalStore, HostSkills
 from protocols.voting.commands import AskVoter
 from simulations.adversary import Adversary
 from simulations.agents import Executor, HostedSkill
-from simulations.blob_files import BLOB_JOBS, BlobFiles
+from simulations.blob_files import BlobFiles
 from simulations.clock import SKEW_MOST_NS, Clocks
 from simulations.disk import Disk
 from simulations.observations import (

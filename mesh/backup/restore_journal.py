@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from mesh.backup.reader import Backup
 from mesh.core.routing import BLOBS, TASKS
-from mesh.runtime.local_server.blobs import PUT
 from mesh.storage.authorities import Authority
 from mesh.storage.blobs import BlobStore
 from protocols.blobs.records import HeldBlob, ShelvedBlob
+from protocols.blobs.uploads import PUT, holder_of
 from protocols.gossip.records import StatementKept
 from protocols.identity import peer_of_text
 from protocols.tasks.records import KeptTask, TasksCopiedRecorded, TasksKept
@@ -110,7 +110,8 @@ def store_blobs(backup: Backup, store: BlobStore) -> Iterator[msgspec.Struct]:
     A fetched copy is normally deleted after minutes. If a peer was absent, it may be all that is
     left of a blob that was put there, so it stays until somebody removes it.
     """
-    holds = dict.fromkeys(r for r in records_of(backup, BLOBS) if isinstance(r, HeldBlob))
+    found = (each for each in records_of(backup, BLOBS) if isinstance(each, HeldBlob))
+    holds = dict.fromkeys(HeldBlob(each.blob, holder_of(each.holder)) for each in found)
     held = {each.blob for each in holds}
     for row in backup.blobs():
         blob, index = store.put([row.value])

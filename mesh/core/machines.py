@@ -100,7 +100,7 @@ def make_machines(
         Ballots(keyring, root, boot),
         Log(keyring, credential, root, boot),
         Invitations(root, keyring),
-        Blobs(keyring.peer, settings.blobs),
+        Blobs(keyring.peer, settings.blobs, gossip.may_hold_replicas, version),
         partitions,
         Reloads(),
         Backups(),

@@ -44,6 +44,7 @@ from mesh.core.relay_messages import Relayed
 from mesh.core.replica_rights import RESTRICTED_KINDS, EarlyMessages, needs_right
 from mesh.core.routing import (
     AUCTION,
+    BLOBS,
     COMMANDS,
     GOSSIP,
     INTERNAL,
@@ -59,6 +60,7 @@ from mesh.core.routing import (
 from mesh.core.settings import CoreSettings
 from mesh.core.version_barrier import VersionBarrier
 from protocols.blackboard.events import EntriesChanged
+from protocols.blobs.commands import CheckCopies
 from protocols.effects import Blame, Broadcast, Effect, Emit, Persist, Send
 from protocols.errors import Malformed, Refused, StorageCorrupt
 from protocols.gossip.commands import Advertise, Contact
@@ -221,6 +223,7 @@ class PeerCore:
                 self._advertise()
             case ShowSoftware():
                 self._barrier.change(command.software)
+                self._enqueue([(BLOBS, CheckCopies())])
                 self._advertise()
             case HostSkills():
                 self._host(command)

@@ -1,19 +1,17 @@
-"""Has a lasting peer take a durable copy of a blob, and takes such copies for other peers.
+"""Waits for the copies of blobs on behalf of a put, a drain or a removal.
 
-A lasting peer may hold replicas, and its disk is neither temporary nor about to leave the mesh. It
-gets the bytes with an ordinary fetch, and keeps them for the same holder as the original.
+`protocols.blobs.replication` makes and removes the copies. This module decides how long each of
+those requests waits, and finds a principal's uploads for a removal at a gateway.
 
 Invariants:
     copy-before-acknowledgement: A peer whose disk does not last acknowledges an upload only after a
         lasting peer has synced its copy.
-    copies-move-on: A peer confirms no copy once it has listed the blobs that it must hand over.
-    local-uploads-stay: No other peer can remove what was put at a lasting peer without a token.
 """
 
-import hashlib
+import math
 import secrets
 from collections import deque
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Callable, Iterable
 from typing import Literal
 
 import msgspec
@@ -21,47 +19,35 @@ import trio
 
 from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
-from protocols.blobs.commands import ConfirmCopy, RemoveBlob, SendCopyMessage
-from protocols.blobs.messages import CopyMessageReceived, CopyReply, DropCopy, TakeCopy
+from protocols.blobs.commands import RemoveBlob, SecureBlob, SendCopyMessage, StopTakingCopies
+from protocols.blobs.messages import (
+    NO_ANSWER,
+    REMOVED,
+    REPEAT_NS,
+    SILENCE_NS,
+    CopiesCounted,
+    CopyMessageReceived,
+    CopyReply,
+    DropCopy,
+)
+from protocols.blobs.uploads import REMOVABLE
 from protocols.errors import Refused
-from protocols.wire import TEXT_LIMIT, tag_of
+from protocols.machine import SECOND_NS
+from protocols.wire import tag_of
 
-Fetcher = Callable[[bytes, bytes], Awaitable[Refused | None]]
-REPEAT_S = 1.0
-SILENCE_S = 4.0
-"""The next peer is asked if one has not replied for this long."""
-ATTEMPT_S = 300.0
-"""The same happens if its fetch takes longer than this."""
+REPEAT_S, SILENCE_S = REPEAT_NS / SECOND_NS, SILENCE_NS / SECOND_NS
 UPLOAD_S = 20.0
-"""How long an upload waits for its copy."""
+"""How long an upload to a disk that does not last waits for its copies."""
 REFUSED_S = 5.0
 """A hand-over gives up once all peers have refused all remaining blobs for this long."""
-BUSY = "it is busy with other copies"
-NO_ANSWER = "no answer in time"
 COPIES_LIMIT = 8
-"""The copies that a peer fetches for others at once, and that it hands over at once."""
-MEMBER_COPIES_LIMIT = 2
-"""How many of those fetches may be for one member. Two use all the reads that it serves a peer."""
-MEMBER_REQUESTS_LIMIT = 32
-"""The unfinished requests of one member, including those that wait for their turn."""
-UNTRUSTED_SHARE = 1 / 2
-"""How far members that may not hold replicas, such as a gateway's peer, can fill a peer's quota."""
-REMOVABLE = "put/"
-"""The prefix of the holders whose uploads another peer may remove."""
+"""The uploads that a peer hands over at once."""
 DROPS_REMEMBERED = 1024
 """The removals that a peer remembers, so that a late repetition spares a new upload."""
 
 
-class _Sender:
-    """A member's unfinished requests, with the time at which each was last repeated."""
-
-    def __init__(self) -> None:
-        self.heard_at: dict[int, float] = {}
-        self.transfers = trio.CapacityLimiter(MEMBER_COPIES_LIMIT)
-
-
 class BlobCopies:
-    """Both sides of the exchange.
+    """The requests of one peer that wait for other peers.
 
     Attributes:
         obstacle: Why the hand-over cannot go on at the moment, or "".
@@ -70,57 +56,56 @@ class BlobCopies:
         left_behind: How many blobs no peer had taken when the hand-over ended.
     """
 
-    hears = (CopyMessageReceived,)
+    hears = (CopiesCounted, CopyMessageReceived)
 
-    def __init__(
-        self,
-        core: PeerCore,
-        driver: CommandSink,
-        fetch: Fetcher,
-        spawn: Callable[..., None],
-        is_temporary: bool,
-    ) -> None:
-        """Take the core, which is only read, and ways to fetch a blob and to start a task."""
+    def __init__(self, core: PeerCore, driver: CommandSink, is_temporary: bool) -> None:
+        """Take the core, which is only read, and the way to submit commands to it."""
         self._core = core
         self._driver = driver
-        self._fetch = fetch
-        self._spawn = spawn
         self._is_temporary = is_temporary
-        self._lasts = not is_temporary
         self._dropped: deque[tuple[bytes, int]] = deque(maxlen=DROPS_REMEMBERED)
         self._asked: dict[tuple[bytes, int], tuple[trio.CancelScope, list[CopyReply]]] = {}
-        self._senders: dict[bytes, _Sender] = {}
-        self._transfers = trio.CapacityLimiter(COPIES_LIMIT)
+        self._number = 0
+        self._counting: dict[int, tuple[trio.Event, list[CopiesCounted]]] = {}
         self.stage: Literal["", "moving", "refused"] = ""
         self.obstacle = ""
         self.left_behind = 0
         self._hopeful_at = 0.0
         """When a request last succeeded, or failed for a reason that may pass."""
 
-    async def secure_upload(self, blob: bytes, holder: str) -> None:
-        """Return once an upload is on a lasting disk, which may be this peer's own.
+    async def secure_upload(self, blob: bytes, holder: str) -> int:
+        """Return on how many lasting disks an upload is, once it is on two or cannot be.
 
         Raises:
-            Refused: Unavailable, if no peer has taken a copy in time.
+            Refused: Unavailable, if this disk does not last and no peer has taken a copy in time.
                 OutcomeUnknown, if the upload is removed before that.
         """
-        if self._lasts:
-            return
         why = "the transfer has not ended"
-        with trio.move_on_after(UPLOAD_S):
-            while why := await self._copy(blob, holder):
-                if holder not in self._core.blobs.holders(blob):
+        with trio.move_on_after(UPLOAD_S if self._core.blobs.is_leaving else math.inf):
+            while True:
+                counted = await self._secure(blob, holder)
+                if (why := counted.why) == REMOVED:
                     raise Refused(
                         "OutcomeUnknown",
                         "another request removed this blob while it was being stored: put it again",
                     )
+                if counted.copies or not self._core.blobs.is_leaving:
+                    return max(1, counted.copies)
                 await trio.sleep(REPEAT_S)
-        if why:
-            raise Refused(
-                "Unavailable",
-                "this peer's disk is temporary or drained, and no other peer took a copy of the "
-                f"blob within {UPLOAD_S:g} s ({why}): try again later",
-            )
+        raise Refused(
+            "Unavailable",
+            "this peer's disk is temporary or drained, and no other peer took a copy of the "
+            f"blob within {UPLOAD_S:g} s ({why}): try again later",
+        )
+
+    async def remove(self, blob: bytes, holder: str) -> None:
+        """Remove an upload at this peer, and wait until the live members have removed its copies.
+
+        Raises:
+            Refused: UnknownBlob.
+        """
+        self._number += 1
+        await self._counted(RemoveBlob(blob, holder, self._number))
 
     async def remove_elsewhere(self, blob: bytes, holder: str) -> bool:
         """Remove an upload at all other peers if this one is temporary. Return whether any had it.
@@ -170,15 +155,15 @@ class BlobCopies:
 
         It waits for peers that are busy or silent, but not for one that has no room.
         """
-        self._lasts = False
+        self._driver.submit(StopTakingCopies())
         blobs = self._core.blobs
-        waiting = deque((blob, each) for blob, *_ in blobs.listed() for each in blobs.holders(blob))
+        waiting = deque((blob, each) for blob, *_ in blobs.listed() for each in blobs.holds(blob))
         remaining = set(waiting)
 
         async def work() -> None:
             while waiting and not is_last():
                 blob, holder = waiting.popleft()
-                if holder in blobs.holders(blob) and (why := await self._copy(blob, holder)):
+                if why := await self._move(blob, holder):
                     self.obstacle = (
                         f"no peer takes the blob {blob.hex()} ({why}): start or add a peer with "
                         "room for it, or remove it with `mesh blob rm`"
@@ -203,29 +188,37 @@ class BlobCopies:
             self.left_behind = len({blob for blob, _ in remaining})
         return not waiting
 
-    async def _copy(self, blob: bytes, holder: str) -> str:
-        """Ask one peer after another. Return why none has taken a copy, or "" if one has."""
-        gossip = self._core.gossip
-        peers = list(filter(gossip.may_hold_replicas, gossip.alive()))
-        if not peers:
+    async def _move(self, blob: bytes, hold: str) -> str:
+        """Return why no other peer has an upload, or "" if one has it or it has been removed."""
+        counted = await self._secure(blob, hold)
+        if counted.copies or counted.may_pass:
             self._hopeful_at = trio.current_time()
-        why = "no other peer that may hold replicas is reachable"
-        # Rendezvous hashing spreads the blobs, and sends a repeated request to the same peer.
-        for peer in sorted(peers, key=lambda each: hashlib.sha256(blob + each).digest()):
-            refusal = await self._ask(peer, TakeCopy(secrets.randbits(62), blob, holder))
-            if refusal in ("", BUSY, NO_ANSWER):
-                self._hopeful_at = trio.current_time()
-            if not refusal:
-                return ""
-            why = f"at the last peer that was asked: {refusal}"
-        return why
+        return "" if counted.copies or counted.why == REMOVED else counted.why
 
-    async def _ask(self, peer: bytes, request: TakeCopy | DropCopy) -> str:
+    async def _secure(self, blob: bytes, hold: str) -> CopiesCounted:
+        while True:
+            self._number += 1
+            try:
+                return await self._counted(SecureBlob(self._number, blob, hold))
+            except Refused:  # Too many are under way, and each of them ends in time.
+                await trio.sleep(REPEAT_S)
+
+    async def _counted(self, command: SecureBlob | RemoveBlob) -> CopiesCounted:
+        ended, events = self._counting[command.number] = trio.Event(), list[CopiesCounted]()
+        try:
+            self._driver.submit(command)
+            self._driver.flush()
+            await ended.wait()
+        finally:
+            del self._counting[command.number]
+        return events[0]
+
+    async def _ask(self, peer: bytes, request: DropCopy) -> str:
         silence = trio.move_on_at(trio.current_time() + SILENCE_S)
         replies: list[CopyReply] = []
         self._asked[peer, request.id] = silence, replies
         try:
-            with trio.move_on_after(ATTEMPT_S), silence:
+            with silence:
                 while True:
                     self._driver.submit(SendCopyMessage(peer, request))
                     await trio.sleep(REPEAT_S)
@@ -234,14 +227,16 @@ class BlobCopies:
         return replies[0].error if replies else NO_ANSWER
 
     def notify(self, event: msgspec.Struct) -> None:
-        """Take a request or a reply."""
-        assert isinstance(event, CopyMessageReceived), "it hears nothing else"
-        self._receive(event.peer, event.message)
+        """Take a request, a reply, or the end of a command."""
+        if isinstance(event, CopyMessageReceived):
+            self._receive(event.peer, event.message)
+        elif isinstance(event, CopiesCounted) and event.number in self._counting:
+            ended, events = self._counting[event.number]
+            events.append(event)
+            ended.set()
 
-    def _receive(self, peer: bytes, message: TakeCopy | DropCopy | CopyReply) -> None:
-        if isinstance(message, TakeCopy):
-            self._answer(peer, message)
-        elif isinstance(message, DropCopy):
+    def _receive(self, peer: bytes, message: DropCopy | CopyReply) -> None:
+        if isinstance(message, DropCopy):
             self._drop(peer, message)
         elif (asked := self._asked.get((peer, message.id))) is not None:
             silence, replies = asked
@@ -256,60 +251,9 @@ class BlobCopies:
         if should_remove:
             self._dropped.append((peer, request.id))
         if not (holder.startswith(REMOVABLE) and holder in self._core.blobs.holders(blob)):
-            self._refuse(peer, request, "it keeps no such copy")
+            refusal = CopyReply(request.id, True, "it keeps no such copy")
+            self._driver.submit(SendCopyMessage(peer, refusal))
             return
         if should_remove:
             self._driver.submit(RemoveBlob(blob, holder))
         self._driver.submit(SendCopyMessage(peer, CopyReply(request.id, True)))
-
-    def _answer(self, peer: bytes, request: TakeCopy) -> None:
-        sender = self._senders.setdefault(peer, _Sender())
-        if request.id in sender.heard_at:
-            sender.heard_at[request.id] = trio.current_time()
-            self._driver.submit(SendCopyMessage(peer, CopyReply(request.id, False)))
-        elif len(sender.heard_at) >= MEMBER_REQUESTS_LIMIT:
-            self._refuse(peer, request, BUSY)
-        else:
-            sender.heard_at[request.id] = trio.current_time()
-            self._spawn(self._take, peer, request)
-
-    async def _take(self, peer: bytes, request: TakeCopy) -> None:
-        sender = self._senders[peer]
-        try:
-            async with sender.transfers:
-                self._require_wanted(sender, request)
-                await self._transfer(request.blob, peer)
-            self._require_wanted(sender, request)  # That may have changed during the fetch.
-            share = 1.0 if self._core.gossip.may_hold_replicas(peer) else UNTRUSTED_SHARE
-            self._driver.submit(ConfirmCopy(peer, request, share))
-        except Refused as refused:
-            self._refuse(peer, request, refused.message or refused.kind)
-        finally:
-            del sender.heard_at[request.id]
-            if not sender.heard_at:
-                del self._senders[peer]
-
-    async def _transfer(self, blob: bytes, peer: bytes) -> None:
-        """Fetch a blob. Refuse if no transfer is free soon, so that another peer is asked."""
-        with trio.move_on_after(SILENCE_S) as waiting:
-            await self._transfers.acquire()
-        if waiting.cancelled_caught:
-            raise Refused("Busy", BUSY)
-        try:
-            if (fault := await self._fetch(blob, peer)) is not None:
-                raise fault
-        finally:
-            self._transfers.release()
-
-    def _require_wanted(self, sender: _Sender, request: TakeCopy) -> None:
-        if not (self._lasts and self._core.gossip.may_hold_replicas(self._core.peer)):
-            raise Refused(
-                "Unavailable",
-                "its disk is temporary or being drained too, so it cannot keep a copy",
-            )
-        if trio.current_time() - sender.heard_at[request.id] > SILENCE_S:
-            # The sender has given up, so nobody would know of this copy, or ever remove it.
-            raise Refused("Unavailable", "the request was not repeated in time")
-
-    def _refuse(self, peer: bytes, request: TakeCopy | DropCopy, why: str) -> None:
-        self._driver.submit(SendCopyMessage(peer, CopyReply(request.id, True, why[:TEXT_LIMIT])))

@@ -27,7 +27,7 @@ from protocols.blobs.events import (
     BlobKept,
     BlobNotFetched,
 )
-from protocols.blobs.messages import CopyMessageReceived
+from protocols.blobs.messages import CopiesCounted, CopyMessageReceived
 from protocols.credentials import decode_chain
 from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import SECOND_NS, Instant
@@ -91,6 +91,7 @@ ANSWERS = frozenset(
         QuestionsListed, StepAnswered, StepsRecalled, TaskLookedUp, TasksAttached, TasksListed,
         PartsRead, RegisterSwapped, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
         EndsRead, LeaderAnswered, ReloadReceived, RosterReceived, BackupReceived,
+        CopiesCounted,
         CopyMessageReceived,
     }
 )  # fmt: skip

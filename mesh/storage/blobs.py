@@ -125,6 +125,10 @@ class BlobStore:
                 return commands.BlobClosed(job.blob, self._fault(lambda: self.finish(job.blob)))
             case jobs.ReadChunk():
                 return commands.ChunkRead(job.number, self.read(job.blob, job.chunk))
+            case jobs.CheckBlob():
+                index = Index(job.size, job.hashes)
+                fits = (index.fits(at, self.read(job.blob, at)) for at in range(index.count))
+                return commands.BlobChecked(job.blob, all(fits))
             case jobs.DropBlob():
                 # What cannot be removed now is, at the next start.
                 with contextlib.suppress(OSError):

@@ -6,10 +6,12 @@ from typing import Any
 import msgspec
 
 from mesh.local.blob_requests import PIECE
-from mesh.runtime.local_server.blobs import PUT, may_come, removals
+from mesh.runtime.local_server.blobs import may_come, require_upload
 from mesh.testing.coroutines import VirtualEvent
 from protocols.blobs import commands, events
+from protocols.blobs.messages import REMOVED, CopiesCounted
 from protocols.blobs.naming import Index, hashes_of, name_of
+from protocols.blobs.uploads import PUT
 from protocols.errors import Refused
 from protocols.identity import text_id
 from simulations.peer import SimulatedPeer
@@ -51,7 +53,9 @@ class VirtualBlobs:
 
     def notify(self, event: msgspec.Struct) -> None:
         """Wakes the request that is waiting for this event of the peer's core, if there is one."""
-        if isinstance(event, events.BlobKept | events.BlobFetched | events.BlobNotFetched):
+        if isinstance(
+            event, events.BlobKept | events.BlobFetched | events.BlobNotFetched | CopiesCounted
+        ):
             waiting = self._ends.pop(event.number, None)
             if waiting is not None:
                 waiting[1].append(event)
@@ -78,7 +82,14 @@ class VirtualBlobs:
             self._number, blob, len(whole), hashes, arguments.get("holder", PUT)
         )
         await self._ended(self._number, command)
-        return {"blob": blob.hex(), "size": len(whole), "at": text_id(self._core.peer)}
+        self._number += 1
+        secure = commands.SecureBlob(self._number, blob, command.holder)
+        counted = await self._ended(self._number, secure)
+        assert isinstance(counted, CopiesCounted), "that command ends in no other way"
+        if counted.why == REMOVED:
+            raise Refused("OutcomeUnknown", "another request removed this blob: put it again")
+        at, copies = text_id(self._core.peer), max(1, counted.copies)
+        return {"blob": blob.hex(), "size": len(whole), "at": at, "copies": copies}
 
     async def fetch(self, arguments: Any) -> dict[str, Any]:
         """Answers ``blob.fetch``."""
@@ -87,6 +98,8 @@ class VirtualBlobs:
         if index is None:
             await self._fetched(blob, arguments["at"])
             index = self._core.blobs.index(blob)
+        else:
+            self._submit(commands.UseBlob(blob))
         size = 0 if index is None else index.size
         return {"blob": arguments["blob"], "here": index is not None, "have": size, "size": size}
 
@@ -122,11 +135,13 @@ class VirtualBlobs:
         ]
         return {"blobs": rows, "used": machine.kept_bytes, "quota": machine.quota_bytes}
 
-    def remove(self, arguments: Any) -> dict[str, Any]:
+    async def remove(self, arguments: Any) -> dict[str, Any]:
         """Answers ``blob.rm``."""
         blob = bytes.fromhex(arguments["blob"])
-        for command in removals(self._core, blob, arguments.get("holder", "")):
-            self._submit(command)
+        holder = arguments.get("holder", "")
+        require_upload(self._core, blob, holder)
+        self._number += 1
+        await self._ended(self._number, commands.RemoveBlob(blob, holder, self._number))
         return {"blob": arguments["blob"], "removed": not self._core.blobs.has(blob)}
 
     async def _ended(self, number: int, command: msgspec.Struct) -> msgspec.Struct:

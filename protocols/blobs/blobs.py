@@ -3,11 +3,15 @@
     put here, or fetched chunk by chunk --> kept --needed by somebody--> held
          collected <-- nobody has needed it for a while <--released--'
 
+`replication` has other peers keep what was put here, and `intake` keeps such copies for them.
+
 Invariants:
     blobs-verified: nothing is kept, served or told of that does not hash to its name.
     blobs-in-quota: what is kept and what is on its way fits the quota.
     blobs-needed-stay: what somebody needs is not collected.
     blobs-bounded-work: reads for others, fetches, and chunks under way have limits.
+    blobs-local-uploads-stay: a member that may not hold replicas cannot remove what was put at
+        another peer without a token.
 
 Chunks are checked one by one against an index whose hash is the blob's name, so a
 source that sends other bytes has shown to this peer what it is, and is blamed; the
@@ -23,8 +27,10 @@ import msgspec
 from protocols.blobs import commands, events, jobs
 from protocols.blobs.commands import ChunkRead
 from protocols.blobs.fetch import CHUNKS_WANTED, CLOSING, INDEX_WANTED, PLACE_WANTED, Fetch
+from protocols.blobs.intake import Intake
 from protocols.blobs.inventory import Inventory
 from protocols.blobs.messages import (
+    NO_ANSWER,
     BlobChunk,
     BlobIndex,
     CopyMessageReceived,
@@ -37,14 +43,20 @@ from protocols.blobs.messages import (
 )
 from protocols.blobs.naming import SIZE_LIMIT, Index
 from protocols.blobs.parameters import BlobParameters
-from protocols.blobs.records import DroppedBlob, HeldBlob, ReleasedBlob, ShelvedBlob
+from protocols.blobs.placement import MayHold, Placement
+from protocols.blobs.records import DroppedBlob, HeldBlob, RemovedUpload, ShelvedBlob
+from protocols.blobs.replication import REPLICATED, SOON_NS, Replication
+from protocols.blobs.uploads import PUT, REMOVABLE, Holds, Upload, holder_of, upload_of
 from protocols.effects import Effect
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.signals import MemberDown, MemberUp
+from protocols.signals import REVOKED, MemberDown, MemberForgotten, MembersRemembered, MemberUp
+from protocols.versions import ActiveVersion
 
 BUSY_RETRY_NS = SECOND_NS
+FOR_A_COPY = 0
+"""The number in the events of a fetch that another peer has asked for."""
 WRONG_INDEX = "sent an index that is not the blob's"
 WRONG_CHUNK = "sent bytes that are not the blob's"
 
@@ -122,13 +134,25 @@ class BlobServer:
 class Blobs:
     """A `Machine`: see the module."""
 
-    def __init__(self, peer: bytes, parameters: BlobParameters) -> None:
+    def __init__(
+        self,
+        peer: bytes,
+        parameters: BlobParameters,
+        may_hold_replicas: MayHold,
+        version: ActiveVersion,
+    ) -> None:
+        self._version = version
         self._peer = peer
         self._parameters = parameters
         self._inventory = Inventory(parameters)
         self._fetches: dict[bytes, Fetch] = {}
         self._outbox = Outbox()
         self._server = BlobServer(parameters, self._inventory, self._outbox)
+        self._holds = Holds(self._inventory, self._outbox)
+        self._placement = Placement(peer, may_hold_replicas, parameters.is_temporary)
+        shared = self._inventory, self._holds, self._placement
+        self._intake = Intake(*shared, self._outbox, self._fetch_copy)
+        self._replication = Replication(parameters, *shared, version, self._outbox, self._discard)
 
     # The machine.
 
@@ -141,7 +165,7 @@ class Blobs:
         instant = now.monotonic_ns
         match command:
             case commands.KeepBlob():
-                self._keep(command, instant)
+                self._keep(command, now)
             case commands.FetchBlob():
                 self._fetch(command, instant)
             case commands.HoldBlob():
@@ -149,25 +173,51 @@ class Blobs:
                     self._outbox.persist(HeldBlob(command.blob, command.holder))
             case commands.SendCopyMessage():
                 self._outbox.send(command.peer, command.message)
-            case commands.ConfirmCopy():
-                self._confirm(command)
+            case commands.SecureBlob():
+                hold = max(self._own_holds(command.blob, command.hold), default=command.hold)
+                self._replication.secure(command.number, command.blob, hold, now)
+            case commands.CheckCopies():
+                self._replication.pass_by(instant + SOON_NS)
+            case commands.StopTakingCopies():
+                self._placement.is_leaving = True
             case commands.ReleaseBlob():
-                self._release(command.blob, command.holder, instant)
+                self._release(0, command.blob, self._own_holds(command.blob, command.holder), now)
             case commands.RemoveBlob():
-                self._remove(command, instant)
+                self._remove(command, now)
             case commands.UseBlob():
                 self._inventory.touch(command.blob, instant)
             case commands.BlobRotten():
                 if self.has(command.blob):
                     self._rot(command.blob)
-            case MemberUp():
-                for fetch in self._fetches.values():
-                    fetch.back(command.peer)
-                self._ask(instant)
-            case MemberDown():
-                for fetch in self._fetches.values():
-                    fetch.strike(command.peer, instant)
-                self._ask(instant)
+            case MemberUp() | MemberDown() | MemberForgotten():
+                self._member_changed(command, now)
+            case MembersRemembered():
+                absent = [peer for peer, _ in command.peers if peer not in self._placement.boots]
+                until = instant + self._parameters.replace_ns
+                self._placement.awaited.update(dict.fromkeys(absent, until))
+            case _:
+                self._job_ended(command, instant)
+        return self._end_step(now)
+
+    def _member_changed(self, change: MemberUp | MemberDown | MemberForgotten, now: Now) -> None:
+        instant = now.monotonic_ns
+        if isinstance(change, MemberUp):
+            for fetch in self._fetches.values():
+                fetch.back(change.peer)
+            self._replication.member_up(change.peer, change.boot, instant)
+        else:
+            for fetch in self._fetches.values():
+                fetch.strike(change.peer, instant)
+            may_return = isinstance(change, MemberDown) and change.reason != REVOKED
+            self._replication.member_down(change.peer, may_return, now)
+        self._ask(instant)
+
+    def _job_ended(self, command: msgspec.Struct, instant: Instant) -> None:
+        match command:
+            case commands.BlobChecked():
+                is_awaited = self._intake.checked(command.blob, command.is_intact, instant)
+                if is_awaited and not command.is_intact and self.has(command.blob):
+                    self._rot(command.blob)
             case commands.BlobOpened():
                 self._opened(command, instant)
             case commands.ChunkRead():
@@ -180,6 +230,10 @@ class Blobs:
                 self._closed(command, instant)
             case _:
                 raise AssertionError(f"{type(command).__name__} is no command of blobs")
+
+    def _end_step(self, now: Now) -> tuple[Effect, ...]:
+        self._intake.advance(now.monotonic_ns)
+        self._replication.advance(now)
         return self._outbox.take()
 
     def receive(
@@ -196,14 +250,23 @@ class Blobs:
                 self._index_came(link, message, instant)
             case BlobChunk():
                 self._chunk_came(link, message, instant)
-            case TakeCopy() | DropCopy() | CopyReply():
+            case TakeCopy() if upload_of(message.holder) and not self._version.allows(REPLICATED):
+                self._outbox.send(link, CopyReply(message.id, True, "the upgrade is not finalised"))
+            case TakeCopy():
+                self._intake.take(link, message, instant)
+            case DropCopy() if (upload := upload_of(message.holder)) is not None:
+                self._drop_copy(link, message, upload, instant)
+            case DropCopy():
                 self._outbox.emit(CopyMessageReceived(link, message))
+            case CopyReply():
+                if not self._replication.take_reply(link, message, now):
+                    self._outbox.emit(CopyMessageReceived(link, message))
             case Lacks():
                 fetch = self._fetches.get(message.blob)
                 if fetch is not None:
                     fetch.remove(link)
                     self._ask(instant)
-        return self._outbox.take()
+        return self._end_step(now)
 
     def wake(self, now: Now) -> tuple[Effect, ...]:
         """Asks others where somebody was silent; collects what nobody needs."""
@@ -213,21 +276,28 @@ class Blobs:
         self._ask(instant)
         for blob in self._inventory.due(instant):
             self._collect(blob)
-        return self._outbox.take()
+        self._replication.wake(now)
+        return self._end_step(now)
 
     def deadline(self) -> Instant | None:
         """When a source is late, one has rested, or a blob may be collected."""
         times = [fetch.deadline() for fetch in self._fetches.values()]
-        times += [next(iter(self._inventory.unneeded.values()), None)]
+        times += [next(iter(self._inventory.unneeded.values()), None), self._replication.deadline()]
         return min((time for time in times if time is not None), default=None)
 
     def snapshot(self) -> Iterator[msgspec.Struct]:
         """What is kept, and who needs it; fetches are asked for again."""
-        return self._inventory.snapshot()
+        yield from self._inventory.snapshot()
+        yield from self._holds.snapshot()
 
     def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
         """Rebuilds what was kept."""
+        records = list(records)
         self._inventory.restore(records, now.monotonic_ns)
+        for record in records:
+            if isinstance(record, RemovedUpload):
+                self._holds.restore(record)
+        self._replication.pass_by(now.monotonic_ns + SOON_NS)
 
     def check(self) -> None:
         """Asserts the invariants of the module."""
@@ -237,7 +307,8 @@ class Blobs:
             "blobs-in-quota: what is on its way is counted"
         )
         assert len(self._fetches) <= self._parameters.fetches, "blobs-bounded-work: fetches"
-        self._server.check()
+        for part in (self._server, self._holds, self._intake, self._replication):
+            part.check()
         under_way = self._parameters.window * self._parameters.sources
         for fetch in self._fetches.values():
             assert len(fetch.writing) <= under_way, "blobs-bounded-work: chunks"
@@ -267,9 +338,42 @@ class Blobs:
         return fetch.arrived, fetch.index.size
 
     def holders(self, blob: bytes) -> Collection[str]:
-        """Returns who needs a blob here."""
-        kept = self._inventory.blobs.get(blob)
-        return () if kept is None else kept.holders.keys()
+        """Return whose uploads of a blob can be listed and removed at this peer."""
+        return dict.fromkeys(map(holder_of, self._removable_holds(blob))).keys()
+
+    def holds(self, blob: bytes) -> list[str]:
+        """Return all holds on a blob, including the copies of other peers' uploads."""
+        return self._holds.of(blob)
+
+    def count_lacking_copies(self) -> int:
+        """Return for how many of this peer's uploads no second lasting disk was found.
+
+        It is 0 while no other live member may hold replicas.
+        """
+        if not self._placement.has_others:
+            return 0
+        return sum(kept.lacks_copy for kept in self._inventory.blobs.values() if kept.holders)
+
+    @property
+    def is_leaving(self) -> bool:
+        """Whether this peer's disk is temporary, or its blobs are being handed over."""
+        return self._placement.is_leaving
+
+    def _removable_holds(self, blob: bytes) -> list[str]:
+        """A copy belongs to the peer at which it was put, while that is a live, lasting peer."""
+        return [
+            hold
+            for hold in self._holds.of(blob)
+            if (upload := upload_of(hold)) is None or not self._placement.is_origin_up(upload)
+        ]
+
+    def _own_holds(self, blob: bytes, holder: str) -> list[str]:
+        return [
+            hold
+            for hold in self._holds.of(blob)
+            if holder_of(hold) == holder
+            and ((upload := upload_of(hold)) is None or upload.is_from(self._peer))
+        ]
 
     def refuse_unfit(self, size: int) -> None:
         """Checks that a blob of so many bytes may be put, without taking it.
@@ -292,25 +396,21 @@ class Blobs:
 
     # Wishes.
 
-    def _keep(self, command: commands.KeepBlob, now: Instant) -> None:
+    def _keep(self, command: commands.KeepBlob, now: Now) -> None:
         index = Index(command.size, command.hashes)
         refuse_too_large(command.size)
         if not index.names(command.blob):
             raise Refused("InvalidInput", "the blob's name does not match the hash of its index")
         if not self.has(command.blob):
             self._make_room(command.size)
-            self._arrived(command.blob, index, now)
+            self._arrived(command.blob, index, now.monotonic_ns)
         if command.holder and self._inventory.hold(command.blob, command.holder):
             self._outbox.persist(HeldBlob(command.blob, command.holder))
+        self._replication.adopt(command.blob, command.holder, now)
         self._outbox.emit(events.BlobKept(command.number, command.blob))
 
-    def _confirm(self, command: commands.ConfirmCopy) -> None:
-        request = command.request
-        self._inventory.require_share(request.blob, command.share)
-        self._inventory.hold(request.blob, request.holder)
-        # A hold that exists is written again, because its first record may not have been synced.
-        self._outbox.persist(HeldBlob(request.blob, request.holder), sync=True)
-        self._outbox.send(command.peer, CopyReply(request.id, True))
+    def _fetch_copy(self, blob: bytes, source: bytes, now: Instant) -> None:
+        self._fetch(commands.FetchBlob(FOR_A_COPY, blob, (source,)), now)
 
     def _fetch(self, command: commands.FetchBlob, now: Instant) -> None:
         kept = self._inventory.blobs.get(command.blob)
@@ -346,7 +446,7 @@ class Blobs:
                 self._outbox.send(peer, WantChunks(blob, chunks))
             nobody = not fetch.sources and not fetch.writing
             if nobody and fetch.stage in (INDEX_WANTED, CHUNKS_WANTED):
-                if fetch.is_any_silent:
+                if fetch.is_any_silent or self._placement.restarting(now):
                     self._give_up(blob, "HolderAway", "the peers that may have it do not answer")
                 else:
                     self._give_up(blob, "NoHolder", "no peer that was asked has it")
@@ -436,6 +536,7 @@ class Blobs:
             self._outbox.perform(jobs.DropBlob(blob))
         for number in fetch.numbers:
             self._outbox.emit(events.BlobNotFetched(number, blob, kind, reason))
+        self._intake.failed(blob, NO_ANSWER if kind == "HolderAway" else reason)
 
     # The inventory, and what comes of its changes.
 
@@ -449,23 +550,55 @@ class Blobs:
         self._outbox.persist(ShelvedBlob(blob, index.size, index.hashes))
         for number in fetch.numbers if fetch is not None else ():
             self._outbox.emit(events.BlobFetched(number, blob, index.size))
+            if number != FOR_A_COPY:
+                self._inventory.touch(blob, now)
+        self._intake.arrived(blob, now)
 
     def _make_room(self, size: int) -> None:
         for blob in self._inventory.to_evict(size):
             self._collect(blob)
 
-    def _release(self, blob: bytes, holder: str, now: Instant) -> None:
-        if self._inventory.release(blob, holder, now):
-            self._outbox.persist(ReleasedBlob(blob, holder))
+    def _release(self, number: int, blob: bytes, holds: list[str], now: Now) -> None:
+        self._replication.remove(number, blob, list(filter(None, map(upload_of, holds))), now)
+        for hold in holds:
+            self._holds.release(blob, hold, now.monotonic_ns)
 
-    def _remove(self, command: commands.RemoveBlob, now: Instant) -> None:
+    def _remove(self, command: commands.RemoveBlob, now: Now) -> None:
         if not self.has(command.blob):
             raise Refused(
                 "UnknownBlob", "this peer does not hold the blob; `mesh blob ls` lists blobs"
             )
-        self._release(command.blob, command.holder, now)
-        if command.blob in self._inventory.unneeded:
-            self._collect(command.blob)
+        blob, holder = command.blob, command.holder
+        holds = [
+            hold
+            for hold in self._removable_holds(blob)
+            if holder_of(hold) == holder or (not holder and holder_of(hold).split("/")[0] == PUT)
+        ]
+        # Removing this peer's own upload spares that of a peer which merely is down.
+        nearest = [
+            hold
+            for hold in holds
+            if (upload := upload_of(hold)) is None
+            or upload.is_of_guest
+            or upload.is_from(self._peer)
+        ]
+        self._release(command.number, blob, nearest or holds, now)
+        self._inventory.blobs[blob].is_read = False
+        self._discard(blob)
+
+    def _drop_copy(self, link: bytes, message: DropCopy, upload: Upload, now: Instant) -> None:
+        is_trusted = upload.is_from(link) or self._placement.may_hold_replicas(link)
+        is_allowed = is_trusted or upload.holder.startswith(REMOVABLE)
+        if not is_allowed or message.is_dry_run or not self._version.allows(REPLICATED):
+            self._outbox.send(link, CopyReply(message.id, True, "that removal is not allowed"))
+            return
+        if self._holds.remove(message.blob, upload, now):
+            self._discard(message.blob)
+        self._outbox.send(link, CopyReply(message.id, True))
+
+    def _discard(self, blob: bytes) -> None:
+        if blob in self._inventory.unneeded and not self._inventory.blobs[blob].is_read:
+            self._collect(blob)
 
     def _collect(self, blob: bytes) -> None:
         self._outbox.emit(events.BlobCollected(blob, self._drop(blob)))

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from protocols.blobs.messages import CopyReply, DropCopy, TakeCopy
+from protocols.blobs.messages import CopyReply, DropCopy
 
 
 class KeepBlob(msgspec.Struct, frozen=True, gc=False):
@@ -34,21 +34,29 @@ class HoldBlob(msgspec.Struct, frozen=True, gc=False):
 
 
 class SendCopyMessage(msgspec.Struct, frozen=True, gc=False):
-    """Ask a peer to take or drop a lasting copy, or reply to such a request."""
+    """Ask a peer to drop a lasting copy, or reply to such a request."""
 
     peer: bytes
-    message: TakeCopy | DropCopy | CopyReply
+    message: DropCopy | CopyReply
 
 
-class ConfirmCopy(msgspec.Struct, frozen=True, gc=False):
-    """Keep a fetched blob as a peer has asked, and reply once that is synced.
+class SecureBlob(msgspec.Struct, frozen=True, gc=False):
+    """Have lasting peers keep an upload. Ends with `CopiesCounted`.
 
-    It is refused if the needed blobs would then take more than `share` of the quota.
+    `hold` is a hold's name, or the holder who has put the blob here.
     """
 
-    peer: bytes
-    request: TakeCopy
-    share: float
+    number: int
+    blob: bytes
+    hold: str
+
+
+class CheckCopies(msgspec.Struct, frozen=True, gc=False):
+    """Check soon that all uploads have their copies."""
+
+
+class StopTakingCopies(msgspec.Struct, frozen=True, gc=False):
+    """This disk is about to leave the mesh, so its copies count no longer."""
 
 
 class ReleaseBlob(msgspec.Struct, frozen=True, gc=False):
@@ -59,10 +67,15 @@ class ReleaseBlob(msgspec.Struct, frozen=True, gc=False):
 
 
 class RemoveBlob(msgspec.Struct, frozen=True, gc=False):
-    """This one does not need it any more; where nobody else does, it goes at once."""
+    """Remove a holder's upload with its copies, or everybody's if `holder` is "".
+
+    The file goes at once unless somebody else needs it. With a `number`, this ends with
+    `CopiesCounted` when the live members have answered.
+    """
 
     blob: bytes
     holder: str
+    number: int = 0
 
 
 class UseBlob(msgspec.Struct, frozen=True, gc=False):
@@ -86,6 +99,13 @@ class BlobOpened(msgspec.Struct, frozen=True, gc=False):
     blob: bytes
     have: bytes
     fault: str = ""
+
+
+class BlobChecked(msgspec.Struct, frozen=True, gc=False):
+    """`CheckBlob` ended."""
+
+    blob: bytes
+    is_intact: bool
 
 
 class ChunkRead(msgspec.Struct, frozen=True, gc=False):

@@ -12,10 +12,17 @@ from protocols.machine import Instant
 
 
 class KeptBlob(msgspec.Struct):
-    """One blob, and who needs it."""
+    """One blob, and who needs it.
+
+    Attributes:
+        is_read: A client has asked for it here, so it stays in the cache when its holds end.
+        lacks_copy: The last walk (`replication`) found too few lasting peers for it.
+    """
 
     index: Index
     holders: dict[str, None] = {}
+    is_read: bool = False
+    lacks_copy: bool = False
 
 
 class Inventory:
@@ -71,6 +78,8 @@ class Inventory:
 
     def touch(self, blob: bytes, now: Instant) -> None:
         """Somebody asked for a blob: where nobody needs it, its time of grace begins anew."""
+        if blob in self.blobs:
+            self.blobs[blob].is_read = True
         if blob in self.unneeded:
             self._start_grace(blob, now)
 

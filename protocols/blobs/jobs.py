@@ -33,7 +33,18 @@ class ReadChunk(msgspec.Struct, frozen=True, gc=False):
     chunk: int
 
 
+class CheckBlob(msgspec.Struct, frozen=True, gc=False):
+    """Read a blob that is kept, and compare each chunk with its hash."""
+
+    blob: bytes
+    size: int
+    hashes: bytes
+
+
 class DropBlob(msgspec.Struct, frozen=True, gc=False):
     """Remove a blob, whole or not."""
 
     blob: bytes
+
+
+JOBS = (OpenBlob, WriteChunk, CloseBlob, ReadChunk, CheckBlob, DropBlob)

@@ -6,10 +6,18 @@ import msgspec
 
 from protocols.blobs.naming import BlobField, ChunkField, DataField, HashesField, SizeField
 from protocols.blobs.records import HolderField
+from protocols.machine import SECOND_NS
 from protocols.wire import CountField, Message, TextField
 
 WANTED_LIMIT = 16
 """Chunks in one request: 1 MiB, as much as waits for one peer's credit."""
+REPEAT_NS = SECOND_NS
+"""How often `TakeCopy` and `DropCopy` are repeated."""
+SILENCE_NS = 4 * SECOND_NS
+"""Either side gives such a request up if the other is silent for this long."""
+BUSY, NO_ANSWER = "it is busy with other copies", "no answer in time"
+"""The errors after which a request is worth repeating."""
+REMOVED = "the upload has been removed"
 
 
 class WantIndex(Message, frozen=True, array_like=True, tag="blobs.want-index"):
@@ -48,11 +56,15 @@ class Lacks(Message, frozen=True, array_like=True, tag="blobs.lacks"):
 
 
 class TakeCopy(Message, frozen=True, array_like=True, tag="blobs.take-copy"):
-    """Asks the receiver to fetch a blob from the sender, and to keep it for this holder."""
+    """Asks the receiver to fetch a blob from the sender, and to keep it for this holder.
+
+    A receiver that has the blob verifies its file, unless it has the hold too and `is_routine`.
+    """
 
     id: CountField
     blob: BlobField
     holder: HolderField
+    is_routine: bool = False
 
 
 class DropCopy(Message, frozen=True, array_like=True, tag="blobs.drop-copy"):
@@ -79,4 +91,19 @@ class CopyMessageReceived(msgspec.Struct, frozen=True, tag="blobs.copy-message")
     """Passes a message to `mesh.runtime.blob_copies`. Users never see this event."""
 
     peer: bytes
-    message: TakeCopy | DropCopy | CopyReply
+    message: DropCopy | CopyReply
+
+
+class CopiesCounted(msgspec.Struct, frozen=True, tag="blobs.copies-counted"):
+    """Ends `SecureBlob` or `RemoveBlob`. Users never see this event.
+
+    Attributes:
+        copies: How many lasting peers have confirmed the upload, including this one.
+        why: Why they are too few, or "".
+        may_pass: Whether a peer was busy or absent, so that another try may succeed.
+    """
+
+    number: int
+    copies: int
+    why: str = ""
+    may_pass: bool = False

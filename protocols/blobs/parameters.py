@@ -21,6 +21,9 @@ class BlobParameters(msgspec.Struct, frozen=True, kw_only=True):
         strikes: how often it may do so.
         reads: chunks that are read for others at once, and for one of them.
         grace_ns: how long a blob is kept that nobody needs.
+        replace_ns: how long a member may be down before its copies are made again elsewhere.
+        pass_ns: how often the copies of all uploads are checked while no member changes.
+        is_temporary: whether this peer's disk ends with its process.
     """
 
     quota_bytes: int = 4 * GIB
@@ -34,3 +37,6 @@ class BlobParameters(msgspec.Struct, frozen=True, kw_only=True):
     reads: int = 256
     reads_per_peer: int = 32
     grace_ns: int = 600 * SECOND_NS
+    replace_ns: int = 30 * SECOND_NS
+    pass_ns: int = 300 * SECOND_NS
+    is_temporary: bool = False

@@ -37,4 +37,11 @@ class DroppedBlob(msgspec.Struct, frozen=True, array_like=True, tag="blobs.dropp
     blob: BlobField
 
 
-RECORDS = (ShelvedBlob, HeldBlob, ReleasedBlob, DroppedBlob)
+class RemovedUpload(msgspec.Struct, frozen=True, array_like=True, tag="blobs.removed"):
+    """The tombstone of a replicated hold, which keeps a returning peer from copying it again."""
+
+    blob: BlobField
+    hold: HolderField
+
+
+RECORDS = (ShelvedBlob, HeldBlob, ReleasedBlob, DroppedBlob, RemovedUpload)

@@ -4,25 +4,34 @@ Invariants:
     blobs-arrive-as-put: what a peer says that it fetched are the bytes that were put.
     blobs-arrive-at-last: when faults are over, a blob that an honest peer has is got by
         every honest peer that wants it.
+    blobs-acknowledged: a put that reports two copies has been on two disks, and one of them is
+        left unless two disks were lost in quick succession.
+    blobs-copied-again: when faults are over, each upload that is left is on exactly two peers.
+    blobs-stay-removed: when faults are over, no peer keeps an upload that was removed.
 """
 
 import hashlib
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from itertools import pairwise
 
 import msgspec
 
 from protocols.blobs import commands, events
+from protocols.blobs.messages import CopiesCounted
 from protocols.blobs.naming import CHUNK_BYTES, Index, hashes_of, name_of
+from protocols.blobs.uploads import PUT
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from simulations.observations import PeerStarted
+from simulations.observations import DiskForgot, PeerStarted
 from simulations.peer import SimulatedPeer
+from simulations.schedule import Share
 from simulations.world import Violation, World
 
 AGAIN_NS = 500 * MILLISECOND_NS
 MISSES_MOST = 5
 """After so many misses the pause is not doubled any more."""
-PUT = "put"
+REPAIR_NS = 30 * SECOND_NS
+"""What a repair may take under faults, beyond the time for which a lost peer is awaited."""
 LATE_NS = 60 * SECOND_NS
 """So long after faults are over everybody has what it wants."""
 
@@ -35,6 +44,7 @@ class BlobLoad(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_f
     """Of 64 KiB: the most that a blob has."""
     gets: int = 2
     """How many other peers want each."""
+    removed: Share = 0.0
 
 
 class BlobClients:
@@ -42,7 +52,7 @@ class BlobClients:
 
     hears = (
         events.BlobKept, events.BlobFetched, events.BlobNotFetched, events.BlobDamaged,
-        events.BlobCollected, PeerStarted,
+        events.BlobCollected, PeerStarted, CopiesCounted, DiskForgot,
     )  # fmt: skip
 
     def __init__(self, load: BlobLoad, rng: random.Random) -> None:
@@ -53,6 +63,12 @@ class BlobClients:
         self._puts: dict[int, bytes] = {}
         self._wanted: dict[tuple[str, bytes], int] = {}
         """By whom, with how often it did not come: what only a liar has never does."""
+        self._securing: dict[int, bytes] = {}
+        self._removing: dict[int, bytes] = {}
+        self._acknowledged: dict[bytes, tuple[SimulatedPeer, int]] = {}
+        """The origin of each upload, and the copies that it reported."""
+        self._removed: dict[bytes, SimulatedPeer] = {}
+        self._losses: list[tuple[int, SimulatedPeer]] = []
 
     def begin(self, world: World, duration_ns: int) -> None:
         """Plans all puts; liars put the first ones."""
@@ -91,7 +107,16 @@ class BlobClients:
                 for other in self._rng.sample(others, min(self._load.gets, len(others))):
                     self._wanted[other.name, blob] = 0
                     self._get(world, other, blob)
-            case events.BlobFetched() if peer.liar is None:
+                if peer.liar is None:
+                    world.after(0, lambda: self._secure(peer, blob))
+            case CopiesCounted() if event.number in self._securing:
+                self._secured(world, peer, self._securing.pop(event.number), event.copies)
+            case CopiesCounted() if event.number in self._removing:
+                world.coverage["a blob is removed"] += 1
+                self._removed[self._removing.pop(event.number)] = peer
+            case DiskForgot() if event.is_synced:
+                self._losses.append((world.now, peer))
+            case events.BlobFetched() if peer.liar is None and event.blob in self._digests:
                 self._arrived(world, peer, event.blob)
             case events.BlobNotFetched() if (peer.name, event.blob) in self._wanted:
                 world.coverage[f"a blob does not come: {event.kind}"] += 1
@@ -102,6 +127,49 @@ class BlobClients:
                 world.coverage["a blob's file is gone"] += 1
             case PeerStarted():
                 world.after(AGAIN_NS, lambda: self._all_again(world, peer))
+
+    def _secure(self, peer: SimulatedPeer, blob: bytes) -> None:
+        if peer.is_running:
+            self._numbers += 1
+            self._securing[self._numbers] = blob
+            peer.submit(commands.SecureBlob(self._numbers, blob, PUT))
+
+    def _secured(self, world: World, peer: SimulatedPeer, blob: bytes, copies: int) -> None:
+        self._acknowledged[blob] = peer, copies
+        world.coverage["a blob is on two disks"] += copies > 1
+        disks = sum(blob in each.blobs.whole or self._has_lost_disk(each) for each in world.peers)
+        if disks < copies:
+            raise Violation(f"blobs-acknowledged: {blob.hex()} is on {disks} of {copies} disks")
+        if self._load.removed and self._rng.random() < self._load.removed:
+            world.after(self._rng.randrange(10 * SECOND_NS), lambda: self._remove(peer, blob))
+
+    def _remove(self, peer: SimulatedPeer, blob: bytes) -> None:
+        if peer.is_running:
+            del self._acknowledged[blob]
+            self._numbers += 1
+            self._removing[self._numbers] = blob
+            peer.submit(commands.RemoveBlob(blob, PUT, self._numbers))
+
+    def _has_lost_disk(self, peer: SimulatedPeer) -> bool:
+        return any(each is peer for _, each in self._losses)
+
+    def _wrong_copies(self, world: World) -> Iterator[str]:
+        running = [(peer, peer.core.blobs) for peer in world.peers if peer.core is not None]
+        repair_ns = world.settings.blobs.replace_ns + REPAIR_NS
+        is_excused = any(b - a < repair_ns for (a, _), (b, _) in pairwise(self._losses))
+
+        def keepers(blob: bytes) -> list[SimulatedPeer]:
+            return [peer for peer, held in running if held.holds(blob) and blob in peer.blobs.whole]
+
+        for blob, (origin, copies) in self._acknowledged.items():
+            found = keepers(blob)
+            if not (found or (self._has_lost_disk(origin) and (copies < 2 or is_excused))):
+                yield f"blobs-acknowledged: {blob.hex()} is lost"
+            if any(each.liar is None for each in found) and len(found) != min(2, len(running)):
+                yield f"blobs-copied-again: {blob.hex()} is at {[each.name for each in found]}"
+        for blob, remover in self._removed.items():
+            if keepers(blob) and not self._has_lost_disk(remover):
+                yield f"blobs-stay-removed: {keepers(blob)[0].name} keeps {blob.hex()}"
 
     def _all_again(self, world: World, peer: SimulatedPeer) -> None:
         for name, blob in tuple(self._wanted):
@@ -134,6 +202,13 @@ class BlobClients:
         world.run_until(lambda: not self._missing(world), LATE_NS, SECOND_NS)
         for name, blob in self._missing(world):
             raise Violation(f"blobs-arrive-at-last: {name} has not got {blob.hex()}")
+        late_ns = world.settings.blobs.pass_ns + LATE_NS
+        world.run_until(lambda: not any(self._wrong_copies(world)), late_ns, SECOND_NS)
+        for wrong in self._wrong_copies(world):
+            raise Violation(wrong)
+        for origin, copies in self._acknowledged.values():
+            if copies > 1 and self._has_lost_disk(origin):
+                world.coverage["a blob outlives its first disk"] += 1
 
     def _missing(self, world: World) -> list[tuple[str, bytes]]:
         running = {peer.name: peer.core for peer in world.honest if peer.core is not None}

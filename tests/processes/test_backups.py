@@ -120,8 +120,9 @@ def test_a_damaged_blob_is_taken_from_another_peer_or_reported(mesh, tmp_path: P
         client.blobs.put(b"rots at one")
         other.blobs.put(b"rots at one")
         files = {each.read_bytes(): each for each in mesh.folder.peer_folder(first).blobs.iterdir()}
-        for content in (b"rots here", b"rots at one"):
-            files[content].write_bytes(content.upper())
+        files[b"rots at one"].write_bytes(b"ROTS AT ONE")
+        for copy in mesh.path.glob(f"peers/*/blobs/{lost.blob}"):
+            copy.write_bytes(b"ROTS HERE")
         manifest = take_backup(client.ask, backup_store(str(tmp_path)), 60, print)
         client.blobs.rm(lost)
     assert manifest.missing_blobs == [files[b"rots here"].name]

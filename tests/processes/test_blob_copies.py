@@ -1,6 +1,7 @@
-"""Blobs outlive a peer that is drained, or whose disk is temporary."""
+"""Blobs outlive a peer that is lost or drained, or whose disk is temporary."""
 
 import os
+import signal
 from contextlib import ExitStack
 from itertools import product
 from pathlib import Path
@@ -17,6 +18,23 @@ CONTENT = os.urandom(3 * 1024 * 1024)
 
 def kept(client):
     return [row.blob for row in client.blobs.ls().blobs if row.kept]
+
+
+def test_blobs_pass_over_a_frozen_peer_and_are_copied_again_after_a_kill(tmp_path):
+    with local_mesh(tmp_path, 3) as mesh:
+        frozen = mesh.folder.peer_folder("peer-3").running_pid()
+        with mesh.client("peer-1") as client:
+            os.kill(frozen, signal.SIGSTOP)
+            try:
+                refs = {each: client.blobs.put(each) for each in (CONTENT, b"", b"a", b"b")}
+                mesh.kill("peer-1")
+            finally:
+                os.kill(frozen, signal.SIGCONT)
+        mesh.cli("revoke", "peer-1", "--force")
+        with mesh.client("peer-3") as last:
+            until(lambda: len(kept(last)) == len(refs), "the new copies")
+            mesh.kill("peer-2")
+            assert [last.blobs.get(ref) for ref in refs.values()] == list(refs)
 
 
 def test_an_acknowledged_upload_outlives_a_temporary_disk(tmp_path):
@@ -71,7 +89,6 @@ def test_blobs_move_on_with_each_drain_and_stay_at_the_last_peer(tmp_path):
     with local_mesh(tmp_path, 3) as mesh, mesh.client("peer-1") as last:
         with mesh.client("peer-3") as client:
             refs = {each: client.blobs.put(each) for each in (CONTENT, b"", b"a", b"b", b"c")}
-        assert kept(last) == []
         mesh.cli("remove", "peer-3", timeout_s=90)
         with mesh.client("peer-2") as client:
             assert client.blobs.get(refs[CONTENT]) == CONTENT
@@ -90,6 +107,7 @@ def test_a_blob_that_no_peer_has_room_for_stays_behind_and_backups_miss_its_peer
         mesh.up()
         with mesh.client("peer-2") as client:
             large, small = client.blobs.put(CONTENT), client.blobs.put(b"a")
+        assert "1 blob" in mesh.cli("doctor", expect=None).out
         mesh.cli("electors", "remove", "peer-2")
         drained = mesh.cli("drain", "peer-2", "--wait", "--timeout", "60", timeout_s=90)
         assert drained.row["blobs_left"] == 1

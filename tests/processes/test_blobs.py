@@ -48,7 +48,7 @@ def test_a_result_may_be_a_blob_and_any_client_gets_it(mesh: LocalMesh) -> None:
         assert client.blobs.get(told) == b"m" * MIB
         use = client.blobs.ls()
         (row,) = (row for row in use.blobs if row.blob == told["blob"])
-        assert not row.kept, "a copy"
+        assert row.size == MIB
 
 
 def test_files_go_in_and_come_out_and_a_removed_blob_is_gone(
@@ -61,6 +61,7 @@ def test_files_go_in_and_come_out_and_a_removed_blob_is_gone(
         assert two.blobs.save(ref.blob, target) == MIB + 1
         assert target.read_bytes() == source.read_bytes()
         assert one.blobs.rm(ref)
+        assert not file_of(mesh, "peer-3", ref).exists()
         assert two.blobs.rm(ref)
         assert not file_of(mesh, "peer-1", ref).exists()
         with pytest.raises(Refused, match="NoHolder"):

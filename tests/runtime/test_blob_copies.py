@@ -6,53 +6,74 @@ import pytest
 import trio
 
 from mesh.runtime.blob_copies import (
-    COPIES_LIMIT,
     DROPS_REMEMBERED,
-    MEMBER_REQUESTS_LIMIT,
     BlobCopies,
 )
 from protocols.blobs.blobs import Blobs
 from protocols.blobs.commands import KeepBlob, RemoveBlob
-from protocols.blobs.messages import CopyMessageReceived, DropCopy, TakeCopy
+from protocols.blobs.messages import CopyMessageReceived, DropCopy
 from protocols.blobs.naming import hashes_of, name_of
 from protocols.blobs.parameters import BlobParameters
 from protocols.blobs.records import HeldBlob
-from protocols.effects import Persist, Send
+from protocols.effects import Emit, Perform, Persist, Send
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.versions import FIRST_VERSION, NEWEST_VERSION, ActiveVersion
+from tests.protocols.blobs.exchange import Disk, may_hold_replicas
+from tests.protocols.members import up
 
 HASHES, HOLDER = hashes_of(b"abcd"), "put/ada"
 BLOB = name_of(4, HASHES)
 
 
 class Peer:
-    """A peer whose fetches take ten seconds. Only the one named gateway may not hold replicas."""
+    """A peer with its disk in memory. Only the one named gateway may not hold replicas."""
 
     def __init__(self, peers, nursery, name, quota=8, is_temporary=False):
         self.peers, self.name, self.effects, self.is_deaf = peers, name, [], False
-        self.blobs = Blobs(name, BlobParameters(quota_bytes=quota))
         self.peer, self.state, self.version = name, "alive", ActiveVersion(NEWEST_VERSION)
+        parameters = BlobParameters(quota_bytes=quota, is_temporary=is_temporary)
+        self.blobs, self.disk = Blobs(name, parameters, may_hold_replicas, self.version), Disk()
+        self.disk.whole[BLOB] = b"abcd"
         self.for_good = False
         gossip = SimpleNamespace(
             record_of=peers.get,
             members=lambda: [each for each in peers.values() if each is not self],
             alive=lambda: [each.peer for each in gossip.members() if each.state == "alive"],
-            may_hold_replicas=lambda peer: peer != b"gateway",
+            may_hold_replicas=may_hold_replicas,
         )
         core = SimpleNamespace(peer=name, blobs=self.blobs, gossip=gossip, version=self.version)
-        self.copies = BlobCopies(core, self, self.fetch, nursery.start_soon, is_temporary)
+        self.copies = BlobCopies(core, self, is_temporary)
         peers[name] = self
+        for other in gossip.members():
+            other.submit(up(name))
+            self.submit(up(other.name))
+        nursery.start_soon(self.run)
 
-    async def fetch(self, blob, sources):
-        await trio.sleep(10)
-        self.submit(KeepBlob(0, BLOB, 4, HASHES))
+    async def run(self):
+        while True:
+            await trio.sleep(0.5)
+            self.carry(self.blobs.wake(now()))
 
     def submit(self, command):
-        for effect in self.blobs.submit(command, Now(0, 0)):
+        self.carry(self.blobs.submit(command, now()))
+
+    def flush(self):
+        """Nothing is held back."""
+
+    def carry(self, effects):
+        for effect in effects:
             self.effects.append(effect)
-            if isinstance(effect, Send) and not self.peers[effect.to].is_deaf:
-                self.peers[effect.to].copies.notify(CopyMessageReceived(self.name, effect.message))
+            if isinstance(effect, Send) and not (to := self.peers[effect.to]).is_deaf:
+                to.carry(to.blobs.receive(self.name, self.name, effect.message, now()))
+            elif isinstance(effect, Emit):
+                self.copies.notify(effect.event)
+            elif isinstance(effect, Perform) and (end := self.disk.perform(effect.job)):
+                self.submit(end)
+
+
+def now():
+    return Now(*[int(trio.current_time() * 1e9)] * 2)
 
 
 @pytest.fixture
@@ -69,7 +90,7 @@ async def test_a_peer_that_answers_syncs_a_copy_for_the_same_holder(
     others = [Peer(gateway.peers, nursery, name) for name in (b"a", b"b")]
     others.pop(silent).is_deaf = True
     await gateway.copies.secure_upload(BLOB, HOLDER)
-    assert Persist(HeldBlob(BLOB, HOLDER), True) in others[0].effects
+    assert Persist(HeldBlob(BLOB, *gateway.blobs.holds(BLOB)), True) in others[0].effects
 
 
 @pytest.mark.parametrize(
@@ -87,37 +108,14 @@ async def test_an_upload_that_a_removal_overtakes_says_so(autojump_clock, gatewa
         await gateway.copies.secure_upload(BLOB, HOLDER)
 
 
-async def test_a_peer_that_is_drained_during_its_fetch_confirms_nothing(
-    autojump_clock, gateway, nursery
-):
-    other = Peer(gateway.peers, nursery, b"a")
-    other.copies.notify(CopyMessageReceived(gateway.name, TakeCopy(1, BLOB, HOLDER)))
-    await trio.sleep(5)
-    await other.copies.hand_over(lambda: False)
-    await trio.sleep(60)
-    assert "temporary" in other.effects[-1].message.error
-
-
-async def test_one_member_cannot_take_all_transfers(autojump_clock, gateway, nursery):
-    other = Peer(gateway.peers, nursery, b"a")
-    greedy = Peer(gateway.peers, nursery, b"b", is_temporary=True)
-    for number in range(MEMBER_REQUESTS_LIMIT + 1):
-        other.copies.notify(CopyMessageReceived(greedy.name, TakeCopy(number, BLOB, "put")))
-    assert [each.message.id for each in other.effects] == [MEMBER_REQUESTS_LIMIT]
-    await trio.sleep(1)
-    await gateway.copies.secure_upload(BLOB, HOLDER)
-    sent = [each for each in other.effects if isinstance(each, Send) and each.to == gateway.name]
-    assert not any(each.message.error for each in sent)
-    assert list(other.blobs.holders(BLOB)) == [HOLDER], "abandoned requests keep nothing"
-
-
-async def test_copies_over_the_limit_are_refused(autojump_clock, gateway, nursery):
-    other = Peer(gateway.peers, nursery, b"a")
-    for number in range(COPIES_LIMIT + 1):
-        sender = Peer(gateway.peers, nursery, bytes([number]))
-        other.copies.notify(CopyMessageReceived(sender.name, TakeCopy(1, BLOB, HOLDER)))
-    await trio.sleep(9)
-    assert [each.message.error for each in other.effects] == ["it is busy with other copies"]
+async def test_before_the_upgrade_one_peer_keeps_a_plain_copy(autojump_clock, nursery):
+    gateway = Peer({}, nursery, b"gateway", is_temporary=True)
+    others = [Peer(gateway.peers, nursery, name) for name in (b"a", b"b")]
+    for peer in gateway.peers.values():
+        peer.version.number = 8
+    gateway.submit(KeepBlob(0, BLOB, 4, HASHES, HOLDER))
+    assert await gateway.copies.secure_upload(BLOB, HOLDER) == 1
+    assert sorted(each.blobs.holds(BLOB) for each in others) == [[], [HOLDER]]
 
 
 @pytest.mark.parametrize("end", ["a peer joins", "the blob is removed", "it is the last peer"])

@@ -18,9 +18,10 @@ from mesh.local.errors import Refused as LocalRefused
 from mesh.runtime.event_log import public
 from mesh.runtime.local_server import blobs
 from mesh.runtime.local_server.blobs import PIECE_LIMIT, UPLOADS_LIMIT, BlobService, DiskQueue, Work
-from mesh.storage.blobs import PARTS_LIMIT
+from mesh.storage.blobs import PARTS_LIMIT, BlobStore
+from protocols.blobs.commands import FetchBlob
 from protocols.blobs.events import BlobKept
-from protocols.blobs.jobs import OpenBlob
+from protocols.blobs.jobs import CheckBlob, OpenBlob
 from protocols.blobs.naming import SIZE_LIMIT
 from protocols.errors import Refused
 from tests.core.lone_core import LoneCore
@@ -50,6 +51,7 @@ class Rig:
                 case Notify():
                     self.events.append(out.event)
                     self.service.notify(out.event)
+                    self.service.copies.notify(out.event)
 
     def files(self) -> list[str]:
         return sorted(path.name for path in self.folder.iterdir())
@@ -95,7 +97,7 @@ async def test_what_was_put_is_kept_and_read_and_removed(tmp_path: Path) -> None
 async def test_it_is_answered_when_it_is_recorded_and_told_by_its_name(tmp_path: Path) -> None:
     async with running(tmp_path / "blobs") as rig:
         ref = await rig.blobs.put(b"x")
-        (event,) = rig.events
+        event, _ = rig.events
         assert isinstance(event, BlobKept)
         assert public(event) == {"event": "blobs.kept", "blob": ref.blob}
 
@@ -206,12 +208,11 @@ async def test_work_for_the_disk_is_done_in_order_and_may_be_taken_back_until_it
 
 
 async def test_a_damaged_file_does_not_count_as_a_copy(tmp_path: Path) -> None:
-    async with running(tmp_path) as rig:
-        ref = await rig.blobs.put(b"abcd")
-        fetch = partial(rig.service.fetch_copy, bytes.fromhex(ref.blob), rig.lone.core.peer)
-        assert await fetch() is None
-        (tmp_path / ref.blob).write_bytes(b"abce")
-        assert (await fetch()).kind == "NoHolder"
+    store = BlobStore(tmp_path)
+    blob, index = store.put([b"abcd"])
+    assert store.perform(CheckBlob(blob, index.size, index.hashes)).is_intact
+    store.path(blob).write_bytes(b"abce")
+    assert not store.perform(CheckBlob(blob, index.size, index.hashes)).is_intact
 
 
 async def test_failed_fetches_neither_pile_up_nor_displace_an_upload(tmp_path: Path) -> None:
@@ -220,6 +221,7 @@ async def test_failed_fetches_neither_pile_up_nor_displace_an_upload(tmp_path: P
         for number in range(PARTS_LIMIT + 4):
             blob, index = named(bytes([number]))
             rig.service.execute(OpenBlob(blob, index.size, index.hashes))
-            assert await rig.service.fetch_copy(blob, rig.lone.core.peer) is not None
+            rig.submit(FetchBlob(0, blob, ()))
+            rig.flush()
         assert (await rig.service.put({**upload, "last": True}))["size"] == 2
         assert sum(name.endswith(".part") for name in rig.files()) == PARTS_LIMIT

@@ -34,13 +34,33 @@ def test_a_handler_gets_what_a_client_put_at_another_peer() -> None:
         loud = mesh.client.options(to="peer-3").call("shout", book=ref)
         assert blobs.get(loud) == content.upper()
         assert blobs.rm(ref)
-        assert [row.kept for row in blobs.ls().blobs] == [False]
+        assert [row.blob for row in blobs.ls().blobs] == [loud["blob"]]
+
+
+def put_at_a_peer_that_dies_alone(mesh: LocalMesh, content: bytes) -> BlobRef:
+    mesh.kill("peer-2")
+    mesh.kill("peer-3")
+    ref = mesh.connect("peer-1").blobs.put(content)
+    mesh.kill("peer-1")
+    mesh.restart("peer-2")
+    mesh.restart("peer-3")
+    return ref
+
+
+def test_a_handlers_blob_outlives_its_peer_and_then_the_next_one() -> None:
+    with local_mesh() as mesh:
+        last = mesh.connect("peer-3")
+        books = [last.blobs.put(b"book %d" % n) for n in range(6)]
+        made = [last.options(to="peer-1").call("shout", book=book) for book in books]
+        mesh.kill("peer-1")
+        mesh.run(40)
+        mesh.kill("peer-2")
+        assert [last.blobs.get(ref, wait=1) for ref in made] == [b"BOOK %d" % n for n in range(6)]
 
 
 def test_a_fetch_waits_for_a_holder_that_is_away() -> None:
     with local_mesh() as mesh:
-        ref = mesh.connect("peer-1").blobs.put(b"x" * 300_000)
-        mesh.kill("peer-1")
+        ref = put_at_a_peer_that_dies_alone(mesh, b"x" * 300_000)
         mesh.run(20)
         handle = mesh.connect("peer-2").options(to="peer-2").submit("count", book=ref)
         mesh.run(3)
@@ -50,9 +70,8 @@ def test_a_fetch_waits_for_a_holder_that_is_away() -> None:
 
 def test_a_fetch_asks_a_holder_that_came_back_while_the_others_were_asked() -> None:
     with local_mesh() as mesh:
-        ref = mesh.connect("peer-1").blobs.put(b"x")
+        ref = put_at_a_peer_that_dies_alone(mesh, b"x")
         reader = mesh.connect("peer-2")
-        mesh.kill("peer-1")
         mesh.run(20)
         mesh.pause("peer-3", 0.5)  # So its answer comes when the holder is a member again.
         mesh.restart("peer-1")

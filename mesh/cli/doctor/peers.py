@@ -110,6 +110,7 @@ def look(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
         if not peer.is_paused:
             yield door(peer.name, peer.address, peer.pid is not None)
         yield from _agents(peer)
+        yield from _blobs(peer)
     answered = [peer for peer in peers if peer.status]
     if answered:
         yield from releases.look(
@@ -171,6 +172,15 @@ def _state(peer: Seen, others_run: bool) -> Finding:
         "its clients and workers are blocked",
         f"check `mesh logs --peer {peer.name}`, or kill process {peer.pid}",
     )  # fmt: skip
+
+
+def _blobs(peer: Seen) -> Iterator[Finding]:
+    if count := peer.status.get("blobs_lacking_copies"):
+        yield Finding(
+            "blobs", peer.name, "warning", f"no second peer keeps {counted(count, 'blob')} of it",
+            "they are lost if this disk is",
+            "make room at the other peers with `mesh up --blobs` or `mesh blob rm`",
+        )  # fmt: skip
 
 
 def _agents(peer: Seen) -> Iterator[Finding]:

@@ -15,8 +15,9 @@ import msgpack
 import msgspec
 
 from mesh.runtime.access.requests import Caller, Request, Upload, busy
-from mesh.runtime.local_server.blobs import PUT, SWEEP_S, UPLOAD_IDLE_S
+from mesh.runtime.local_server.blobs import SWEEP_S, UPLOAD_IDLE_S
 from protocols.blobs.naming import HASH_BYTES
+from protocols.blobs.uploads import PUT, REMOVABLE
 from protocols.errors import Refused
 from protocols.tasks.blob_readers import BATCH_BLOBS, Action, BlobAccess, Unreadable
 from protocols.tasks.ids import partition_of_name
@@ -164,14 +165,14 @@ async def _upload_of(request: Request) -> Upload:
 
 
 async def _uploaded(caller: Caller) -> tuple[dict[bytes, int], dict[bytes, int]]:
-    """Return the sizes of the blobs that were put here by this principal, and with any token."""
+    """Return the sizes of the blobs that this principal has put here, and of all tokens' here."""
     async with caller.slots, caller.access.scanning:
         await caller.access.waits.sleep(0)
     blobs, holder = caller.access.core.blobs, _holder_of(caller)
     every = {
         blob: size
         for blob, size, _ in blobs.listed()
-        if len(holders := blobs.holders(blob)) > (PUT in holders)
+        if any(hold.startswith(REMOVABLE) for hold in blobs.holds(blob))
     }
     return {blob: size for blob, size in every.items() if holder in blobs.holders(blob)}, every
 

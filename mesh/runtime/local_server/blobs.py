@@ -1,7 +1,7 @@
 """The blobs of a peer: their files, and the part of the local protocol that is about them.
 
 Putting and reading go in pieces, so that no message is long and nobody else waits. What
-is put is synced, then recorded, then answered; it stays until it is removed. A fetch goes
+is put is synced, recorded, copied, then answered; it stays until it is removed. A fetch goes
 on as long as somebody asks for it: where all that have the blob are away, it is tried
 again until one is back.
 
@@ -20,14 +20,14 @@ import msgspec
 import trio
 
 from mesh.core.peer import PeerCore
-from mesh.runtime.blob_copies import REMOVABLE, BlobCopies
+from mesh.runtime.blob_copies import BlobCopies
 from mesh.runtime.disk_space import spare_bytes
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.storage.blobs import BlobStore, Upload
 from protocols.blobs import commands, events, jobs
 from protocols.blobs.naming import HASH_BYTES
-from protocols.blobs.records import HolderField
+from protocols.blobs.uploads import PUT, REMOVABLE
 from protocols.errors import Refused
 from protocols.gossip.members import MemberView
 from protocols.identity import text_id
@@ -35,11 +35,8 @@ from protocols.machine import SECOND_NS
 
 T = TypeVar("T")
 BATCH_LIMIT = 64
-PUT = "put"
-"""Who needs a blob that was put here: whoever put it, until it is removed."""
 TEMPORARY_PUT = f"{REMOVABLE}temporary"
-"""The same at all temporary peers. It tells their copies from a lasting peer's own uploads."""
-JOBS = (jobs.OpenBlob, jobs.WriteChunk, jobs.CloseBlob, jobs.ReadChunk, jobs.DropBlob)
+"""`PUT` at all temporary peers. It tells their copies from a lasting peer's own uploads."""
 PIECE_LIMIT = 4 * 1024 * 1024
 """Bytes in one request or answer."""
 UPLOADS_LIMIT = 16
@@ -129,7 +126,7 @@ class _Put(msgspec.Struct):
     size: Annotated[int, msgspec.Meta(ge=0)] = 0
     """Of all of it, where it is known."""
     last: bool = False
-    holder: HolderField = PUT
+    holder: Annotated[str, msgspec.Meta(pattern=r"\A[^@]{1,128}\Z")] = PUT
 
 
 class _Fetch(msgspec.Struct):
@@ -196,7 +193,7 @@ class BlobService:
         self._fetches: dict[bytes, _Fetching] = {}
         self._ends: dict[int, Callable[[msgspec.Struct], None]] = {}
         self._nursery: trio.Nursery | None = None
-        self.copies = BlobCopies(core, driver, self.fetch_copy, self._spawn, is_temporary)
+        self.copies = BlobCopies(core, driver, is_temporary)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """The verbs of ``ask``, and what answers them."""
@@ -210,7 +207,11 @@ class BlobService:
 
     async def run(self) -> None:
         """Works until cancelled."""
-        self._store.keep_only([blob for blob, _, _ in self._core.blobs.listed()])
+        listed = [blob for blob, _, _ in self._core.blobs.listed()]
+        self._store.keep_only(listed)
+        for blob in listed:
+            if not self._store.path(blob).exists():  # Other peers must not count it as a copy.
+                self._driver.submit(commands.BlobRotten(blob))
         try:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
@@ -225,7 +226,7 @@ class BlobService:
 
     def execute(self, job: msgspec.Struct) -> bool:
         """Does a job of blobs, soon; False where it is another job."""
-        if not isinstance(job, JOBS):
+        if not isinstance(job, jobs.JOBS):
             return False
         label = job.blob if isinstance(job, jobs.DropBlob) else None
         act = partial(self._store.perform, job)
@@ -253,6 +254,9 @@ class BlobService:
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core."""
         if isinstance(event, events.BlobKept | events.BlobFetched | events.BlobNotFetched):
+            if self._core.blobs.arrived(event.blob) == (0, 0):  # No later fetch is using the file.
+                let_go = partial(self._store.let_go, event.blob)
+                self._disk_queue.add(Work(let_go, self._performed))
             ended = self._ends.pop(event.number, None)
             if ended is not None:
                 ended(event)
@@ -330,13 +334,23 @@ class BlobService:
             raise
         self._driver.flush()
         await kept.wait()
+        if not await self._disk(self._store.path(blob).exists):
+            self._driver.submit(commands.BlobRotten(blob))
+            raise Refused(
+                "OutcomeUnknown", "an earlier removal took this blob's file: put it again"
+            )
         try:
-            await self.copies.secure_upload(blob, holder)
+            copies = await self.copies.secure_upload(blob, holder)
         except Refused:
             if not was_held:
                 self._driver.submit(commands.ReleaseBlob(blob, holder))
             raise
-        return {"blob": blob.hex(), "size": index.size, "at": text_id(self._core.peer)}
+        return {
+            "blob": blob.hex(),
+            "size": index.size,
+            "at": text_id(self._core.peer),
+            "copies": copies,
+        }
 
     async def _abandon(self, number: int) -> None:
         uploading = self._uploads.pop(number, None)
@@ -397,25 +411,6 @@ class BlobService:
             del self._fetches[blob]
             fetching.over.set()
 
-    async def fetch_copy(self, blob: bytes, source: bytes) -> Refused | None:
-        """Fetch a blob unless an intact copy is here, because the source's disk will go away."""
-        index = self._core.blobs.index(blob)
-        if index is not None:
-            for offset in range(0, index.size, PIECE_LIMIT):
-                read = partial(self._store.piece, blob, index, offset, PIECE_LIMIT)
-                if await self._disk(read) is None:
-                    return await self._fetch_again(blob, source)
-        return await self._fetched(blob, (source,))
-
-    async def _fetch_again(self, blob: bytes, source: bytes) -> Refused | None:
-        """Replace a damaged copy, and keep the new one for the same holders."""
-        holders = list(self._core.blobs.holders(blob))
-        self._driver.submit(commands.BlobRotten(blob))
-        if (fault := await self._fetched(blob, (source,))) is None:
-            for holder in holders:
-                self._driver.submit(commands.HoldBlob(blob, holder))
-        return fault
-
     async def _fetched(self, blob: bytes, holders: tuple[bytes, ...]) -> Refused | None:
         ended = trio.Event()
         end: list[msgspec.Struct] = []
@@ -433,8 +428,6 @@ class BlobService:
             return refused
         self._driver.flush()
         await ended.wait()
-        if self._core.blobs.arrived(blob) == (0, 0):  # No later fetch is using the file.
-            self._disk_queue.add(Work(partial(self._store.let_go, blob), self._performed))
         event = end[0]
         if isinstance(event, events.BlobNotFetched):
             return Refused(event.kind, event.reason)
@@ -480,8 +473,8 @@ class BlobService:
         # The copies go first, so that a removal that fails can be repeated.
         had_copies = await self.copies.remove_elsewhere(blob, wanted.holder or self._own_holder)
         try:
-            for command in removals(self._core, blob, wanted.holder):
-                self._driver.submit(command)
+            require_upload(self._core, blob, wanted.holder)
+            await self.copies.remove(blob, wanted.holder)
         except Refused:
             if not had_copies:
                 raise
@@ -490,10 +483,6 @@ class BlobService:
         return {"blob": wanted.blob, "removed": not self._core.blobs.has(blob)}
 
     # Inside.
-
-    def _spawn(self, work: Callable[..., Any], *arguments: Any) -> None:
-        assert self._nursery is not None, "messages come while it runs"
-        self._nursery.start_soon(work, *arguments)
 
     def _next(self) -> int:
         self._number += 1
@@ -519,13 +508,11 @@ def _name(text: str) -> bytes:
     return blob
 
 
-def removals(core: PeerCore, blob: bytes, holder: str) -> list[commands.RemoveBlob]:
-    """Returns the commands that remove one holder's upload of a blob, or else everybody's."""
+def require_upload(core: PeerCore, blob: bytes, holder: str) -> None:
+    """Refuse a removal for a holder who has no upload of the blob here."""
     if holder and holder not in core.blobs.holders(blob):
         text = "this token's principal has not put that blob at this peer, or it has been removed"
         raise Refused("UnknownBlob", text)
-    uploads = [each for each in core.blobs.holders(blob) if each.partition("/")[0] == PUT]
-    return [commands.RemoveBlob(blob, each) for each in ([holder] if holder else uploads or [PUT])]
 
 
 def may_come(kind: str, asked: Collection[bytes], members: Iterable[MemberView]) -> bool:

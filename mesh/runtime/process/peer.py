@@ -287,7 +287,10 @@ class PeerProcess:
 
         def make_core() -> PeerCore:
             return PeerCore(
-                msgspec.structs.replace(core_settings(self._entry), software=self._software),
+                msgspec.structs.replace(
+                    core_settings(self._entry, self._serving.temporary_disk),
+                    software=self._software,
+                ),
                 RecordedKeyring(self._keyring, tape),
                 self._material.credential,
                 self._material.root,
@@ -766,17 +769,19 @@ class PeerProcess:
         ]
         ready = all(agent["state"] in SETTLED_AGENT_STATES for agent in agents)
         own = {"ready": ready, "agents": agents, "ailing": self._workers.ailing}
+        own["blobs_lacking_copies"] = self._core.blobs.count_lacking_copies()
         own["forbidden_skills"] = self._workers.forbidden
         own |= self._store.space.status(self._core, self._views.name_of)
         return self._draining.shown(self._views.status()) | own
 
 
-def core_settings(entry: PeerEntry) -> CoreSettings:
+def core_settings(entry: PeerEntry, has_temporary_disk: bool = False) -> CoreSettings:
     """Return the parameters of a core, with the settings that are saved for its peer."""
     tasks = TaskParameters()
     if entry.retention_ms:
         tasks = TaskParameters(runs_age_ns=entry.retention_ms * MILLISECOND_NS)
-    return CoreSettings(tasks=tasks, blobs=BlobParameters(quota_bytes=entry.blob_quota))
+    blobs = BlobParameters(quota_bytes=entry.blob_quota, is_temporary=has_temporary_disk)
+    return CoreSettings(tasks=tasks, blobs=blobs)
 
 
 def bind(serving: Serving, transport: Transport, known: str) -> tuple[str, str]:

@@ -12,8 +12,13 @@ from protocols.blobs.naming import CHUNK_BYTES, Index, hashes_of, name_of
 from protocols.blobs.parameters import BlobParameters
 from protocols.effects import Blame, Effect, Emit, Perform, Persist, Send
 from protocols.machine import Now
+from protocols.versions import NEWEST_VERSION, ActiveVersion
 
 SMALL = BlobParameters(window=4, quota_bytes=8 * 1024 * 1024)
+
+
+def may_hold_replicas(peer: bytes) -> bool:
+    return peer != b"gateway"
 
 
 def content_of(chunks: int, seed: int = 1) -> bytes:
@@ -55,6 +60,9 @@ class Disk:
                 start = job.chunk * CHUNK_BYTES
                 data = self.whole.get(job.blob, b"")[start : start + CHUNK_BYTES]
                 return commands.ChunkRead(job.number, data)
+            case jobs.CheckBlob():
+                found = hashes_of(self.whole.get(job.blob, b""))
+                return commands.BlobChecked(job.blob, found == job.hashes)
             case jobs.DropBlob():
                 self.whole.pop(job.blob, None)
                 self.parts.pop(job.blob, None)
@@ -68,7 +76,8 @@ class Holder:
     def __init__(self, peer: bytes, parameters: BlobParameters = SMALL) -> None:
         self.peer = peer
         self.parameters = parameters
-        self.machine = Blobs(peer, parameters)
+        self.version = ActiveVersion(NEWEST_VERSION)
+        self.machine = Blobs(peer, parameters, may_hold_replicas, self.version)
         self.disk: Any = Disk()
         self.journal: list[msgspec.Struct] = []
         self.told: list[msgspec.Struct] = []
@@ -162,7 +171,7 @@ class Exchange:
 
     def restart(self, holder: Holder) -> None:
         """Killed, and started from its journal and disk."""
-        holder.machine = Blobs(holder.peer, holder.parameters)
+        holder.machine = Blobs(holder.peer, holder.parameters, may_hold_replicas, holder.version)
         holder.machine.restore(list(holder.journal), self.now)
         holder.is_up = True
         self.jobs = deque(each for each in self.jobs if each[0] != holder.peer)
