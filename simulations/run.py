@@ -356,6 +356,7 @@ class Run:
             settings or plan.settings,
             checkers=(
                 self.blobs,
+                self.writers,
                 self.queries,
                 erasers,
                 searchers,

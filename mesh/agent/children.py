@@ -3,6 +3,7 @@
 Confined to one event loop: the connection hands its messages over to it.
 """
 
+from collections import deque
 from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
@@ -36,6 +37,7 @@ SUBMIT_CHUNK = 256
 """Inputs in one submission of a handler's `map`."""
 SUBMIT_CHUNK_BYTES = 4 * 1024 * 1024
 CANCEL_REASON = "the task that called it was stopped"
+SETTLED_WRITES_LIMIT = 16_384
 
 
 class Event(Protocol):
@@ -147,6 +149,8 @@ class Children:
         self._make_event = make_event
         self.sleep = sleep
         self._number = 0
+        self.settled_writes: deque[str] = deque(maxlen=SETTLED_WRITES_LIMIT)
+        """The blackboard writes whose receipts later ones may replace (`board_writes`)."""
         self._requests: dict[int, _Request] = {}
         self._tasks: dict[tuple[str, str], list[Child]] = {}
         """Those that have not ended, by the opaque name that the peer gives with them, and id."""

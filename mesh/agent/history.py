@@ -31,7 +31,7 @@ from mesh.agent.outcome import WorkflowChanged
 from mesh.agent.places import UNDO, is_added, is_in_lane, tasks_above
 from mesh.agent.redaction import redactor
 from mesh.local.errors import Refused
-from mesh.local.messages import KeptStep
+from mesh.local.messages import NIL, KeptStep
 
 WARNINGS_LIMIT = 8
 WARNING_LIMIT = 1000
@@ -236,7 +236,8 @@ class History:
             if asked.differs_beyond_sample(had):
                 self.differs(_against(request, recorded, step))
             return
-        if asked.arguments != had.arguments and (request.is_exact or step.kind == BEGIN):
+        is_unrepeatable = step.kind == BEGIN and step.value == NIL
+        if asked.arguments != had.arguments and (request.is_exact or is_unrepeatable):
             raise self._changed(_against(request, recorded, step))
         other = self._place_of(request)
         if other is None and asked.aliases is None and asked.arguments == had.arguments:

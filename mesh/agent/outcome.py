@@ -59,7 +59,7 @@ class OutcomeUnknown(MeshError):
 
     def __init__(self, step: str, key: str = "") -> None:
         super().__init__(
-            f"{step} was started, but its outcome is unknown, and it is marked as not repeatable: "
+            f"{step} was started, but its outcome is unknown, and it is not repeatable: "
             f"use its idempotency key {key} to check whether it took effect"
         )
         self.step = step

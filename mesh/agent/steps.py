@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, overload
 import msgspec
 
 from mesh.agent import event_loop, passing_refusals
+from mesh.agent.board_writes import IdentifiedWrite, needs_identity
 from mesh.agent.egress import refuse_secrets
 from mesh.agent.fingerprints import PORTABLE_SINCE, UNKNOWN, Fingerprint, of_function, of_values
 from mesh.agent.functions import Timeout, name_of_function, outcome_of
@@ -512,9 +513,14 @@ class Steps(Shared):
         if self._journal is None:
             return await super()._asked(asked)
         retry, made = retry or passing_refusals.of_request(asked), time.monotonic()
+        write = None
+        if self._options.repeatable and needs_identity(asked, self._journal):
+            write = IdentifiedWrite(self._journal, _gone_on(self._job)[0])
 
         async def ask() -> list[Any]:
             plain = msgspec.structs.replace(asked, read=_as_it_is)
+            if write is not None:
+                plain = msgspec.structs.replace(plain, arguments=asked.arguments | write.arguments)
             if NO_HOST in retry.kinds:
                 plain = msgspec.structs.replace(
                     plain, arguments={**asked.arguments, "will_retry": True}
@@ -525,7 +531,9 @@ class Steps(Shared):
             began, answer = await self._retried(asked.verb, ask, retry)
         else:
             about = str(asked.arguments.get("key") or asked.arguments.get("skill") or "")
-            began, answer = await self._recorded(asked.verb, asked.arguments, ask, retry, about)
+            began, answer = await self._recorded(
+                asked.verb, asked.arguments, ask, retry, about, write
+            )
         value = asked.read(answer)
         if isinstance(value, Grant):
             # It counts its time from when the request was made, and was given at `began`.
@@ -676,25 +684,32 @@ class Steps(Shared):
         act: Callable[[], Awaitable[Any]],
         retry: Retry,
         description: str = "",
+        write: IdentifiedWrite | None = None,
     ) -> Any:
         """The plain answer to a request of the peer, now or in an earlier attempt.
 
         Raises:
             Refused, TimeoutError: as the request did.
         """
+        fingerprint = of_values(arguments, None, description)
 
         async def make(wait: Wait) -> Noted:
+            if write is not None:
+                await write.begin(wait, Request(wait.places[0], NOTE, label, fingerprint))
             reset = STEP.set(wait.places[0])
             try:
                 return Noted(DONE, encode_value(await self._retried(label, act, retry)))
             except Refused as error:
-                return refused(error)
+                is_forgotten = write is not None and error.kind == UNKNOWN_OUTCOME.error_kind
+                return UNKNOWN_OUTCOME if is_forgotten else refused(error)
             except TimeoutError as error:
                 return refused(Refused(TIMEOUT, str(error)))
             finally:
                 STEP.reset(reset)
 
-        step = await self._noted(label, make, of_values(arguments, None, description))
+        step = await self._noted(label, make, fingerprint)
+        if write is not None:
+            write.recorded(was_written=step.state == DONE)
         if step.state == DONE:
             return decode_value(step.value)
         if (step.error_kind, step.error_message) == (UNKNOWN_OUTCOME.error_kind, ""):

@@ -20,6 +20,7 @@ from mesh.storage.authority import sign_peer
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import SEED_BYTES
 from protocols.blackboard.ops import OP_BYTES_LIMIT, Op, decode_ops
+from protocols.blackboard.receipts import is_receipt
 from protocols.blackboard.records import FloorKept, SegmentKept, WriterKnown
 from protocols.blackboard.replica import Replica, Rights
 from protocols.blackboard.segments import (
@@ -123,7 +124,7 @@ class OldBoard:
 
     def count_keys(self) -> int:
         """Return how many keys have a value."""
-        return len({op.key for op in self._ops})
+        return len({op.key for op in self._ops if not is_receipt(op)})
 
     def records_for(self, folder: MeshFolder, mesh: bytes) -> Iterator[msgspec.Struct]:
         """Yield the journal records that give a peer of a new mesh this blackboard."""

@@ -96,7 +96,7 @@ def make_machines(
         gossip,
         Auction(keyring.peer, settings.auction, two, entropy, boot),
         Tasks(keyring, boot, settings.tasks, three, compile_schema, trust, rows, version, standby),
-        Blackboard(keyring, credential, settings.board, four, trust, compile_schema),
+        Blackboard(keyring, credential, settings.board, four, trust, compile_schema, version),
         Ballots(keyring, root, boot),
         Log(keyring, credential, root, boot),
         Invitations(root, keyring),

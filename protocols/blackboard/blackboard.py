@@ -7,6 +7,7 @@
 
 `anti_entropy` finds what a peer lacks, `repair` what version vectors cannot tell,
 `garbage_collection` drops what every member has, `change_feed` tells readers what changed.
+`receipts` make a write count once although it was tried at several peers.
 """
 
 import random
@@ -64,6 +65,7 @@ from protocols.signals import (
     MemberUp,
 )
 from protocols.trust import Trust
+from protocols.versions import ActiveVersion
 
 
 class Blackboard:
@@ -77,6 +79,7 @@ class Blackboard:
         rng: random.Random,
         trust: Trust,
         compile_schema: CompileSchema,
+        version: ActiveVersion,
     ) -> None:
         """Takes the peer's identity and credential chain, whom to trust, and how to check values.
 
@@ -92,7 +95,9 @@ class Blackboard:
         self._store = store = Store(self.replica)
         self._policies = policies = Policies(self.replica, compile_schema, writers.own_roles)
         self._remote_writes = remote_writes = RemoteWrites(keyring, store, writers, outbox)
-        self._local_writes = LocalWrites(keyring, parameters, rng, store, policies, members, outbox)
+        self._local_writes = LocalWrites(
+            keyring, parameters, rng, store, policies, members, outbox, version
+        )
         self._anti_entropy = anti_entropy = AntiEntropy(
             parameters, rng, store, remote_writes, clock, members, outbox
         )
@@ -230,6 +235,8 @@ class Blackboard:
         self._clock.step(now)  # somebody may have set it
         self._local_writes.wake(now)
         self._anti_entropy.wake(now)
+        if (due := self._collector.deadline()) is not None and due <= now.monotonic_ns:
+            self._local_writes.correct_surplus(self._clock.shared(now))
         self._collector.wake(now)
         self._repair.wake(now.monotonic_ns)
         return self._end(now)

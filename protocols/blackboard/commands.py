@@ -1,6 +1,10 @@
 """What clients of this peer ask of its blackboard."""
 
+from typing import Annotated
+
 import msgspec
+
+from protocols.wire import CountField
 
 
 class Edit(msgspec.Struct, frozen=True, gc=False):
@@ -28,14 +32,32 @@ class Edit(msgspec.Struct, frozen=True, gc=False):
     embedding: bytes = b""
 
 
+class Once(msgspec.Struct, frozen=True, gc=False):
+    """The identity of a write that may be tried again at any peer, and must count once.
+
+    Attributes:
+        id: The same in all tries of the write, and in no other write.
+        begun_ms: The wall time just before the first try, which is the same in all tries too.
+        attempt: Of tries that did not know of each other, the one with the highest counts.
+        settled: The id of an earlier write at this peer that had one try and will have no other.
+    """
+
+    id: Annotated[str, msgspec.Meta(min_length=1, max_length=512)]
+    begun_ms: Annotated[int, msgspec.Meta(ge=0, le=2**48)]
+    attempt: CountField = 0
+    settled: Annotated[str, msgspec.Meta(max_length=512)] = ""
+
+
 class WriteBoard(msgspec.Struct, frozen=True, gc=False):
     """Changes that are made together or not at all. Ends with `BoardWritten`.
 
     Refused: WrongType, OverQuota, TooLarge, NotAllowed, BadKey, BadValue, SchemaMismatch,
-    OverFull, Starting (this peer does not know yet whether its disk is an old copy).
+    OverFull, Starting (this peer does not know yet whether its disk is an old copy),
+    OutcomeUnknown (an earlier try of a write with `once` may have been forgotten).
     """
 
     request: int
     edits: tuple[Edit, ...]
     durability: str = "process"
     """process: survives a kill; disk: survives a power cut of this machine too."""
+    once: Once | None = None

@@ -23,7 +23,8 @@ from protocols.blackboard.keys import (
     TYPES,
 )
 from protocols.blackboard.ops import PUT, Op
-from protocols.blackboard.pheromones import Deposit, deposit_of
+from protocols.blackboard.pheromones import Deposit, deposit_of, left_of
+from protocols.blackboard.receipts import TALLY_BYTES, Receipt, correction_in
 from protocols.errors import Malformed
 
 COUNT_LIMIT = 2**62
@@ -32,6 +33,8 @@ ENTRY_BYTES = 100
 
 Cells = Mapping[bytes, Iterable[Op]]
 """The live ops of one type, by field."""
+Deductions = dict[bytes, list[tuple[int, int]]]
+"""The amounts that a tally holds in surplus, each with its time, by the tally's field."""
 
 _order, _stamp = attrgetter("order"), attrgetter("stamp")
 _encoder = msgspec.msgpack.Encoder()
@@ -80,10 +83,37 @@ class Reading(msgspec.Struct, frozen=True, gc=False):
     conflicts: int = 0
 
 
-def read(type_: str, cells: Cells, wall_ms: int) -> Reading | None:
-    """What cells of one type read as at a time; None where nothing is there."""
+def read(
+    type_: str, cells: Cells, wall_ms: int, surplus: Collection[Receipt] = ()
+) -> Reading | None:
+    """What cells of one type read as at a time; None where nothing is there.
+
+    `surplus` are the tries in those cells that do not count (`receipts`).
+    """
+    if type_ in _SUMS:
+        return _SUMS[type_](cells, wall_ms, _deductions(cells, wall_ms, surplus))
+    if surplus and type_ == LOG:
+        repeated = {each.field for each in surplus}
+        cells = {field: ops for field, ops in cells.items() if field not in repeated}
     reader = _READERS.get(type_)
     return reader(cells, wall_ms) if reader is not None else None
+
+
+def _deductions(cells: Cells, wall_ms: int, surplus: Collection[Receipt]) -> Deductions:
+    """Each surplus counts once, however many receipts and corrections state it."""
+    stated = [(each.effect, (each.amount, each.at_ms)) for each in surplus]
+    for field, ops in cells.items():
+        corrections = (correction_in(op) for op in ops if is_there(op, wall_ms))
+        stated += [(field, each) for each in corrections if each is not None]
+    found: Deductions = {}
+    for effect, deduction in dict(sorted(stated)).items():
+        found.setdefault(effect[:TALLY_BYTES], []).append(deduction)
+    return found
+
+
+def is_correction(op: Op) -> bool:
+    """Whether an op only takes a surplus out of a sum."""
+    return op.type in _SUMS and correction_in(op) is not None
 
 
 def is_there(op: Op, wall_ms: int) -> bool:
@@ -126,26 +156,31 @@ def _multivalue(cells: Cells, wall_ms: int) -> Reading | None:
     return Reading(_listed([op.value for op in ops]), ops[-1], len(ops) - 1)
 
 
-def _counter(cells: Cells, wall_ms: int) -> Reading | None:
+def _counter(cells: Cells, wall_ms: int, deductions: Deductions) -> Reading | None:
     total, newest = 0, None
     for ops in cells.values():
         for op in ops:
             count = count_in(op) if is_there(op, wall_ms) else None
             if count is not None:
-                total += count
+                total += count - sum(amount for amount, _ in deductions.get(op.field, ()))
                 newest = op if newest is None or op.order > newest.order else newest
     if newest is None:
         return None
     return Reading(_encoder.encode(max(-COUNT_LIMIT, min(total, COUNT_LIMIT))), newest)
 
 
-def _pheromone(cells: Cells, wall_ms: int) -> Reading | None:
+def _pheromone(cells: Cells, wall_ms: int, deductions: Deductions) -> Reading | None:
     total, newest = 0, None
     for ops in cells.values():
         for op in ops:
             deposit = deposit_in(op) if is_there(op, wall_ms) else None
             if deposit is not None:
-                total += deposit.left(wall_ms)
+                left = deposit.left(wall_ms)
+                for amount, at_ms in deductions.get(op.field, ()):
+                    left -= left_of(
+                        amount, max(wall_ms, deposit.at_ms) - at_ms, deposit.half_life_ms
+                    )
+                total += max(0, left)
                 newest = op if newest is None or op.order > newest.order else newest
     if newest is None or not total:
         return None
@@ -190,10 +225,9 @@ def _listed(values: Iterable[bytes]) -> bytes:
 _READERS: dict[str, Callable[[Cells, int], Reading | None]] = {
     REGISTER: _register,
     MULTIVALUE: _multivalue,
-    COUNTER: _counter,
     SET: _set,
     MAP: _map,
     LOG: _log,
-    PHEROMONE: _pheromone,
 }
-assert tuple(_READERS) == TYPES, "each type is read"
+_SUMS = {COUNTER: _counter, PHEROMONE: _pheromone}
+assert {*_READERS, *_SUMS} == set(TYPES), "each type is read"

@@ -8,8 +8,8 @@ writer: an op of one holds all that its writer added so far, and supersedes the 
 import msgspec
 
 from mesh import limits
-from protocols.blackboard.commands import Edit
-from protocols.blackboard.crdts import COUNT_LIMIT, count_in, deposit_in, is_there
+from protocols.blackboard.commands import Edit, Once
+from protocols.blackboard.crdts import COUNT_LIMIT, count_in, deposit_in, is_correction, is_there
 from protocols.blackboard.keys import (
     COUNTER,
     EMBEDDING_BYTES_LIMIT,
@@ -44,6 +44,15 @@ from protocols.blackboard.pheromones import (
     deposit_of,
 )
 from protocols.blackboard.policies import Policies, Rule
+from protocols.blackboard.receipts import (
+    ADDING,
+    RECEIPT,
+    RECEIPTS_KEY,
+    REMEMBERED_MS,
+    TALLY_BYTES,
+    Receipt,
+    digest_of,
+)
 from protocols.blackboard.replica import Cell, KeyState, Replica
 from protocols.errors import Malformed, Refused
 from protocols.wire import encode
@@ -80,7 +89,10 @@ class OpBuilder:
         first: int,
         wall_ms: int,
         policies: Policies | None = None,
+        has_identity: bool = False,
     ) -> None:
+        self._has_identity = has_identity
+        self._tallies: dict[tuple[str, str], bytes] = {}  # their fields, by key and type
         self._replica = replica
         self._emptied: dict[str, None] = {}  # keys of which this request left nothing
         self._parts: dict[str, dict[Cell, None]] = {}  # cells that hold a put, by key
@@ -134,6 +146,48 @@ class OpBuilder:
             case _:
                 self._deposit(edit, key)
 
+    def add_receipts(self, once: Once, added: list[tuple[int, Edit, Op]]) -> None:
+        """Makes a receipt for each edit that has added something, given with its place and op."""
+        settled = self._replica.receipts.only_try(digest_of(once.settled))
+        spare = [op for op in settled if op.chain == (self._writer, self._generation)]
+        write, ends_ms = digest_of(once.id), once.begun_ms + REMEMBERED_MS
+        for index, edit, op in added:
+            amount = 0 if op.type == LOG else msgspec.msgpack.decode(edit.value)
+            receipt = Receipt(
+                write, index, once.attempt, op.key, op.type, op.field, op.sequence, amount,
+                self._wall_ms,
+            )  # fmt: skip
+            sources = [spare.pop()] if spare else []
+            field = sources[0].field if sources else self._item_field()
+            self._note(RECEIPTS_KEY, RECEIPT, field, encode(receipt), sources, ends_ms)
+        for op in spare:
+            self._note(RECEIPTS_KEY, RECEIPT, op.field, b"", [op])
+
+    def correct(self, surplus: Receipt, holding: Op) -> None:
+        """Makes the op that keeps a surplus from counting once its receipt is gone."""
+        if holding.type == LOG:
+            self._note(holding.key, LOG, holding.field, b"", [holding])
+            return
+        ends_ms = 0
+        if holding.type == PHEROMONE and (deposit := deposit_in(holding)) is not None:
+            fades_ms = AMOUNT_LIMIT.bit_length() * deposit.half_life_ms
+            ends_ms = self._wall_ms + max(fades_ms, 2 * REMEMBERED_MS)
+        self._note(holding.key, holding.type, surplus.effect, surplus.correction, [], ends_ms)
+
+    def _note(
+        self, key: str, type_: str, field: bytes, value: bytes, sources: list[Op], ends_ms: int = 0
+    ) -> None:
+        """Adds an op that is no client's edit, so no policy applies. Without a value it deletes."""
+        op = Op(
+            self._writer, self._generation, self._next, key, type_, field, PUT if value else DELETE,
+            value, context_of(sources), self._wall_ms << 16, ends_ms,
+        )  # fmt: skip
+        encoded = encode(op)
+        _check_readable(encoded)
+        self._check_count()
+        self.ops.append((op, encoded))
+        self._next += 1
+
     # What the key is now.
 
     def _present_type(self, key: str) -> str:
@@ -147,7 +201,11 @@ class OpBuilder:
             # One put that lasts makes it what it is; all of a long list need not be read.
             is_shown = self._replica.mask(key, self._wall_ms)
             for op in state.putting():
-                if op.is_lasting and (is_shown is None or is_shown(op.writer)):
+                if (
+                    op.is_lasting
+                    and not is_correction(op)
+                    and (is_shown is None or is_shown(op.writer))
+                ):
                     return state.type
         entry = self._replica.read(key, self._wall_ms)
         return entry.type if entry is not None else ""
@@ -241,6 +299,8 @@ class OpBuilder:
             return
         made = self._made.get(key, ())
         gone = {op.field for op in made if op.action == DELETE}
+        is_shown = self._replica.mask(key, self._wall_ms)
+        gone.update(each.field for each in self._replica.receipts.surplus(key, is_shown))
         found = [*(state.putting() if state is not None else ()), *made]
         items = [op for op in found if op.action == PUT and op.field not in gone]
         items.sort(key=lambda op: op.order)
@@ -249,7 +309,7 @@ class OpBuilder:
 
     def _increment(self, edit: Edit, key: str) -> None:
         amount = _whole(edit.value, -COUNT_LIMIT, COUNT_LIMIT, "an amount to count by")
-        field = self._writer_field()
+        field = self._sum_field(key, COUNTER)
         before = self._own_sum(key, COUNTER, field)
         total = amount + ((count_in(before) if before is not None else 0) or 0)
         if not -COUNT_LIMIT <= total <= COUNT_LIMIT:
@@ -268,7 +328,7 @@ class OpBuilder:
                 f"a half-life must be from 0 to {HALF_LIFE_LIMIT_MS} ms, not {edit.half_life_ms}",
             )
         half_life_ms = edit.half_life_ms or self._half_life_of(key)
-        field = self._writer_field()
+        field = self._sum_field(key, PHEROMONE)
         before = self._own_sum(key, PHEROMONE, field)
         deposit = Deposit(amount, self._wall_ms, half_life_ms)
         past = deposit_in(before) if before is not None else None
@@ -295,6 +355,22 @@ class OpBuilder:
 
     def _item_field(self) -> bytes:
         return self._writer_field() + self._next.to_bytes(8, "big")
+
+    def _sum_field(self, key: str, type_: str) -> bytes:
+        """The cell to add to. For a write with an identity, that is a tally (`receipts`)."""
+        own = self._writer_field()
+        if not self._has_identity:
+            return own
+        if (key, type_) in self._tallies:
+            fields = [self._tallies[key, type_]]
+        else:
+            live = self._state.putting() if self._state is not None else ()
+            fields = [op.field for op in live if len(op.field) == TALLY_BYTES]
+        tallies = (
+            each for each in fields if each.startswith(own) and self._own_sum(key, type_, each)
+        )
+        field = self._tallies[key, type_] = next(tallies, self._item_field())
+        return field
 
     def _own_sum(self, key: str, type_: str, field: bytes) -> Op | None:
         """This writer's sum so far."""
@@ -347,13 +423,7 @@ class OpBuilder:
         sources: list[Op],
         edit: Edit | None = None,
     ) -> None:
-        if len(self.ops) >= LEAVES_LIMIT:
-            raise Refused(
-                "TooLarge",
-                f"one request can make at most {LEAVES_LIMIT} changes, and each deleted part of a "
-                "key counts as one, unless its writer lacks a role that the prefix's policy "
-                "requires: split the request",
-            )
+        self._check_count()
         context = context_of(sources)
         ttl_ms, embedding = (edit.ttl_ms, edit.embedding) if edit is not None else (0, b"")
         if not 0 <= ttl_ms <= limits.DURATION_LIMIT_MS:
@@ -388,6 +458,15 @@ class OpBuilder:
         if key in self._parts:
             _update(self._parts[key], op)
         self._next += 1
+
+    def _check_count(self) -> None:
+        if len(self.ops) >= LEAVES_LIMIT:
+            raise Refused(
+                "TooLarge",
+                f"one request can make at most {LEAVES_LIMIT} changes, and each deleted part of a "
+                "key counts as one, unless its writer lacks a role that the prefix's policy "
+                "requires: split the request",
+            )
 
     def _charge(self, rule: Rule, op: Op, size: int, sources: list[Op]) -> None:
         """Counts an op towards its writer's quota under a prefix."""
@@ -487,13 +566,20 @@ def make_ops(
     first: int,
     wall_ms: int,
     policies: Policies | None = None,
+    once: Once | None = None,
 ) -> list[EncodedOp]:
     """The ops of a local request, numbered from `first`.
 
     Raises:
         Refused: nothing has changed.
     """
-    builder = OpBuilder(replica, writer, generation, first, wall_ms, policies)
-    for edit in edits:
+    builder = OpBuilder(replica, writer, generation, first, wall_ms, policies, once is not None)
+    added = []
+    for index, edit in enumerate(edits):
+        before = len(builder.ops)
         builder.make(edit)
+        if once is not None and edit.action in ADDING:
+            added += [(index, edit, op) for op, _ in builder.ops[before:] if op.action == PUT]
+    if once is not None:
+        builder.add_receipts(once, added)
     return builder.ops

@@ -15,17 +15,19 @@ Invariants:
     board-statements-bounded: one statement of each member is kept.
 """
 
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 
 import msgspec
 
 from protocols.blackboard.messages import Frontier, FrontierShown
+from protocols.blackboard.ops import Op
 from protocols.blackboard.parameters import (
     COLLECT_PAUSE_NS,
     COLLECTED_LIMIT,
     MEMBERS_LIMIT,
     BoardParameters,
 )
+from protocols.blackboard.receipts import is_receipt
 from protocols.blackboard.records import (
     FloorKept,
     FrontierForgotten,
@@ -282,9 +284,11 @@ class GarbageCollector:
         if heard is None:
             return 0
         frontier = least([store.chains.prefixes(), *(each.vector for each in heard)])
-        gone = []
+        gone, is_needed = [], self._needed_receipts(len(heard), now)
         for identity, op in store.collectable.items():
             if not op.is_tombstone and not clock.has_passed(op.expires_ms + EXPIRED_FOR_MS, now):
+                continue
+            if is_receipt(op) and is_needed(op):
                 continue
             dots = (*op.context, op.dot)
             if any(each > frontier.get((writer, number), 0) for writer, number, each in dots):
@@ -301,6 +305,22 @@ class GarbageCollector:
             self._outbox.persist(OpsDropped(tuple(gone)))
             self._outbox.persist(FloorKept(vector_of(floor)))
         return len(gone)
+
+    def _needed_receipts(self, heard: int, now: Now) -> Callable[[Op], bool]:
+        """Returns a test for the expired receipts that have to stay.
+
+        A surplus needs them until it is corrected. And a peer that is away may have tried the same
+        write, although it has stated nothing lately: on a quiet blackboard, nobody does.
+        """
+        replica, wall_ms = self._store.replica, self._clock.shared(now).wall_ns // MILLISECOND_NS
+        needed = {
+            op
+            for each, _ in replica.uncorrected(wall_ms)
+            for op in replica.receipts.of_edit(each.write, each.index, each.key)
+        }
+        returning = sum(self._may_return(peer, now) for peer in (*self.statements, *self.unheard))
+        wait_ms = self._parameters.horizon_ms if returning > heard else 0
+        return lambda op: op in needed or op.expires_ms + wait_ms > wall_ms
 
     def floors_above(self, mine: dict[Chain, int]) -> list[bytes]:
         """The members that have collected something beyond a version vector."""

@@ -14,22 +14,27 @@ Invariants:
 
 import random
 from collections.abc import Collection
+from contextlib import suppress
 
 from protocols.blackboard import records
-from protocols.blackboard.commands import WriteBoard
-from protocols.blackboard.edits import make_ops
+from protocols.blackboard.commands import Once, WriteBoard
+from protocols.blackboard.edits import OpBuilder, make_ops
 from protocols.blackboard.events import BoardWritten, GenerationBegun
+from protocols.blackboard.keys import full_key
 from protocols.blackboard.messages import AskOwn, Own, Push
-from protocols.blackboard.ops import EncodedOp
+from protocols.blackboard.ops import EncodedOp, Op
 from protocols.blackboard.parameters import (
     ACKS_WANTED,
     WRITES_WAITING_LIMIT,
     BoardParameters,
 )
 from protocols.blackboard.policies import Policies
+from protocols.blackboard.receipts import ADDING, RECEIPTS, REMEMBERED_MS, digest_of
 from protocols.blackboard.segments import (
     NO_HEADER,
     SEGMENT_BYTES_LIMIT,
+    Header,
+    SegmentPart,
     header_hash,
     write_segment,
 )
@@ -38,9 +43,12 @@ from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, Instant, Now
 from protocols.outbox import Outbox
+from protocols.versions import ActiveVersion
 
 GENERATION_RANDOM_BITS = 16
 EDITS_LIMIT = 4096
+CORRECTIONS_LIMIT = 128
+"""The corrections that are written in one step."""
 
 
 class UnreplicatedWrite:
@@ -79,7 +87,9 @@ class LocalWrites:
         policies: Policies,
         members: Collection[bytes],
         outbox: Outbox,
+        version: ActiveVersion,
     ) -> None:
+        self._version = version
         self._keyring = keyring
         self._parameters = parameters
         self._rng = rng
@@ -195,14 +205,21 @@ class LocalWrites:
                 retry_after_ns=100 * MILLISECOND_NS,
             )
         store, me = self._store, self._keyring.peer
-        is_first = self.generation == 0
-        generation = self.generation or (
-            (now.wall_ns // MILLISECOND_NS << GENERATION_RANDOM_BITS)
-            + self._rng.getrandbits(GENERATION_RANDOM_BITS)
-        )
         wall_ms = now.wall_ns // MILLISECOND_NS
+        once = command.once if self._version.allows(RECEIPTS) else None
+        if once is not None:
+            if (receipt := self._earlier_try(command, once, wall_ms)) is not None:
+                self._confirm_again(command, receipt, now)
+                return
+            if wall_ms >= once.begun_ms + REMEMBERED_MS:
+                raise Refused(
+                    "OutcomeUnknown",
+                    "this write began more than a day ago, so the blackboard no longer knows "
+                    "whether it was applied then: read the value before you repeat it",
+                )
+        generation = self._generation_at(wall_ms)
         ops = make_ops(
-            store.replica, command.edits, me, generation, self._next, wall_ms, self._policies
+            store.replica, command.edits, me, generation, self._next, wall_ms, self._policies, once
         )
         size = sum(len(encoded) for _, encoded in ops)
         if size > SEGMENT_BYTES_LIMIT:
@@ -214,7 +231,75 @@ class LocalWrites:
             )
         if store.replica.bytes + size > self._parameters.total_bytes:
             self._check_room(ops)
-        if is_first:
+        header, part = self._sign(generation, ops, sync=command.durability == "disk")
+        self._replicate(command.request, header, part, now)
+
+    def _earlier_try(self, command: WriteBoard, once: Once, wall_ms: int) -> Op | None:
+        """Returns one receipt of a write if all of them are here.
+
+        If some are missing, the write is applied again, and the others mark what is surplus.
+        """
+        replica, write, found = self._store.replica, digest_of(once.id), None
+        for index, edit in enumerate(command.edits):
+            if edit.action in ADDING:
+                key = full_key(edit.key)
+                tries, is_shown = (
+                    replica.receipts.of_edit(write, index, key),
+                    replica.mask(key, wall_ms),
+                )
+                found = next((op for op in tries if is_shown is None or is_shown(op.writer)), None)
+                if found is None:
+                    break
+        return found
+
+    def _confirm_again(self, command: WriteBoard, receipt: Op, now: Now) -> None:
+        """Ends a request that was applied before, once that is as durable as a new write."""
+        segment = next(iter(self._store.chains.make(receipt.chain).holding(receipt.sequence)))
+        header = segment.header
+        if command.durability == "disk":
+            self._outbox.persist(records.HeadSeen(segment.signed), sync=True)
+        if header.writer != self._keyring.peer:
+            self._outbox.emit(BoardWritten(command.request, *receipt.dot, 1, True))
+            return
+        if (earlier := self._waiting.get((header.generation, header.last))) is not None:
+            self._end_write(earlier, is_replicated=False)
+        self._replicate(command.request, header, segment.part(), now)
+
+    def correct_surplus(self, now: Now) -> None:
+        """Writes the ops that take over from the receipts of repeated writes.
+
+        That is left to the peers that wrote those receipts until these have expired.
+        """
+        replica, me = self._store.replica, self._keyring.peer
+        if not (replica.receipts.repeated and self._is_ready and self._version.allows(RECEIPTS)):
+            return
+        wall_ms = now.wall_ns // MILLISECOND_NS
+        generation = self._generation_at(wall_ms)
+        builder = OpBuilder(replica, me, generation, self._next, wall_ms)
+        for surplus, holding in replica.uncorrected(wall_ms):
+            tries = replica.receipts.of_edit(surplus.write, surplus.index, surplus.key)
+            is_due = any(op.writer == me or op.expires_ms <= wall_ms for op in tries)
+            is_shown = replica.mask(surplus.key, wall_ms)
+            if is_due and (is_shown is None or is_shown(me)):
+                with suppress(Refused):  # Only a liar's op has a context that cannot be named.
+                    builder.correct(surplus, holding)
+            if len(builder.ops) >= CORRECTIONS_LIMIT:
+                break
+        if builder.ops:
+            _, part = self._sign(generation, builder.ops, sync=True)
+            for peer in self._members:
+                self._outbox.send(peer, Push((part,), is_ack_wanted=False))
+
+    def _generation_at(self, wall_ms: int) -> int:
+        """The generation to write in, which is a new one if this peer has never written."""
+        bits = GENERATION_RANDOM_BITS
+        return self.generation or (wall_ms << bits) + self._rng.getrandbits(bits)
+
+    def _sign(
+        self, generation: int, ops: list[EncodedOp], sync: bool
+    ) -> tuple[Header, SegmentPart]:
+        """Signs, journals and applies ops."""
+        if self.generation == 0:
             self.generation = generation
             self._outbox.persist(records.GenerationKept(generation))
         segment = write_segment(
@@ -223,13 +308,16 @@ class LocalWrites:
         part = segment.part()
         self._previous = header_hash(segment.signed)
         self._next = segment.header.last + 1
-        self._outbox.persist(records.SegmentKept(part), sync=command.durability == "disk")
-        store.keep(segment, ops, is_own=True)
-        header = segment.header
+        self._outbox.persist(records.SegmentKept(part), sync=sync)
+        self._store.keep(segment, ops, is_own=True)
+        return segment.header, part
+
+    def _replicate(self, request: int, header: Header, part: SegmentPart, now: Now) -> None:
+        """Pushes a segment to all members, and ends the request when one has stored it."""
         waiting = UnreplicatedWrite(
-            command.request, generation, header.first, header.count, now.monotonic_ns
+            request, header.generation, header.first, header.count, now.monotonic_ns
         )
-        self._waiting[generation, header.last] = waiting
+        self._waiting[header.generation, header.last] = waiting
         if not self._members:
             self._end_write(waiting, is_replicated=False)
         alive = list(self._members)
@@ -244,11 +332,8 @@ class LocalWrites:
             Refused: OverQuota.
         """
         replica, most = self._store.replica, self._parameters.total_bytes
-        grown, cells = 0, dict.fromkeys((op.key, (op.type, op.field)) for op, _ in ops)
-        for key, cell in cells:
-            state = replica.state(key)
-            stored = state.cells.get(cell, ()) if state is not None else ()
-            grown -= sum(len(encoded) for _, encoded in stored)
+        cells = {(op.key, op.type, op.field): op for op, _ in ops}
+        grown = -sum(len(encoded) for op in cells.values() for _, encoded in replica.beside(op))
         grown += sum(len(encoded) for op, encoded in ops if not op.is_tombstone)
         if grown > 0 and replica.bytes + grown > most:
             raise Refused(

@@ -30,10 +30,11 @@ from typing import Any
 
 import msgspec
 
-from protocols.blackboard.crdts import Entry, Reading, read
-from protocols.blackboard.keys import PHEROMONE
+from protocols.blackboard.crdts import Entry, Reading, is_there, read
+from protocols.blackboard.keys import COUNTER, LOG, PHEROMONE
 from protocols.blackboard.ops import PUT, EncodedOp, Op, names
 from protocols.blackboard.pheromones import deposit_of
+from protocols.blackboard.receipts import Receipt, Receipts, is_receipt
 from protocols.credentials import ROLE_POLICIES
 
 POLICIES_PREFIX = "mesh/policies/"
@@ -192,12 +193,15 @@ class Replica:
         position: how many changes there were; grows with each.
         rights: what its writer's roles let an op do.
         policies: the keys of policies that have live ops.
+        receipts: finds the live receipts, which belong to no key.
     """
 
     def __init__(self, rights: Rights | None = None) -> None:
         self._keys: dict[str, KeyState] = {}
         self._sorted = SortedKeys(self._keys)
         self.rights = rights or Rights(everybody)
+        self.receipts = Receipts()
+        self._receipt_ops = KeyState()
         self.bytes = 0
         self.position = 0
         self.policies: dict[str, None] = {}
@@ -213,7 +217,7 @@ class Replica:
 
     def apply(self, op: Op, encoded: bytes) -> ApplyOutcome:
         """Applies an op, all of whose context is known here."""
-        state = self._keys.get(op.key)
+        state = self._state_of(op)
         if state is None:
             state = self._keys[op.key] = KeyState()
             self._sorted.changed(op.key)
@@ -283,12 +287,20 @@ class Replica:
 
     def remove(self, op: Op, encoded: bytes) -> bool:
         """Drops an op that nothing supersedes; returns whether it was live."""
-        state = self._keys.get(op.key)
+        state = self._state_of(op)
         if state is None or (op, encoded) not in self._in_cell_of(state, op):
             return False
         self._take_out(state, (op, encoded))
         self._changed(op.key, state)
         return True
+
+    def _state_of(self, op: Op) -> KeyState | None:
+        return self._receipt_ops if is_receipt(op) else self._keys.get(op.key)
+
+    def beside(self, op: Op) -> Sequence[EncodedOp]:
+        """The live ops in the cell of an op."""
+        state = self._state_of(op)
+        return () if state is None else self._in_cell_of(state, op)
 
     def _in_cell_of(self, state: KeyState, op: Op) -> Sequence[EncodedOp]:
         return state.cells.get((op.type, op.field), ())
@@ -307,13 +319,17 @@ class Replica:
 
     def _count(self, op: Op, size: int) -> None:
         self.bytes += size
-        if not self._meters:
+        if is_receipt(op):
+            if (key := self.receipts.update(op, is_live=size > 0)) in self._keys:
+                self.touch(key)
             return
         for prefix, writer in self._meters:
             if writer == op.writer and is_under(op.key, prefix):
                 self._meters[prefix, writer] += size
 
     def _changed(self, key: str, state: KeyState) -> None:
+        if state is self._receipt_ops:
+            return
         self.position += 1
         state.position = self.position
         self.changed[key] = None
@@ -341,6 +357,28 @@ class Replica:
         """All live ops."""
         for state in self._keys.values():
             yield from state.live()
+        yield from self._receipt_ops.live()
+
+    def uncorrected(self, wall_ms: int) -> Iterator[tuple[Receipt, Op]]:
+        """The surplus that only receipts keep out of a reading, each with the op that holds it."""
+        for key in self.receipts.repeated:
+            is_shown = self.mask(key, wall_ms)
+            for each in self.receipts.surplus(key, is_shown):
+                op = self._put_at(each, each.field, is_shown)
+                if (
+                    op is not None
+                    and is_there(op, wall_ms)
+                    and not self._put_at(each, each.effect, is_shown)
+                ):
+                    yield each, op
+
+    def _put_at(self, receipt: Receipt, field: bytes, is_shown: Shown | None) -> Op | None:
+        state = self._keys.get(receipt.key)
+        if state is not None and receipt.type in (COUNTER, LOG, PHEROMONE):
+            for op, _ in state.cells.get((receipt.type, field), ()):
+                if op.action == PUT and (is_shown is None or is_shown(op.writer)):
+                    return op
+        return None
 
     def state(self, key: str) -> KeyState | None:
         """The live ops of a key."""
@@ -375,7 +413,7 @@ class Replica:
         return sum(
             len(encoded)
             for op, encoded in self.live()
-            if op.writer == writer and is_under(op.key, prefix)
+            if op.writer == writer and is_under(op.key, prefix) and not is_receipt(op)
         )
 
     def read(self, key: str, wall_ms: int) -> Entry | None:
@@ -388,8 +426,12 @@ class Replica:
         if state is None or not state.cells:
             return None
         found: tuple[str, Reading] | None = None
-        for type_, cells in _by_type(state, self.mask(key, wall_ms)).items():
-            reading = read(type_, cells, wall_ms)
+        is_shown = self.mask(key, wall_ms)
+        surplus = (
+            list(self.receipts.surplus(key, is_shown)) if key in self.receipts.repeated else ()
+        )
+        for type_, cells in _by_type(state, is_shown).items():
+            reading = read(type_, cells, wall_ms, surplus)
             if reading is not None and (
                 found is None or reading.newest.order > found[1].newest.order
             ):
@@ -439,8 +481,8 @@ class Replica:
     def check(self) -> None:
         """Asserts the invariants."""
         size = 0
-        for state in self._keys.values():
-            assert state.cells, "board-replica-bytes: an empty key"
+        for state in (*self._keys.values(), self._receipt_ops):
+            assert state.cells or state is self._receipt_ops, "board-replica-bytes: an empty key"
             puts = sum(1 for op, _ in state.live() if op.action == PUT)
             assert puts == state.puts, "board-replica-bytes: the puts"
             for op, encoded in state.live():

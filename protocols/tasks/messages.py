@@ -419,6 +419,7 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
     - `CALL`: an `options.Call`.
     - `NOTE`: a `Noted`, which is stored as it is.
     - `BEGIN`: nothing. A `NOTE` at the same place follows; without one, the outcome is unknown.
+      With ``true`` the step is repeatable, and attempts get its start in milliseconds as its value.
     - `SLEEP`: the duration in milliseconds.
     - `ASK`: a `Question`.
     - `RECEIVE`: the timeout in milliseconds, 0 for none.

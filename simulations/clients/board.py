@@ -1,15 +1,24 @@
-"""Clients of the blackboard: who writes what, where and when."""
+"""Clients of the blackboard: who writes what, where and when.
+
+Invariants:
+    board-counts-once: when faults are over, a write with an identity has counted once at most,
+        and exactly once if a try of it was acknowledged and no disk forgot anything.
+"""
 
 import random
 from collections.abc import Callable
+from functools import partial
 
 import msgspec
 
-from protocols.blackboard.commands import Edit, WriteBoard
+from protocols.blackboard.commands import Edit, Once, WriteBoard
+from protocols.blackboard.events import BoardWritten
+from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.wire import encode
+from simulations.observations import DiskForgot
 from simulations.peer import SimulatedPeer
 from simulations.schedule import Share
-from simulations.world import World
+from simulations.world import Violation, World
 
 KINDS = (
     ("register", ("put",)),
@@ -25,6 +34,7 @@ GUARDED = "guarded"
 """The space in which only curators may write, where a load has one."""
 GUARD = Edit(f"mesh/policies/{GUARDED}", "put", encode({"roles": ["curator"]}))
 SMALL = ("add", "remove", "increment", "deposit")
+ONCE_LOG, ONCE_COUNTER = "once/log", "once/counter"
 
 
 class BoardLoad(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -40,17 +50,22 @@ class BoardLoad(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     """With a time to live."""
     guarded: Share = 0.0
     """Where only curators may write."""
+    identified: int = 0
+    """Further writes, which have an identity and are tried up to three times."""
 
 
 class BoardClients:
     """Writes a load."""
 
-    hears = ()
+    hears = (BoardWritten, DiskForgot)
 
     def __init__(self, load: BoardLoad, rng: random.Random) -> None:
         self._load = load
         self._rng = rng
         self._requests = 1 << 48
+        self._tries: dict[int, int] = {}
+        self._acknowledged: set[int] = set()
+        self._has_lost_writes = False
 
     def begin(self, world: World, duration_ns: int) -> None:
         """Plans all writes; liars' cores write too, and lie about it."""
@@ -58,6 +73,22 @@ class BoardClients:
             world.peers[0].submit(WriteBoard(self._requests, (GUARD,)))
         for _ in range(self._load.writes):
             world.after(self._rng.randrange(duration_ns), self._write(world))
+        for number in range(self._load.identified):
+            begun_ms = world.peers[0].clock().wall_ns // MILLISECOND_NS
+            at = self._rng.randrange(duration_ns)
+            for attempt in range(self._rng.randint(1, 3)):
+                try_ = partial(self._try, world, Once(str(number), begun_ms, attempt))
+                world.after(at + self._rng.randrange(SECOND_NS), try_)
+
+    def _try(self, world: World, once: Once) -> None:
+        if running := [peer for peer in world.honest if peer.is_running]:
+            self._requests += 1
+            number = self._tries[self._requests] = int(once.id)
+            edits = (
+                Edit(ONCE_LOG, "append", encode(number)),
+                Edit(ONCE_COUNTER, "increment", encode(1)),
+            )
+            self._rng.choice(running).submit(WriteBoard(self._requests, edits, once=once))
 
     def _write(self, world: World) -> Callable[[], None]:
         def write() -> None:
@@ -96,7 +127,24 @@ class BoardClients:
         return Edit(key, action, value, field=field, type=wanted, ttl_ms=ttl_ms)
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
-        """Nothing is heard."""
+        """Notes which writes with an identity have to count."""
+        self._has_lost_writes |= isinstance(event, DiskForgot)
+        if isinstance(event, BoardWritten) and event.request in self._tries:
+            self._acknowledged.add(self._tries[event.request])
+            world.coverage["a retry meets its receipt"] += event.writer != peer.peer
 
     def finish(self, world: World) -> None:
-        """Nothing is left to say."""
+        """Checks the writes with an identity at every peer."""
+        for peer in world.honest if self._acknowledged else ():
+            if peer.core is None:
+                continue
+            board = peer.core.board
+            log, counter = board.read(ONCE_LOG, 0), board.read(ONCE_COUNTER, 0)
+            items = msgspec.msgpack.decode(log.value) if log else []
+            count = msgspec.msgpack.decode(counter.value) if counter else 0
+            is_whole = self._acknowledged <= set(items) and count == len(items)
+            if len(set(items)) < len(items) or not (is_whole or self._has_lost_writes):
+                raise Violation(f"board-counts-once: {peer.name} reads {count} and {sorted(items)}")
+            world.coverage["two tries of a write are merged"] += bool(
+                board.replica.receipts.repeated
+            )

@@ -1,4 +1,4 @@
-"""Guards of the blackboard, taken out one at a time."""
+"""Guards of the blackboard and of blobs, taken out one at a time."""
 
 from unittest.mock import patch
 
@@ -7,9 +7,12 @@ from protocols.blackboard.anti_entropy import AntiEntropy
 from protocols.blackboard.causal_delivery import HeldOps
 from protocols.blackboard.garbage_collection import GarbageCollector
 from protocols.blackboard.local_writes import LocalWrites
+from protocols.blackboard.receipts import Receipts
 from protocols.blackboard.remote_writes import RemoteWrites
 from protocols.blackboard.repair import Repair
 from protocols.blackboard.replica import Rights
+from protocols.blobs.replication import Replication
+from protocols.blobs.uploads import Holds
 from protocols.machine import Now
 from simulations.mutants.patches import Mutant, Patch, Patches, nothing
 
@@ -92,5 +95,20 @@ BOARD_MUTANTS: tuple[Mutant, ...] = (
         "a peer that was away for too long is not reset",
         lambda: patch.object(Repair, "check_digest", lambda *_: True),
         ("board-away",),
+    ),
+    Mutant(
+        "tries of a write that missed each other all count",
+        lambda: patch.object(Receipts, "surplus", lambda *_: ()),
+        ("board-retries",),
+    ),
+    Mutant(
+        "a blob's lost copy is not made again",
+        lambda: patch.object(Replication, "pass_by", nothing),
+        ("blob-copies",),
+    ),
+    Mutant(
+        "a removed blob leaves no tombstone",
+        lambda: patch.object(Holds, "restore", nothing),
+        ("blob-copies",),
     ),
 )

@@ -23,6 +23,7 @@ from protocols.blackboard.segments import NO_HEADER, op_hash, write_segment
 from protocols.blackboard.version_vectors import Reach
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.trust import Trust
+from protocols.versions import FIRST_VERSION, ActiveVersion
 from protocols.wire import encode
 from tests.conformance.test_blackboard import GENERATION, MESH, READER, WALL_MS, WRITER, segments
 from tests.protocols.blackboard.boards import chain_of
@@ -94,7 +95,13 @@ def test_a_peer_that_starts_on_frozen_bytes_has_what_they_held(frozen: list[str]
     found = decode_records(map(bytes.fromhex, frozen), {"board": records.RECORDS})["board"]
     parameters = BoardParameters()
     board = Blackboard(
-        READER, chain_of(READER.peer), parameters, random.Random(1), Trust(MESH), compile_schema
+        READER,
+        chain_of(READER.peer),
+        parameters,
+        random.Random(1),
+        Trust(MESH),
+        compile_schema,
+        ActiveVersion(FIRST_VERSION),
     )
     board.restore(found, Now(0, WALL_MS * MILLISECOND_NS))
     entries = board.scan("", WALL_MS)

@@ -19,7 +19,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.strong import StrongService
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
 from protocols.blackboard.change_feed import POSITION_BYTES, Change, Prefix
-from protocols.blackboard.commands import Edit, WriteBoard
+from protocols.blackboard.commands import Edit, Once, WriteBoard
 from protocols.blackboard.crdts import Entry
 from protocols.blackboard.edits import make_ops
 from protocols.blackboard.events import BoardWritten, EntriesChanged
@@ -110,6 +110,7 @@ class _Wanted(msgspec.Struct, forbid_unknown_fields=True):
 class _Write(msgspec.Struct):
     edits: list[_Wanted]
     durability: Literal["process", "disk"] = "process"
+    once: Once | None = None
 
 
 class _Waiting:
@@ -202,7 +203,7 @@ class BoardService:
         number = self._number
         wall_ms = self._wall_ms()
         edits = tuple(_edit(each, self._spelled(each.key), wall_ms) for each in wanted.edits)
-        command = WriteBoard(number, edits, wanted.durability)
+        command = WriteBoard(number, edits, wanted.durability, wanted.once)
         waiting = self._waiting[number] = _Waiting(self._waits.event())
         try:
             self._driver.submit(command)

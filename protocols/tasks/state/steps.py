@@ -65,7 +65,7 @@ Body = Call | Noted | Question | Operations | int | None
 _BODIES: dict[str, msgspec.msgpack.Decoder[Body]] = {
     CALL: msgspec.msgpack.Decoder(Call),
     NOTE: msgspec.msgpack.Decoder(Noted),
-    BEGIN: msgspec.msgpack.Decoder(None),
+    BEGIN: msgspec.msgpack.Decoder(bool | None),
     SLEEP: msgspec.msgpack.Decoder(int),
     ASK: msgspec.msgpack.Decoder(Question),
     RECEIVE: msgspec.msgpack.Decoder(int),
@@ -281,8 +281,11 @@ def mail_size_of(letter: KeptStep) -> int:
 def told_of(step: KeptStep) -> StepTold:
     """Return a step in the form that is sent to an attempt."""
     child = (step.child or step.source) if step.kind == CALL else ""
+    value = step.value
+    if step.kind == BEGIN and step.is_repeatable:
+        value = msgspec.Raw(msgspec.msgpack.encode(step.begun_wall_ns // MILLISECOND_NS))
     return StepTold(
-        step.place, step.kind, step.label, step.state, step.value, step.error_kind,
+        step.place, step.kind, step.label, step.state, value, step.error_kind,
         step.error_message, child, step.attempts, step.fingerprint, step.is_withdrawn,
     )  # fmt: skip
 

@@ -460,6 +460,7 @@ class TaskStore:
             opened = KeptStep(
                 step.place, step.kind, step.label, OPEN, child="" if child is None else child.id,
                 begun_wall_ns=step.begun_wall_ns, fingerprint=step.fingerprint,
+                is_repeatable=None if step.kind == CALL else step.is_repeatable,
             )  # fmt: skip
             if child is not None or step.kind != CALL:
                 steps.put(opened)

@@ -131,7 +131,7 @@ def is_repeatable(step: KeptStep) -> bool:
     if step.kind == NOTE and step.is_repeatable is None:
         # Earlier releases recorded the beginning only of a function that is not repeatable.
         return step.begun_wall_ns == step.ended_wall_ns
-    return step.kind != BEGIN and step.is_repeatable is not False
+    return step.kind != BEGIN if step.is_repeatable is None else step.is_repeatable
 
 
 def _is_forward(place: str) -> bool:

@@ -83,14 +83,14 @@ class OpenSteps:
                 taken = taken_of(letter, task)
                 steps.post(taken)
                 return [kept, taken]
-        pause_ms = body.timeout_ms if isinstance(body, Question) else body
+        pause_ms = body.timeout_ms if isinstance(body, Question) else None if body is True else body
         due = wall + pause_ms * MILLISECOND_NS if isinstance(pause_ms, int) and pause_ms else 0
         if kind == SLEEP:
             due = due or wall
         said = step.body.copy() if kind == ASK else NIL
         kept = KeptStep(
             place, kind, label, OPEN, body=said, begun_wall_ns=wall, due_wall_ns=due,
-            fingerprint=step.fingerprint,
+            fingerprint=step.fingerprint, is_repeatable=True if body is True else None,
         )  # fmt: skip
         if kind == RECEIVE and steps.status.mailbox_closed_at is not None:
             kept = mailbox.in_vain(kept, wall)

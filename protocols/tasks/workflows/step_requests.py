@@ -381,7 +381,10 @@ class StepRequests:
             return
         # A workflow that failed because its history is full still has room for its undo steps.
         share = 1 if task.ending is None else 2
-        if len(steps) + len(fresh) > parameters.steps * share:
+        if (
+            len(steps) + sum(place not in steps.by_place for place in fresh)
+            > parameters.steps * share
+        ):
             text = (
                 f"the workflow's history would have over {parameters.steps} steps; continue with "
                 "an empty history by using `return ctx.go_on(state)`"
@@ -577,5 +580,5 @@ def _noted(task: Task, steps: Steps, step: Step, body: Noted, wall: int) -> Kept
     return KeptStep(
         step.place, step.kind, step.label, body.state, body.value.copy(), body.error_kind,
         body.error_message, "", NIL, begun, wall, fingerprint=step.fingerprint,
-        is_repeatable=there is None,
+        is_repeatable=there is None or bool(there.is_repeatable),
     )  # fmt: skip

@@ -28,9 +28,9 @@ class Writer:
         self.next = 1
         self.known: dict[bytes, Op] = {}
 
-    def write(self, *edits: Edit, wall_ms: int = 0) -> list[tuple[Op, bytes]]:
+    def write(self, *edits: Edit, wall_ms: int = 0, once=None) -> list[tuple[Op, bytes]]:
         """Makes ops, and applies them here."""
-        made = make_ops(self.replica, edits, self.id, 1, self.next, wall_ms)
+        made = make_ops(self.replica, edits, self.id, 1, self.next, wall_ms, once=once)
         self.next += len(made)
         self.take(made)
         return made

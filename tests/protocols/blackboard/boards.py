@@ -9,7 +9,7 @@ import msgspec
 
 from mesh.core.schemas import compile_schema
 from protocols.blackboard.blackboard import Blackboard
-from protocols.blackboard.commands import Edit, WriteBoard
+from protocols.blackboard.commands import Edit, Once, WriteBoard
 from protocols.blackboard.messages import Push
 from protocols.blackboard.parameters import BoardParameters
 from protocols.blackboard.records import RECORDS
@@ -20,6 +20,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import CredentialRenewed
 from protocols.statements import Revocation
 from protocols.trust import Trust, Verdict
+from protocols.versions import NEWEST_VERSION, ActiveVersion
 from protocols.wire import encode, seal
 from tests.protocols.chains import make_chain
 from tests.protocols.members import down, up
@@ -52,6 +53,7 @@ class Peer:
         self.ends_s = 2 * WALL_S
         """When its credential does."""
         self.trust = Trust(MESH)
+        self.version = ActiveVersion(NEWEST_VERSION)
         self.disk: list[bytes] = []
         self.told: list[msgspec.Struct] = []
         self.blamed: list[tuple[bytes, str]] = []
@@ -71,6 +73,7 @@ class Peer:
             random.Random(self._seed),
             self.trust,
             compile_schema,
+            self.version,
         )
 
     def absorb(self, effects: Iterable[Effect]) -> list[tuple[bytes, msgspec.Struct]]:
@@ -162,10 +165,10 @@ class Boards:
             target.board.check()
             queue += [(target, on, answer) for on, answer in target.absorb(answers)]
 
-    def write(self, peer: Peer, *edits: Edit) -> int:
+    def write(self, peer: Peer, *edits: Edit, once: Once | None = None) -> int:
         """A request at a peer; its number."""
         self._requests += 1
-        command = WriteBoard(self._requests, edits)
+        command = WriteBoard(self._requests, edits, once=once)
         self.carry(peer, peer.board.submit(command, self.clock(peer)))
         return self._requests
 
