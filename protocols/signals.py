@@ -3,6 +3,7 @@
 `mesh.core.routing` passes each signal unchanged to the machines that need it.
 """
 
+from collections.abc import Iterable
 from typing import Annotated, Literal
 
 import msgspec
@@ -12,6 +13,7 @@ from protocols.wire import CountField, NameField
 DEAD, LEFT, REVOKED = "dead", "left", "revoked"
 PROCESS_GONE = "its process is gone"
 """Why a member is down."""
+ZONE_LABEL = "zone="
 TENANT_MARK = "#"
 """In the name of a lease's holder, this comes before the task for which the lease is held."""
 
@@ -62,6 +64,12 @@ class MemberUp(msgspec.Struct, frozen=True, tag="gossip.member-up"):
 def host_of(door: str) -> str:
     """The host of a door such as ``tcp://host:port``."""
     return door.rpartition("://")[2].rpartition(":")[0] or door
+
+
+def zone_of(labels: Iterable[str]) -> str:
+    """The zone that a peer's labels name, or ""."""
+    zones = [label for label in labels if label.startswith(ZONE_LABEL)]
+    return min(zones, default="")[len(ZONE_LABEL) :]
 
 
 class MemberSuspected(msgspec.Struct, frozen=True, tag="gossip.member-suspected"):

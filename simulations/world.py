@@ -35,9 +35,8 @@ from protocols.gossip.commands import Proclaim
 from protocols.identity import Keyring
 from protocols.machine import SECOND_NS, Instant
 from protocols.partitions.founding import found
-from protocols.partitions.members import ZONE_LABEL
 from protocols.partitions.placement import Site
-from protocols.signals import host_of
+from protocols.signals import ZONE_LABEL, host_of
 from protocols.statements import Revocation
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import ChildrenSettled, TasksSettled, TaskView

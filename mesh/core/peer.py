@@ -219,7 +219,7 @@ class PeerCore:
         match command:
             case Announce():
                 self._announced = command
-                self._enqueue([(PARTITIONS, self._myself())])
+                self._enqueue([(name, self._myself()) for name in (PARTITIONS, BLOBS)])
                 self._advertise()
             case ShowSoftware():
                 self._barrier.change(command.software)
@@ -552,7 +552,8 @@ class PeerCore:
 
     def _host(self, command: HostSkills) -> None:
         self._skills, self.labels = advertised(command), command.labels
-        self._enqueue([(TASKS, command), (AUCTION, self._myself()), (PARTITIONS, self._myself())])
+        self._enqueue([(TASKS, command)])
+        self._enqueue((name, self._myself()) for name in (AUCTION, PARTITIONS, BLOBS))
         self._advertise()
 
     def _myself(self) -> MemberUp:

@@ -1,7 +1,7 @@
 # Made of async_blobs.py by `make unasync`: change that one.
 """The blob store, for synchronous code: values of up to 64 MiB, addressed by their content.
 
-A blob is stored on the connected peer, and stays there until it is removed. Anyone who has its
+A blob is stored on the connected peer and a second one until it is removed. Anyone who has its
 reference can read it through any peer, which fetches it in pieces from the peers that have it.
 
 Files are read and written directly in the calling thread, one mebibyte at a time.
@@ -42,6 +42,7 @@ class Blobs:
     def put(self, content: Content) -> BlobRef:
         """Stores bytes or a file as a blob, and returns its reference once it is on disk.
 
+        It is on a second disk too, if another peer is reachable and has room.
         A `str` is treated as the path of a file.
 
         Raises:

@@ -36,7 +36,7 @@ from protocols.machine import SECOND_NS
 from protocols.wire import tag_of
 
 REPEAT_S, SILENCE_S = REPEAT_NS / SECOND_NS, SILENCE_NS / SECOND_NS
-UPLOAD_S = 20.0
+UPLOAD_S = 40.0
 """How long an upload to a disk that does not last waits for its copies."""
 REFUSED_S = 5.0
 """A hand-over gives up once all peers have refused all remaining blobs for this long."""

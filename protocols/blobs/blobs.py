@@ -46,7 +46,15 @@ from protocols.blobs.parameters import BlobParameters
 from protocols.blobs.placement import MayHold, Placement
 from protocols.blobs.records import DroppedBlob, HeldBlob, RemovedUpload, ShelvedBlob
 from protocols.blobs.replication import REPLICATED, SOON_NS, Replication
-from protocols.blobs.uploads import PUT, REMOVABLE, Holds, Upload, holder_of, upload_of
+from protocols.blobs.uploads import (
+    PUT,
+    REMOVABLE,
+    TEMPORARY_PUT,
+    Holds,
+    Upload,
+    holder_of,
+    upload_of,
+)
 from protocols.effects import Effect
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Instant, Now
@@ -204,7 +212,7 @@ class Blobs:
         if isinstance(change, MemberUp):
             for fetch in self._fetches.values():
                 fetch.back(change.peer)
-            self._replication.member_up(change.peer, change.boot, instant)
+            self._replication.member_up(change, instant)
         else:
             for fetch in self._fetches.values():
                 fetch.strike(change.peer, instant)
@@ -569,6 +577,10 @@ class Blobs:
                 "UnknownBlob", "this peer does not hold the blob; `mesh blob ls` lists blobs"
             )
         blob, holder = command.blob, command.holder
+        if self._parameters.is_temporary and not holder:
+            for hold in self._holds.of(blob):
+                if holder_of(hold) != TEMPORARY_PUT:  # A principal's upload stays on lasting disks.
+                    self._holds.release(blob, hold, now.monotonic_ns)
         holds = [
             hold
             for hold in self._removable_holds(blob)

@@ -139,6 +139,7 @@ class Intake:
                 if is_passed_on or not self._placement.may_hold_replicas(request.peer):
                     self._inventory.require_share(message.blob, GUEST_SHARE)
                 self._holds.add(message.blob, message.holder, now)
+                self._inventory.blobs[message.blob].vouched += 1
             except Refused as refused:
                 error = refused.message
         self._end(request, error)

@@ -17,12 +17,14 @@ class KeptBlob(msgspec.Struct):
     Attributes:
         is_read: A client has asked for it here, so it stays in the cache when its holds end.
         lacks_copy: The last walk (`replication`) found too few lasting peers for it.
+        vouched: How often this peer has told another one that its copy is intact.
     """
 
     index: Index
     holders: dict[str, None] = {}
     is_read: bool = False
     lacks_copy: bool = False
+    vouched: int = 0
 
 
 class Inventory:

@@ -2,16 +2,19 @@
 
 A lasting peer may hold replicas, and its disk is neither temporary nor about to leave the mesh. For
 each upload, all peers rank the lasting ones alike: the origin first, and the others by rendezvous
-hashing (Thaler and Ravishankar, 1998). The first two that have room keep it.
+hashing (Thaler and Ravishankar, 1998), with those in the zone or on the host of the first one last.
+The first two that have room keep it.
 """
 
 import hashlib
 from collections.abc import Callable
+from operator import eq
 
 from protocols.blobs.uploads import Upload, origin_of
 from protocols.machine import Instant
 
 COPIES = 2
+UNKNOWN = ("", "")
 MayHold = Callable[[bytes], bool | None]
 
 
@@ -21,6 +24,7 @@ class Placement:
     Attributes:
         boots: The boot number of each live member.
         awaited: The members that are down, each with the time until which it may just restart.
+        sites: The zone and the host of this peer, and of the live and the awaited members.
         is_leaving: This peer's disk is temporary, or its blobs are being handed over.
     """
 
@@ -30,6 +34,7 @@ class Placement:
         self.is_leaving = is_temporary
         self.boots: dict[bytes, int] = {}
         self.awaited: dict[bytes, Instant] = {}
+        self.sites: dict[bytes, tuple[str, str]] = {}
 
     @property
     def lasts(self) -> bool:
@@ -52,9 +57,14 @@ class Placement:
         if self.lasts or (upload is None and not self.is_leaving):
             peers.append(self.peer)
         first = origin_of(self.peer) if upload is None else upload.origin
-        return sorted(
-            peers, key=lambda peer: (origin_of(peer) != first, hashlib.sha256(blob + peer).digest())
+        peers.sort(
+            key=lambda peer: (origin_of(peer) != first, hashlib.sha256(blob + peer).digest())
         )
+        return peers[:1] + sorted(peers[1:], key=lambda peer: self._shares(peer, peers[0]))
+
+    def _shares(self, peer: bytes, other: bytes) -> list[bool]:
+        """Return whether two peers are in one zone, and whether they are on one host."""
+        return list(map(eq, self.sites.get(peer, UNKNOWN), self.sites.get(other, UNKNOWN)))
 
     def is_origin_up(self, upload: Upload) -> bool:
         """Return whether an upload was put at another lasting peer, which is alive."""

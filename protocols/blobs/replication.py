@@ -7,8 +7,9 @@ after the members have changed and at intervals. Nobody records where the copies
 can be out of date after a disk was lost, wiped or put back.
 
 Invariants:
-    blobs-surplus-goes-last: A peer drops a surplus copy only after two peers that rank before it
-        have verified theirs. So the first two of an upload's keepers never drop it.
+    blobs-surplus-goes-last: A peer drops a surplus copy only after two others have verified
+        theirs, and not if it has vouched for its own meanwhile. So the two that the latest such
+        walk has found keep their copies, even if the peers disagree on the ranking.
     blobs-walks-bounded: The walks and the removals under way have limits.
 """
 
@@ -35,6 +36,7 @@ from protocols.blobs.uploads import GUEST, Holds, Upload, origin_of, upload_of
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
+from protocols.signals import MemberUp, host_of, zone_of
 from protocols.versions import ActiveVersion
 
 REPLICATED = "blobs.held:upload"
@@ -59,6 +61,7 @@ class _Walk(msgspec.Struct):
     hold: str
     is_routine: bool
     insists_until: Instant = 0
+    vouched: int = 0
     ahead: list[bytes] = []
     keepers: list[bytes] = []
     busy: list[bytes] = []
@@ -172,7 +175,8 @@ class Replication:
             self._end(walk, len(walk.keepers) < wanted, now)
 
     def _end(self, walk: _Walk, is_short: bool, now: Now) -> None:
-        self._inventory.blobs[walk.blob].lacks_copy = is_short
+        kept = self._inventory.blobs[walk.blob]
+        kept.lacks_copy = is_short
         if walk.busy:
             self.pass_by(now.monotonic_ns + self._parameters.replace_ns)
         if walk.number:
@@ -181,8 +185,8 @@ class Replication:
             self._outbox.emit(CopiesCounted(walk.number, len(walk.keepers), why, may_pass))
         elif self._placement.peer in walk.ahead:
             if walk.is_routine:
-                self._begin(_Walk(0, walk.blob, walk.hold, is_routine=False), now)
-            else:
+                self._begin(_Walk(0, walk.blob, walk.hold, False, vouched=kept.vouched), now)
+            elif walk.vouched == kept.vouched:
                 assert len(walk.keepers) == COPIES, "blobs-surplus-goes-last"
                 self._holds.release(walk.blob, walk.hold, now.monotonic_ns)
                 self._discard(walk.blob)
@@ -246,9 +250,12 @@ class Replication:
 
     # Members.
 
-    def member_up(self, peer: bytes, boot: int, now: Instant) -> None:
+    def member_up(self, member: MemberUp, now: Instant) -> None:
         """Plan a pass if a member is new, is back, or has restarted, perhaps on another disk."""
-        placement = self._placement
+        placement, peer, boot = self._placement, member.peer, member.boot
+        placement.sites[peer] = zone_of(member.labels), host_of(member.door)
+        if peer == placement.peer:
+            return
         if placement.boots.get(peer) != boot:
             self.pass_by(now + SOON_NS)
         placement.boots[peer] = boot
@@ -259,6 +266,7 @@ class Replication:
         placement = self._placement
         was_up = placement.boots.pop(peer, None) is not None
         if not may_return:
+            placement.sites.pop(peer, None)
             placement.awaited.pop(peer, None)
             self.pass_by(now.monotonic_ns)
         elif was_up:

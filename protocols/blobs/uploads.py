@@ -23,6 +23,8 @@ PUT = "put"
 """The holder of what a client without a token has put."""
 REMOVABLE = "put/"
 """The prefix of the other holders. Any member may remove their uploads, as gateways must."""
+TEMPORARY_PUT = f"{REMOVABLE}temporary"
+"""`PUT` at all temporary peers. It tells their copies from a lasting peer's own uploads."""
 GUEST = "~"
 """Marks an origin whose own copy does not count, such as a peer with a temporary disk."""
 TOMBSTONES_LIMIT = 65_536

@@ -9,9 +9,8 @@ import msgspec
 
 from protocols.machine import Instant
 from protocols.partitions.placement import Site
-from protocols.signals import MemberUp, host_of
+from protocols.signals import MemberUp, host_of, zone_of
 
-ZONE_LABEL = "zone="
 EVACUATIONS_LIMIT = 256
 
 Rights = Callable[[bytes], bool | None]
@@ -25,8 +24,7 @@ def all_have_right(peer: bytes) -> bool:
 
 def site_at(peer: bytes, door: str, labels: Iterable[str]) -> Site:
     """Return where a peer runs, according to its address and its labels."""
-    zones = [label for label in labels if label.startswith(ZONE_LABEL)]
-    return Site(peer, host_of(door), min(zones, default="")[len(ZONE_LABEL) :])
+    return Site(peer, host_of(door), zone_of(labels))
 
 
 class Member(msgspec.Struct):

@@ -10,7 +10,7 @@ import hashlib
 import re
 from functools import singledispatchmethod
 
-from mesh import Refused, TaskFailed
+from mesh import Edits, Refused, TaskFailed
 from mesh.agent import Agent, Context, NoRetry, OutcomeUnknown, StepFailed, Unanswered
 from mesh.agent.combining import Best, Deliberate, Vote
 from mesh.agent.current import current_context
@@ -521,7 +521,7 @@ class Interpreter:
                 return self.choose(address, ctx.random.random())
             case "board":
                 # Every branch writes this key, and another peer may not have the write yet.
-                await ctx.board.put(f"run/{self.run}", digest)
+                await ctx.board.write(Edits().put(f"run/{self.run}", digest).increment("writes"))
                 return self.choose(address, await ctx.board.get(f"run/{self.run}"))
             case "blob":
                 content = await ctx.blobs.get(await ctx.blobs.put(digest.encode()))

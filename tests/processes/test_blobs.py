@@ -138,6 +138,10 @@ def dead_members(mesh: LocalMesh, name: str) -> list[str]:
     return [row["name"] for row in mesh.status(name)["members"] if row["state"] != "alive"]
 
 
+def without_and_with_copy(mesh: LocalMesh, ref: BlobRef) -> list[str]:
+    return sorted(("peer-2", "peer-3"), key=lambda name: file_of(mesh, name, ref).exists())
+
+
 @pytest.mark.slow
 def test_64_mib_outlive_the_death_of_their_holder_in_the_middle(
     mesh: LocalMesh, tmp_path: Path
@@ -145,12 +149,14 @@ def test_64_mib_outlive_the_death_of_their_holder_in_the_middle(
     content, target = os.urandom(LIMIT), tmp_path / "target"
     with mesh.client("peer-1") as client:
         ref = client.blobs.put(content)
-    with mesh.client("peer-2") as client:
+    reader, keeper = without_and_with_copy(mesh, ref)
+    with mesh.client(reader) as client:
         getting = Getting(client, ref, target)
         getting.comes(8 * MIB)
-        assert dead_members(mesh, "peer-3") == [], "the transfer starves nobody"
-        mesh.kill("peer-1")
         before = max(getting.have)
+        assert dead_members(mesh, keeper) == [], "the transfer starves nobody"
+        mesh.kill("peer-1")
+        mesh.kill(keeper)
         assert before < LIMIT
         mesh.up()
         getting.join(4 * PATIENCE_S)
@@ -167,16 +173,17 @@ def test_64_mib_are_fetched_on_by_a_peer_that_was_killed_in_the_middle(
     content, target = os.urandom(LIMIT), tmp_path / "target"
     with mesh.client("peer-1") as client:
         ref = client.blobs.put(content)
-    with mesh.client("peer-2", "peer-3") as client:
+    reader, keeper = without_and_with_copy(mesh, ref)
+    with mesh.client(reader, keeper) as client:
         getting = Getting(client, ref, target)
         getting.comes(8 * MIB)
-        mesh.kill("peer-2")
-        part = mesh.folder.peer_folder("peer-2").blobs / f"{ref.blob}.part"
+        mesh.kill(reader)
+        part = mesh.folder.peer_folder(reader).blobs / f"{ref.blob}.part"
         assert part.exists()
         getting.join(4 * PATIENCE_S)
         assert target.read_bytes() == content, "the client went on at another peer"
         mesh.up()
-    with mesh.client("peer-2") as client:
+    with mesh.client(reader) as client:
         again = client.ask("blob.fetch", {"blob": ref.blob, "at": ref.at, "wait_ms": 0})
         until(lambda: client.ask("blob.fetch", {"blob": ref.blob})["here"], "all of it")
         assert client.blobs.get(ref) == content

@@ -27,7 +27,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.storage.blobs import BlobStore, Upload
 from protocols.blobs import commands, events, jobs
 from protocols.blobs.naming import HASH_BYTES
-from protocols.blobs.uploads import PUT, REMOVABLE
+from protocols.blobs.uploads import PUT, TEMPORARY_PUT
 from protocols.errors import Refused
 from protocols.gossip.members import MemberView
 from protocols.identity import text_id
@@ -35,8 +35,6 @@ from protocols.machine import SECOND_NS
 
 T = TypeVar("T")
 BATCH_LIMIT = 64
-TEMPORARY_PUT = f"{REMOVABLE}temporary"
-"""`PUT` at all temporary peers. It tells their copies from a lasting peer's own uploads."""
 PIECE_LIMIT = 4 * 1024 * 1024
 """Bytes in one request or answer."""
 UPLOADS_LIMIT = 16

@@ -17,6 +17,7 @@ from protocols.blobs.messages import (
 from protocols.blobs.records import RemovedUpload
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
+from protocols.signals import ZONE_LABEL
 from tests.protocols.blobs.exchange import SMALL, Disk, Exchange, Holder, named
 from tests.protocols.members import down, up
 
@@ -96,6 +97,28 @@ def test_a_put_ends_when_a_second_disk_has_it(mesh):
     while not a.of(CopiesCounted):
         (mesh.deliver if mesh.wire else mesh.work)()
     assert (a.of(CopiesCounted)[0].copies, mesh.keepers()) == (2, [a, b])
+
+
+@pytest.mark.parametrize("site", [{"door": "tcp://one:1"}, {"labels": (f"{ZONE_LABEL}one",)}])
+def test_the_second_copy_avoids_the_host_and_the_zone_of_the_first(mesh, site):
+    a, b, c = mesh.peers
+    for neighbour in (a, b):
+        mesh.submit(a, replace(up(neighbour.peer), **site))
+    mesh.put(a)
+    assert mesh.keepers() == [a, c]
+
+
+def test_keepers_that_each_take_their_own_copy_for_the_surplus_do_not_both_drop_it(mesh):
+    a, b, c = mesh.peers
+    mesh.put(a)
+    mesh.lose(b)
+    mesh.wait(31)
+    mesh.bring_back(b)
+    for keeper in (b, c):
+        for neighbour in (a, keeper):
+            mesh.submit(keeper, replace(up(neighbour.peer), door="tcp://one:1"))
+    mesh.wait(4)
+    assert len(mesh.keepers()) >= 2
 
 
 def test_a_silent_peer_is_passed_over(mesh):
