@@ -114,3 +114,16 @@ def test_a_stopping_mesh_worker_waits_for_its_retiring_process(tmp_path):
         other.finish()
         assert finish(worker).status == 0
         assert not psutil.pid_exists(other.pid)
+
+
+@pytest.mark.slow
+def test_retiring_workers_do_not_prevent_a_reload(tmp_path):
+    with local_mesh(tmp_path, 1, [TENANTS]) as mesh, mesh.client() as client:
+        call, others = partial(Call, client, tmp_path), []
+        for _ in range(RETIRING_LIMIT):
+            others.append(call("buy").begun())
+            call("in_thread").cancelled()
+            call("in_thread").finish()
+        assert mesh.cli("reload").row["replaced"]
+        for each in others:
+            each.finish()

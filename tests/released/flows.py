@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+from mesh import Client
 from tests.processes.rig import until
 from tests.released.release import PROGRAMS
 
@@ -62,6 +63,13 @@ class Runs:
             return
         text = self.tasks[name] if name == "overdrawn" else f"Continue {name}?"
         client.answer(open_question(client, text)["id"], "yes")
+
+    def finish_all(self, address):
+        with Client(address=address) as client:
+            for name in EXPECTED:
+                self.resume(client, name)
+            for name in EXPECTED:
+                self.check(client, name)
 
     def result(self, client, name):
         return result_of(client, self.tasks[name])

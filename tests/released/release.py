@@ -90,7 +90,14 @@ class Release(NamedTuple):
 
 FIRST = Release("08ce342", "08ce342")
 SECOND = Release("addc65ee", "addc65ee")
-RELEASES = (FIRST, SECOND)
+THIRD = Release(
+    "cc0032d2",
+    "cc0032d2",
+    ("a2a", "archive", "gateway", "langgraph", "openai-agents", "pydantic-ai", "ui", "vectors"),
+    ("langchain-openai",),
+)
+"""The first release from which upgrades roll. It has mesh version 8."""
+RELEASES = (FIRST, SECOND, THIRD)
 LAST_WITH_SHARDS = Release("110ff7c1", "110ff7c1")
 """It was not a release, but it is the last commit whose folders have to be migrated."""
 SECOND_WITH_FRAMEWORKS = Release(

@@ -1,4 +1,4 @@
-"""Graphs with tasks and a subgraph with memory that addc65ee left waiting finish after an upgrade.
+"""Graphs with tasks and a subgraph with memory that a release left waiting finish after an upgrade.
 
 Each comes to what it would if the answer had been there at once.
 """
@@ -11,6 +11,7 @@ from tests.released.flows import PATIENCE_S, result_of
 from tests.released.release import (
     PROGRAMS,
     SECOND_WITH_FRAMEWORKS,
+    THIRD,
     at_hand,
     mesh_folder,
     socket_of,
@@ -29,11 +30,11 @@ EXPECTED = {
 """By workflow: its result, what its task has charged, and what its subgraph has heard."""
 
 
-@pytest.fixture(scope="module")
-def upgraded():
+@pytest.fixture(scope="module", params=[SECOND_WITH_FRAMEWORKS, THIRD], ids=lambda it: it.name)
+def upgraded(request):
     """The folder, and each workflow's task, which the release ran up to its question."""
     with mesh_folder() as folder:
-        older = SECOND_WITH_FRAMEWORKS.at(folder)
+        older = request.param.at(folder)
         older.mesh("up", "--peers", "1", "--agents", str(PROGRAMS / "graphs.py"), "--detach")
         tasks = {
             name: older.mesh("submit", name, f"path={folder / name}").rows[0]["task"]

@@ -1,7 +1,7 @@
-"""Workflows, questions, schedules and budgets that commit addc65ee left half-way are finished.
+"""Workflows, questions, schedules and budgets that a release left half-way are finished.
 
 The release runs `programs/flows.py` until each run waits, and is stopped. The version at hand then
-migrates the folder and starts. No step that had finished may run again.
+starts in its folder. No step that had finished may run again.
 """
 
 import pytest
@@ -12,7 +12,7 @@ from tests.processes.rig import until
 from tests.released.flows import AGENT, EXPECTED, PATIENCE_S, Runs, await_replicas, result_of
 from tests.released.json_keys import missing, shape
 from tests.released.programs import flows
-from tests.released.release import LAST_WITH_SHARDS, SECOND, at_hand, mesh_folder, socket_of
+from tests.released.release import LAST_WITH_SHARDS, SECOND, THIRD, at_hand, mesh_folder, socket_of
 
 OTHERS = ("idempotent", "dead", "fallback", "failed", "resent", "uncertain", "hibernation", "nap")
 LOOKING = [
@@ -72,6 +72,7 @@ class Upgraded:
         pytest.param((SECOND, 3, "down"), id="replicated-down"),
         pytest.param((SECOND, 3, "kill -9"), id="replicated-kill -9", marks=pytest.mark.slow),
         pytest.param((SECOND, 1, "kill -9"), id="one peer-kill -9", marks=pytest.mark.slow),
+        pytest.param((THIRD, 3, "kill -9"), id="cc0032d2-kill -9", marks=pytest.mark.slow),
         pytest.param((LAST_WITH_SHARDS, 3, "down"), id="110ff7c1-down", marks=pytest.mark.slow),
     ],
 )

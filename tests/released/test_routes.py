@@ -1,4 +1,4 @@
-"""The addresses of the page that commit addc65ee served still work, because people link to them."""
+"""The routes that releases served still work, because people link to them and call them."""
 
 import http.client
 import json
@@ -7,7 +7,7 @@ from urllib.parse import urlsplit
 
 import pytest
 
-from tests.released.release import SECOND, at_hand, mesh_folder
+from tests.released.release import SECOND, THIRD, at_hand, mesh_folder
 
 
 def status_of(url, path):
@@ -17,6 +17,13 @@ def status_of(url, path):
         return connection.getresponse().status
     finally:
         connection.close()
+
+
+def test_no_route_parameter_or_field_has_gone(tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTEST_CURRENT_TEST")
+    was, found = (set(at(tmp_path).program("routes.py")) for at in (THIRD.at, at_hand))
+    assert {"page /runs/{task} step", "GET /health", "GET /v1/skills 200 skills"} <= was
+    assert sorted(was - found) == []
 
 
 @pytest.mark.slow

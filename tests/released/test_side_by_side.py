@@ -1,4 +1,4 @@
-"""A release and the version at hand side by side: clients work with both, and peers do not mix."""
+"""A release with shards beside the version at hand: clients work with both, peers do not mix."""
 
 import asyncio
 
@@ -6,7 +6,7 @@ import pytest
 
 from mesh import AsyncClient, Client
 from tests.processes.rig import until
-from tests.released.release import FIRST, RELEASES, at_hand, mesh_folder, socket_of
+from tests.released.release import FIRST, SECOND, at_hand, mesh_folder, socket_of
 
 TRACEPARENT = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01"
 PATIENCE_S = 60
@@ -14,7 +14,7 @@ USAGE = 2
 ENDLESS = "with recursive r(x) as (select 1 union all select x + 1 from r) select max(x) from r"
 
 
-@pytest.fixture(scope="module", params=RELEASES, ids=lambda release: release.name)
+@pytest.fixture(scope="module", params=[FIRST, SECOND], ids=lambda release: release.name)
 def release(request):
     return request.param
 

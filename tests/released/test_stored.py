@@ -9,7 +9,7 @@ import time
 import pytest
 
 from tests.released.json_keys import missing, shape
-from tests.released.release import FIRST, PROGRAMS, SECOND, at_hand, mesh_folder, socket_of
+from tests.released.release import FIRST, PROGRAMS, SECOND, THIRD, at_hand, mesh_folder, socket_of
 
 PEERS = 4
 PATIENCE_S = 60
@@ -96,7 +96,7 @@ class Stored:
     scope="module",
     params=[
         pytest.param((release, how), id=f"{release.name}-{how}", marks=marks)
-        for release in (FIRST, SECOND)
+        for release in (FIRST, SECOND, THIRD)
         for how, marks in (("down", ()), ("kill -9", pytest.mark.slow))
     ],
 )

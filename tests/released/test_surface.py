@@ -4,9 +4,13 @@ import builtins
 
 import pytest
 
-from tests.released.release import FIRST, SECOND, SECOND_WITH_FRAMEWORKS, at_hand
+from tests.released.release import FIRST, SECOND, SECOND_WITH_FRAMEWORKS, THIRD, at_hand
 
-MADE_BY_US = ("ChildHandle", "Context", "Handle", "Skill")
+MADE_BY_US = (
+    "Actor", "AsyncBlobs", "AsyncBoard", "AsyncTokens", "Blobs", "Board",
+    "ChildHandle", "Context", "Handle", "Memory", "MemoryBatch", "Reservation", "Skill", "Tokens",
+    "Turn",
+)  # fmt: skip
 """Classes whose objects people are given; how they are made is nobody's business."""
 FIRST_MODULES = ("mesh", "mesh.agent", "mesh.agent.rules", "mesh.client", "mesh.testing")
 MODULES = {
@@ -20,11 +24,27 @@ MODULES = {
     ),
 }
 """The public modules of each; a name after a colon is the only public one of its module."""
+MODULES[THIRD] = (
+    *MODULES[SECOND],
+    *MODULES[SECOND_WITH_FRAMEWORKS],
+    # People are given objects of these classes.
+    "mesh.agent.spending:Reservation",
+    "mesh.local.async_blobs:AsyncBlobs",
+    "mesh.local.async_board:AsyncBoard",
+    "mesh.local.async_tokens:AsyncTokens",
+    "mesh.local.blobs:Blobs",
+    "mesh.local.board:Board",
+    "mesh.local.grants:Grant",
+    "mesh.local.searching:MeshList",
+    "mesh.local.searching:StepList",
+    "mesh.local.tokens:Tokens",
+    "mesh.topic_format:TopicEvent",
+)
 
 
 @pytest.fixture(
     scope="module",
-    params=[FIRST, SECOND, pytest.param(SECOND_WITH_FRAMEWORKS, marks=pytest.mark.slow)],
+    params=[FIRST, SECOND, THIRD, pytest.param(SECOND_WITH_FRAMEWORKS, marks=pytest.mark.slow)],
     ids=lambda release: release.name,
 )
 def surfaces(request, tmp_path_factory):
@@ -74,7 +94,7 @@ def test_python_names_take_what_they_took(surfaces):
             lost = (set(before["bases"]) & public) - set(now["bases"])
             broken += [f"{module}.{name} is no {base}" for base in sorted(lost)]
             for member, call in before["members"].items():
-                if member == "" and name in MADE_BY_US:
+                if (member == "" and name in MADE_BY_US) or member in before["inherited"]:
                     continue
                 if member not in now["members"]:
                     broken.append(f"{module}.{name}.{member} is gone")

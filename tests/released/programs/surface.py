@@ -66,6 +66,13 @@ def members(kind):
     return found
 
 
+def inherited(kind):
+    """The members that a class has from a framework, whose releases may change them."""
+    homes = {name: base.__module__ for base in reversed(kind.__mro__) for name in vars(base)}
+    frameworks = ("agents", "langgraph", "pydantic_ai")
+    return [name for name, home in homes.items() if home.startswith(frameworks)]
+
+
 def given_by(member):
     """The class of ours that a property gives, such as the blackboard of a client."""
     getter = getattr(member, "fget", None) or member.func
@@ -81,14 +88,16 @@ def module_surface(name):
     name, _, only = name.partition(":")
     module = importlib.import_module(name)
     found = {}
-    for each in [only] if only else getattr(module, "__all__", None) or dir(module):
+    listed = [only] if only else getattr(module, "__all__", None)
+    for each in listed or dir(module):
         value = getattr(module, each)
         home = getattr(value, "__module__", None) or type(value).__module__
-        if each.startswith("_") or not home.startswith(("mesh", "simulations", "msgspec")):
+        if each.startswith("_") or not (listed or home.startswith(("mesh", "msgspec"))):
             continue
         is_class = isinstance(value, type)
         found[each] = {
             "bases": [base.__name__ for base in value.__mro__] if is_class else [],
+            "inherited": inherited(value) if is_class else [],
             "members": members(value) if is_class else {"": parameters(value)},
         }
     return found
@@ -98,7 +107,7 @@ def verbs(command, path=()):
     """Every verb with its options and arguments, and what each of them takes."""
     for name, each in getattr(command, "commands", {}).items():
         yield from verbs(each, (*path, name))
-    if not getattr(command, "commands", {}):
+    if command.params or not getattr(command, "commands", {}):
         yield (
             " ".join(path),
             {
