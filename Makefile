@@ -88,6 +88,10 @@ mutants: $(STAMP) ## remove safety checks one at a time, and test that the simul
 torture: $(STAMP) ## test five real hosts under faults, as root; TORTURE_ARGS=--help for the plans
 	@$(BIN)/python -m tests.torture $(TORTURE_ARGS)
 
+.PHONY: newest
+newest: $(STAMP) ## test the integrations with the newest frameworks, in build/newest
+	$(BIN)/python -m tests.newest $(PYTEST_ARGS)
+
 .PHONY: lock
 lock: $(STAMP) ## pin the dependencies with hashes; LOCK_ARGS=--upgrade takes newer releases
 	$(COMPILE) $(LOCK_ARGS) --all-extras --output-file requirements.lock pyproject.toml
