@@ -15,8 +15,10 @@ ROOT = Path(__file__).parent.parent
 ENVIRONMENT = ROOT / "build" / "newest"
 EXTRAS = ("langgraph", "models", "openai-agents", "pydantic-ai")
 PROVIDERS = (
-    "anthropic", "google-genai", "langchain-anthropic", "langchain-google-genai", "langchain-openai"
+    "aiohttp", "anthropic", "google-genai", "langchain-anthropic", "langchain-google-genai",
+    "langchain-openai",
 )  # fmt: skip
+"""Gemini's client takes another path if aiohttp is installed."""
 TOOLS = ("fastmcp", "hypothesis", "langgraph-", "numpy", "psutil", "pytest")
 """How the names of the development dependencies begin that these tests need."""
 TESTS = "tests/integrations/frameworks tests/models/test_model.py tests/models/test_in_handlers.py"
@@ -41,6 +43,8 @@ def main(arguments):
         if line.partition("==")[0].replace("_", "-") in names:
             print(line, flush=True)
     pytest = [python, "-m", "pytest", "-m", "not slow", "-o", f"testpaths={TESTS}"]
+    # Gemini's client leaves this behind after an error in a stream, to be collected in any test.
+    pytest += ["-W", "ignore:coroutine 'ClientResponse.json' was never awaited"]
     return subprocess.call([*pytest, *arguments], cwd=ROOT)
 
 

@@ -40,6 +40,14 @@ _library.expect_attributes(
     "pydantic_ai.models:CompletedStreamedResponse", "_event_iterator _finished _parts_manager"
 )
 
+_LATER_FIELDS = (("_unforced_tool_choice", False), ("description_authority", "operator"))
+"""The fields that requests and their tools have gained since release 2.82, with their defaults."""
+
+
+def is_later_default(fields: dict[Any, Any], name: Any) -> bool:
+    """Whether a fingerprint must leave out a field, to match the records of an earlier release."""
+    return (name, fields[name]) in _LATER_FIELDS
+
 
 class StreamingDurability(BaseDurabilityCapability[AgentDepsT]):
     """A durability capability that can wrap its durable model, and read that model's events."""

@@ -1,26 +1,35 @@
-"""Workflows that commit addc65ee left waiting for an answer, with their steps in stored_runs.json.
+"""Workflows that earlier commits left waiting for an answer, with their steps in stored_runs.json.
 
-To write that file, copy this module into a checkout of that commit and run it there.
+To store one, run this module in a checkout of that commit, with the function's name as an argument.
+They are from addc65ee, unless they say otherwise.
 """
 
 import asyncio
 import base64
 import itertools
 import json
+import sys
 from pathlib import Path
 
 import agents
+import httpx2
 import msgspec
+import openai
+import pydantic_ai
 from langchain_core.language_models import GenericFakeChatModel
 from langchain_core.messages import AIMessage
 from langchain_core.tools import tool
+from langchain_openai import ChatOpenAI
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 from langgraph.types import interrupt
+from pydantic_ai.models.openai import OpenAIChatModel
+from pydantic_ai.providers.openai import OpenAIProvider
 
 from mesh.agent import current_context
 from mesh.integrations.langgraph import MeshSaver, run_graph
-from mesh.integrations.openai_agents import run_agent
+from mesh.integrations.openai_agents import run_agent, run_agent_streamed
+from mesh.integrations.pydantic_ai import MeshDurability
 from mesh.local.messages import KeptStep
 from tests.integrations.frameworks.attempts import AWAY, Workflow
 from tests.integrations.frameworks.test_openai_agents import Calling
@@ -110,6 +119,51 @@ def pydantic_agent_in_a_node(paid):
     return graph_of(node)
 
 
+def all_frameworks_in_a_node(paid):
+    """From cc0032d2. Such requests are found by fingerprints of the frameworks' own objects."""
+
+    def respond(request):
+        paid.append("request")
+        said = {"role": "assistant", "content": "hi"}
+        choice = {"index": 0, "message": said, "delta": said, "finish_reason": "stop"}
+        body = {
+            "id": "c",
+            "created": 1,
+            "model": "m",
+            "object": "chat.completion",
+            "choices": [choice],
+        }
+        if json.loads(request.content).get("stream"):
+            return httpx2.Response(200, text=f"data: {json.dumps(body)}\n\n")
+        return httpx2.Response(200, json=body)
+
+    def look(at: str) -> str:
+        """Looks."""
+        return at
+
+    http = httpx2.AsyncClient(transport=httpx2.MockTransport(respond))
+    where = {"base_url": "http://127.0.0.1", "api_key": "none"}
+    client = openai.AsyncOpenAI(http_client=http, **where)
+    chat = ChatOpenAI(model="m", http_async_client=http, **where).bind_tools([look])
+    model = agents.OpenAIChatCompletionsModel("m", client)
+    sdk = agents.Agent("sdk", model=model, tools=[agents.function_tool(look)])
+    clerk = pydantic_ai.Agent(
+        OpenAIChatModel("m", provider=OpenAIProvider(openai_client=client)),
+        name="clerk", instructions="Be kind.", tools=[look], capabilities=[MeshDurability()],
+    )  # fmt: skip
+
+    async def node(state):
+        said = [(await chat.ainvoke("go")).text, await output(clerk)]
+        said.append((await run_agent(sdk, "go")).final_output)
+        async with clerk.run_stream("more") as result:
+            said.append(await result.get_output())
+        async for _ in (streamed := run_agent_streamed(sdk, "more")).stream_events():
+            pass
+        return {"messages": [*said, streamed.final_output, interrupt("1?")]}
+
+    return graph_of(node)
+
+
 def load(make, paid):
     """The workflow with its stored steps, and the place of the question that it waits for."""
     workflow = make(paid)
@@ -130,8 +184,5 @@ def _stored(make):
 
 
 if __name__ == "__main__":
-    MAKERS = (
-        node_with_two_questions, tools_in_one_lane, sdk_agent_with_a_guardrail,
-        pydantic_agent_in_a_node,
-    )  # fmt: skip
-    FILE.write_text(json.dumps({make.__name__: _stored(make) for make in MAKERS}, indent=1) + "\n")
+    NEW = {name: _stored(globals()[name]) for name in sys.argv[1:]}
+    FILE.write_text(json.dumps(json.loads(FILE.read_text()) | NEW, indent=1) + "\n")

@@ -18,11 +18,11 @@ from agents import (
     function_tool,
     input_guardrail,
 )
-from openai.types.responses import Response
+from openai.types.responses import Response, ResponseCompletedEvent
 from pydantic import BaseModel
 
 from mesh.agent import Refused
-from mesh.integrations.openai_agents import run_agent
+from mesh.integrations.openai_agents import run_agent, run_agent_streamed
 from tests.integrations.frameworks.attempts import Workflow
 
 
@@ -194,3 +194,30 @@ def test_an_approval_does_not_cover_a_later_call_with_the_same_id():
 def test_a_session_outside_the_mesh_is_refused():
     with pytest.raises(Refused, match="to_input_list"):
         workflow_of(Agent("a", model=Calling()), session=object()).run()
+
+
+@pytest.mark.parametrize("is_streamed", [False, True])
+def test_a_model_can_ask_for_another_turn_where_the_sdk_allows_it(is_streamed):
+    can_ask = hasattr(ModelResponse, "end_turn")
+
+    class Thinking(Calling):
+        async def get_response(self, input, **_):
+            response = await super().get_response(input)
+            if can_ask:
+                response.end_turn = len(input) > 1
+            return response
+
+        async def stream_response(self, input, **_):
+            response = Response.construct(id="r", output=(await self.get_response(input)).output)
+            event = ResponseCompletedEvent.construct(type="response.completed", response=response)
+            yield self.with_turn_decision(event, end_turn=len(input) > 1) if can_ask else event
+
+    async def body(ctx):
+        if not is_streamed:
+            return len((await run_agent(agent, "go")).raw_responses)
+        async for _ in (result := run_agent_streamed(agent, "go")).stream_events():
+            pass
+        return len(result.raw_responses)
+
+    agent, workflow = Agent("a", model=Thinking()), Workflow(body)
+    assert workflow.run() == workflow.run() == agent.model.asked == 1 + can_ask

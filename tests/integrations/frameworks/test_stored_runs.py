@@ -12,6 +12,7 @@ from tests.integrations.frameworks import stored_runs
         (stored_runs.tools_in_one_lane, ["no", "draft 0 yes"], ["wipe?"], []),
         (stored_runs.sdk_agent_with_a_guardrail, "seen paid", [], ["request"]),
         (stored_runs.pydantic_agent_in_a_node, ["seen", "yes"], [], []),
+        (stored_runs.all_frameworks_in_a_node, ["hi"] * 5 + ["yes"], [], []),
     ],
 )
 def test_a_stored_run_goes_on(make, expected, new_questions, new_costs):
