@@ -22,6 +22,7 @@ from mesh.agent.egress import check_step
 from mesh.agent.event_loop import time_until
 from mesh.agent.history import History, Request
 from mesh.agent.loop_timeouts import LoopTimeouts, canceller
+from mesh.agent.model_requests import watch_http_clients
 from mesh.agent.notes import (
     BEGIN,
     DONE,
@@ -175,6 +176,7 @@ class Journal:
             self.history.load(await self.children.recall(self.job))
         self._outer_deadline = self.host.deadline()
         self._timeouts.watch()
+        watch_http_clients()
         watch_tasks(self)
 
     def begin_again(self) -> None:

@@ -13,11 +13,23 @@ WHOLE = frozenset({
     "finished", "normal", "tool_calls", "function_call",
 })  # fmt: skip
 """The finish reasons of an answer that the model ended itself. No other answer counts as whole."""
+AT_LIMIT = ("continuation", "length", "max_output_tokens", "max_tokens")
+"""What providers call the end of an answer that reached the limit on its length."""
+OUT_OF_CONTEXT = ("model_context_window_exceeded", "model_length")
+FILTERED = (
+    "blocklist", "content_filter", "content_filtered", "escalation", "image_prohibited_content",
+    "image_recitation", "image_safety", "language", "model_armor", "prohibited_content",
+    "recitation", "refusal", "safety", "sensitive", "spii",
+)  # fmt: skip
+ABORTED = (
+    "abort", "aborted", "error", "image_other", "insufficient_system_resource",
+    "malformed_function_call", "malformed_response", "network_error", "other",
+    "too_many_tool_calls", "unexpected_tool_call",
+)  # fmt: skip
 _SYNONYMS = {
-    "max_tokens": "length",
-    "model_context_window_exceeded": "model_length",
-    "safety": "content_filter",
-    "sensitive": "content_filter",
+    **dict.fromkeys(AT_LIMIT, "length"),
+    **dict.fromkeys(OUT_OF_CONTEXT, "model_length"),
+    **dict.fromkeys(FILTERED, "content_filter"),
     "null": "",
 }
 

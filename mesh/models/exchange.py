@@ -22,7 +22,6 @@ ANSWER_LIMIT = 1_000_000
 """Characters of an answer."""
 WAIT_MOST_S = 60.0
 """A longer wait is left to the mesh, where it holds no slot."""
-RETRY_AFTER_MOST_S = 24 * 3600.0
 BACKOFF = Backoff(first=1, growth=2, most=30)
 BYTES_A_TOKEN = 4
 USUAL_ANSWER_TOKENS = 512
@@ -172,7 +171,7 @@ class Exchange:
         has_streamed = self._body.get("stream") and self._answer.parts
         is_last = self._failures > self._retries or has_streamed
         if failure.wait_s is not None and (is_last or failure.wait_s > WAIT_MOST_S):
-            raise RetryAfter(min(failure.wait_s, RETRY_AFTER_MOST_S), reason) from None
+            raise RetryAfter(failure.wait_s, reason) from None
         if is_last:
             raise ModelFailed(reason) from None
         seconds = BACKOFF.pause(self._failures) if failure.wait_s is None else failure.wait_s

@@ -17,7 +17,13 @@ _STATUS_OF_CODE = {
     "rate_limit_exceeded": 429,
     "rate_limit_error": 429,
     "invalid_request_error": 400,
+    "invalid_prompt": 400,
+    "invalid_image": 400,
     "authentication_error": 401,
+    "billing_error": 402,
+    "permission_error": 403,
+    "not_found_error": 404,
+    "request_too_large": 413,
 }
 """For errors inside a 200 response, which often have a code or a type but no status."""
 
@@ -47,6 +53,8 @@ def reported_failure(who: str, error: object, status: int = 0) -> Failure:
         error: the error as JSON data, usually an object with a ``message`` and a ``code``.
         status: the HTTP status, or 0 for an error inside a 200 response.
     """
+    if isinstance(error, list) and error and isinstance(error[0], dict):  # Gemini sends a list.
+        error = error[0].get("error", error)
     fields = error if isinstance(error, dict) else {}
     status = status or _status_in(fields)
     what = f"answered {status}" if status else "reported an error"

@@ -1,47 +1,49 @@
-"""The stream readers of the `openai` package, extended to report how a stream ended.
+"""Splits the bytes of a stream into server-sent events (HTML standard, section 9.2.6).
 
-The package ends a stream in the same way after ``[DONE]`` and after a dropped connection. For
-servers that send no finish reason, that event is the only sign that the answer is whole.
+The providers' packages end a stream in the same way after its last event and after a dropped
+connection, so the events are read here.
 """
 
-from collections.abc import AsyncGenerator, Iterator
-from contextlib import suppress
-from typing import Any, TypeVar
+from codecs import BOM_UTF8
 
-import anyio
-import openai
+from mesh.models.failures import Failure
 
-T = TypeVar("T")
-
-
-class _Ending:
-    is_done = False
-
-    def _has_data(self, event: Any) -> bool:
-        """Notes the last event. One without data is a keep-alive, which the package cannot skip."""
-        self.is_done |= event.data.startswith("[DONE]")
-        return bool(event.data.strip())
+DONE = "[DONE]"
+"""The last event of a chat completion."""
+EVENT_LIMIT = 256 * 1024 * 1024
+"""Bytes of one event, which may hold generated images."""
 
 
-class Chunks(openai.Stream[T], _Ending):
-    """A stream of completion chunks whose `is_done` says whether the server sent ``[DONE]``."""
+class EventReader:
+    """Reads the data of one stream's events. It skips keep-alives, which have none."""
 
-    def _iter_events(self) -> Iterator[Any]:
-        return filter(self._has_data, super()._iter_events())
+    def __init__(self) -> None:
+        self._line, self._data = bytearray(), bytearray()
+        self._is_after_return = False
 
+    def feed(self, chunk: bytes) -> list[str]:
+        """Returns the data of the events that a chunk completes.
 
-class AsyncChunks(openai.AsyncStream[T], _Ending):
-    """An async stream of completion chunks whose `is_done` says whether ``[DONE]`` arrived."""
+        Raises:
+            Failure: An event is too large.
+        """
+        events = []
+        for piece in chunk.splitlines(keepends=True):
+            ends_previous = self._is_after_return and piece == b"\n"
+            self._is_after_return = piece.endswith(b"\r")
+            self._line += piece.rstrip(b"\r\n")
+            if len(self._line) + len(self._data) > EVENT_LIMIT:
+                raise Failure(f"an event of its stream is over {EVENT_LIMIT} bytes", is_final=True)
+            if ends_previous or not piece.endswith((b"\r", b"\n")):
+                continue
+            line, self._line = self._line.removeprefix(BOM_UTF8), bytearray()
+            if line.startswith(b"data:"):
+                self._data += line.removeprefix(b"data:") + b"\n"
+            elif not line:
+                events.append(self._data.strip().decode(errors="replace"))
+                self._data.clear()
+        return [each for each in events if each]
 
-    async def _iter_events(self) -> AsyncGenerator[Any]:
-        events = super()._iter_events()
-        try:
-            async for event in events:
-                if self._has_data(event):
-                    yield event
-        finally:
-            # Closing would abandon the HTTP library's inner generators, which trio warns of.
-            # A read that is cancelled at once unwinds all of them.
-            with anyio.move_on_after(0), suppress(Exception):
-                async for _ in events:
-                    pass
+    def close(self) -> list[str]:
+        """Returns the data of a last event that no empty line follows. It may be incomplete."""
+        return self.feed(b"\r\r")

@@ -6,7 +6,6 @@ a connection of its own, so a model may be shared by loops, threads and forks.
 
 import contextlib
 import json
-import math
 import os
 from collections.abc import AsyncGenerator, Generator, Iterator
 from dataclasses import dataclass, field
@@ -15,6 +14,8 @@ from urllib.parse import urlsplit
 
 from mesh.models.answers import END_OF_STREAM
 from mesh.models.failures import Failure, excerpt, reported_failure
+from mesh.models.streams import DONE, EventReader
+from mesh.retry_headers import seconds_to_wait
 
 CONNECT_S = 10.0
 HTTP_SETTINGS = ("extra_headers", "extra_query")
@@ -40,38 +41,64 @@ async def send(to: Endpoint, request: dict[str, Any], seconds: float) -> AsyncGe
     """Yields the whole answer or its chunks as JSON data, for `Answer.take`."""
     import openai
 
-    from mesh.models.streams import AsyncChunks
-
     http = openai.DefaultAsyncHttpxClient(trust_env=_may_use_proxy(to))
     async with openai.AsyncOpenAI(http_client=http, **_options(to, seconds)) as client:
-        with _failures(client, to):
+        with _failures(to):
             async with _post(client, to, request) as response:
                 if not _is_stream(request, response):
                     yield _decoded(await response.text())
                     return
-                async with await response.parse(to=AsyncChunks[object]) as chunks:
-                    while (chunk := await anext(chunks, END_OF_STREAM)) is not END_OF_STREAM:
+                events, received = EventReader(), response.iter_bytes()
+                try:
+                    async for piece in received:
+                        for chunk in map(_chunk_of, events.feed(piece)):
+                            yield chunk
+                            if chunk is END_OF_STREAM:
+                                return
+                    for chunk in _last_chunks(events):
                         yield chunk
-                if chunks.is_done:
-                    yield END_OF_STREAM
+                finally:
+                    await _unwind(received)
 
 
 def send_sync(to: Endpoint, request: dict[str, Any], seconds: float) -> Generator[object]:
     """Yields the whole answer or its chunks as JSON data. This is the blocking form of `send`."""
     import openai
 
-    from mesh.models.streams import Chunks
-
     http = openai.DefaultHttpxClient(trust_env=_may_use_proxy(to))
     client = openai.OpenAI(http_client=http, **_options(to, seconds))
-    with client, _failures(client, to), _post(client, to, request) as response:
+    with client, _failures(to), _post(client, to, request) as response:
         if not _is_stream(request, response):
             yield _decoded(response.text())
             return
-        with response.parse(to=Chunks[object]) as chunks:
-            yield from chunks
-        if chunks.is_done:
-            yield END_OF_STREAM
+        events = EventReader()
+        for piece in response.iter_bytes():
+            for chunk in map(_chunk_of, events.feed(piece)):
+                yield chunk
+                if chunk is END_OF_STREAM:
+                    return
+        yield from _last_chunks(events)
+
+
+def _chunk_of(data: str) -> object:
+    return END_OF_STREAM if data.startswith(DONE) else json.loads(data)
+
+
+def _last_chunks(events: EventReader) -> list[object]:
+    try:
+        return [*map(_chunk_of, events.close())]
+    except ValueError:
+        return []
+
+
+async def _unwind(received: AsyncGenerator[bytes]) -> None:
+    import anyio
+
+    # Closing would abandon the HTTP library's inner generators, which trio warns of.
+    # A read that is cancelled at once unwinds all of them.
+    with anyio.move_on_after(0), contextlib.suppress(Exception):
+        async for _ in received:
+            pass
 
 
 def _post(client: Any, to: Endpoint, request: dict[str, Any]) -> Any:
@@ -130,21 +157,18 @@ def _may_use_proxy(to: Endpoint) -> bool:
 
 
 @contextlib.contextmanager
-def _failures(client: Any, to: Endpoint) -> Iterator[None]:
+def _failures(to: Endpoint) -> Iterator[None]:
     import openai
 
     try:
         yield
+    except Failure:
+        raise
     except openai.APIStatusError as error:
         failure = reported_failure(to.url, error.body, error.status_code)
-        # The package reads Retry-After and retry-after-ms, but has no public name for that.
-        wait_s = client._parse_retry_after_header(error.response.headers)  # noqa: SLF001
-        if wait_s is not None and not math.isnan(wait_s):
-            failure.wait_s = max(0.0, wait_s)
+        failure.wait_s = seconds_to_wait(error.response.headers)
         raise failure from None
     except Exception as error:  # noqa: BLE001  # a stream lets those of its HTTP library through
-        if isinstance(error, openai.APIError) and error.body:  # an error event in a stream
-            raise reported_failure(to.url, error.body) from None
         cause = error.__cause__ or error
         kind = type(cause).__name__
         reason = f"{kind}: {excerpt(cause)}".rstrip(": ")

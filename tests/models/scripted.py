@@ -21,6 +21,8 @@ from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 PATIENCE_S = 120
+PATHS = ("/v1/chat/completions", "/responses", "/messages", "enerateContent")
+"""Only chat completions are made up here. The others need a `Reply.raw`, as in `providers.py`."""
 
 
 @dataclass
@@ -38,7 +40,7 @@ class Reply:
     """A stream's connection is closed after so many words."""
     pause: "Hold | None" = None
     """A stream waits for this after its words."""
-    raw: dict | list | None = None
+    raw: bytes | dict | list | None = None
     """Sent as it is: a body, or the events of a stream as data or as text."""
 
 
@@ -145,7 +147,7 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self):
         body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
         path, _, query = self.path.partition("?")
-        if path == "/v1/chat/completions":
+        if path.endswith(PATHS):
             headers = {name.lower(): value for name, value in self.headers.items()}
             self.server.model.queries.append(query)
             reply = self.server.model.reply_to(body, headers)
@@ -233,7 +235,7 @@ class _Handler(BaseHTTPRequestHandler):
             self.wfile.write(f"{text}\n\n".encode())
 
     def _send(self, value):
-        data = json.dumps(value).encode()
+        data = value if isinstance(value, bytes) else json.dumps(value).encode()
         self.send_header("Content-Type", "application/json")
         self.send_header("Content-Length", str(len(data)))
         self.end_headers()

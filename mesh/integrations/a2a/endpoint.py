@@ -14,7 +14,7 @@ from mesh.agent.redaction import VALUE_LEAST, redactor
 from mesh.agent.vault import NoSecret, with_secrets
 from mesh.integrations.a2a.errors import Invalid, NoSuchTask, NotDelivered, OverLimit, RequestFailed
 from mesh.integrations.a2a.values import quoted
-from mesh.integrations.retry_headers import seconds_to_wait
+from mesh.retry_headers import seconds_to_wait
 
 RESPONSE_LIMIT = 8 * 1024 * 1024
 CONNECT_S = 10.0

@@ -1,9 +1,8 @@
 """Adjusts the chat completion requests that frameworks send through the `openai` package.
 
 Each framework sends the limit on an answer's length in one field, which some endpoints ignore and
-others reject (`mesh.models.lengths`), and the Agents SDK drops the reason why an answer ended. All
-three use the same client, so its method ``request`` is wrapped. It changes only requests that a
-`Meter` makes under a budget, and it checks that a framework's streams reach their end.
+others reject (`mesh.models.lengths`). All three use the same client, so its method ``request`` is
+wrapped. It changes only requests that a `Meter` makes under a budget.
 
 A graph whose models come from other providers runs without the package, so it is used only once the
 program has imported it.
@@ -13,16 +12,16 @@ import math
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from contextvars import ContextVar
 from dataclasses import dataclass, field
-from functools import cache, lru_cache, wraps
+from functools import cache, lru_cache
 from typing import Any
 
+from mesh.agent.model_requests import OBSERVER, Api, watch_http_clients
+from mesh.integrations.durable.answer_ends import AnswerEnd
 from mesh.integrations.durable.failures import causes_of, status_of
-from mesh.integrations.durable.stream_ends import watch_end
-from mesh.integrations.retry_headers import RETRY_AFTER_MOST_S, seconds_to_wait
 from mesh.models.errors import ModelRefused
 from mesh.models.lengths import LENGTHS, Fields, LengthFields, fields_after
+from mesh.retry_headers import RETRY_AFTER_MOST_S, seconds_to_wait
 
 ENDPOINTS_REMEMBERED = 256
 
@@ -34,31 +33,31 @@ class Sending:
     Attributes:
         limit: the most tokens that the budget allows an answer; 0 without a budget.
         lengths: what is known about the endpoint, once the request has reached the client.
-        finish_reason: why the answer ended, if the client saw it.
+        end: how the answer ended, if the latest HTTP response was seen and was successful.
         is_refused: the request was not sent, because the endpoint ignores limits.
     """
 
     limit: int = 0
     lengths: LengthFields = field(default_factory=lambda: LengthFields(""))
-    finish_reason: str | None = None
+    end: AnswerEnd | None = None
     is_refused: bool = False
 
-
-_SENDING: ContextVar[Sending | None] = ContextVar("mesh_sending", default=None)
+    def __call__(self, api: Api, response: Any) -> None:
+        """Takes an HTTP response. A client that retries has several, and the last one counts."""
+        self.end = AnswerEnd(api, response) if response.is_success else None
 
 
 @contextmanager
 def sending(request: Sending) -> Iterator[None]:
-    """Attributes the `openai` client's requests inside a ``with`` block to `request`."""
-    if openai := sys.modules.get("openai"):
-        _wrap_clients(openai)
-    outer = _SENDING.get()
-    _SENDING.set(request)
+    """Attributes the model requests inside a ``with`` block to `request`."""
+    watch_clients()
+    outer = OBSERVER.get()
+    OBSERVER.set(request)
     try:
         yield
     finally:
-        if _SENDING.get() is request:  # a stream may be closed from another context
-            _SENDING.set(outer)
+        if OBSERVER.get() is request:  # a stream may be closed from another context
+            OBSERVER.set(outer)
 
 
 def limit_ignored(model: str) -> ModelRefused:
@@ -87,12 +86,14 @@ class _Negotiation:
     """Sends a request's limit in the fields that its endpoint accepts."""
 
     def __init__(self, client: Any, options: Any) -> None:
-        self._options, self._request = options, _SENDING.get() or Sending()
+        request = OBSERVER.get()
+        self._options = options
+        self._request = request if isinstance(request, Sending) else Sending()
         self._fields: Fields = ()
         self._rejected: list[Fields] = []
         body, limit = options.json_data, self._request.limit
-        self._is_chat = options.url.endswith("/chat/completions") and isinstance(body, dict)
-        if not (limit and self._is_chat and limit in map(body.get, LENGTHS)):
+        is_chat = options.url.endswith("/chat/completions") and isinstance(body, dict)
+        if not (limit and is_chat and limit in map(body.get, LENGTHS)):
             return
         # The framework's `extra_body` may lower the limit, but not raise it.
         extra = map((options.extra_json or {}).get, LENGTHS)
@@ -128,14 +129,7 @@ class _Negotiation:
         """Notes what worked, and returns the client's result."""
         if self._rejected:
             self._request.lengths.accepted = self._fields
-        for choice in (getattr(result, "choices", None) or ())[:1]:
-            self._note_reason(getattr(choice, "finish_reason", None))
-        if self._is_chat and self._options.json_data.get("stream") and _SENDING.get() is not None:
-            watch_end(result, self._note_reason)
         return result
-
-    def _note_reason(self, reason: str | None) -> None:
-        self._request.finish_reason = reason or self._request.finish_reason
 
 
 @lru_cache(ENDPOINTS_REMEMBERED)
@@ -145,7 +139,6 @@ def lengths_of(host: str, url: str, model: str) -> LengthFields:
 
 
 def _wrapped(original: Callable[..., Any]) -> Callable[..., Any]:
-    @wraps(original)
     def request(client: Any, cast_to: Any, options: Any, *given: Any, **named: Any) -> Any:
         tries = _Negotiation(client, options)
         while True:
@@ -159,7 +152,6 @@ def _wrapped(original: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _wrapped_async(original: Callable[..., Any]) -> Callable[..., Any]:
-    @wraps(original)
     async def request(client: Any, cast_to: Any, options: Any, *given: Any, **named: Any) -> Any:
         tries = _Negotiation(client, options)
         while True:
@@ -174,7 +166,16 @@ def _wrapped_async(original: Callable[..., Any]) -> Callable[..., Any]:
     return request
 
 
+def watch_clients() -> None:
+    """Checks and wraps the clients that the program has imported so far."""
+    watch_http_clients()
+    if "openai" in sys.modules:
+        _wrap_openai()
+
+
 @cache
-def _wrap_clients(openai: Any) -> None:
-    openai.OpenAI.request = _wrapped(openai.OpenAI.request)
-    openai.AsyncOpenAI.request = _wrapped_async(openai.AsyncOpenAI.request)
+def _wrap_openai() -> None:
+    from mesh.integrations.durable import patches
+
+    patches.REQUEST.apply(_wrapped)
+    patches.ASYNC_REQUEST.apply(_wrapped_async)

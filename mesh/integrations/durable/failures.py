@@ -21,6 +21,7 @@ from mesh.integrations.durable.attributes import DEPTH_LIMIT, error_class, read_
 from mesh.local.messages import KeptStep
 from mesh.local.values import decode_value, encode_plain
 from mesh.models.errors import ModelFailed
+from mesh.models.failures import reported_failure
 
 DETAILS_LIMIT = 64 * 1024
 """Bytes of an error's text, arguments and attributes; a larger one becomes `StepFailed`."""
@@ -28,6 +29,13 @@ CAUSES_LIMIT = 8
 """How far the causes of an error are followed."""
 PLACE = "__mesh_place__"
 """The attribute of an error that names the failed step that it is recorded in."""
+IS_TRANSIENT = "_mesh_is_transient"
+"""The attribute of an error that says what its provider's response showed. It is recorded."""
+TRANSIENT_NAMES = (
+    "ClientPayloadError", "ConnectionError", "ModelEmptyResponseError", "ModelRateLimitError",
+    "ModelServerError", "ModelUnavailableError", "TransportError",
+)  # fmt: skip
+"""How the names of transient errors end. The providers' clients share no base class."""
 
 
 def noted_error(error: Exception) -> Noted:
@@ -80,21 +88,28 @@ def causes_of(error: BaseException) -> Iterator[BaseException]:
 
 def status_of(error: BaseException) -> int:
     """The HTTP status that a provider answered with; 0 where there was none."""
-    status = getattr(error, "status_code", None)
+    is_of_gemini = any(kind.__module__ == "google.genai.errors" for kind in type(error).__mro__)
+    status = getattr(error, "code" if is_of_gemini else "status_code", None)
     return status if isinstance(status, int) else 0
 
 
 def is_transient(error: BaseException) -> bool:
     """Whether a request may succeed when it is sent again."""
-    if status := status_of(error):
-        return status in (408, 429) or status >= 500
     if isinstance(error, BaseExceptionGroup):  # all the models of a fallback chain failed
         return all(map(is_transient, error.exceptions))
-    # The providers' clients have no base class in common, but the same names.
-    names = (kind.__name__ for each in causes_of(error) for kind in type(each).__mro__)
-    return isinstance(error, ModelFailed) or any(
-        name.endswith(("ConnectionError", "TransportError")) for name in names
-    )
+    for each in causes_of(error):
+        if IS_TRANSIENT in vars(each):
+            return bool(vars(each)[IS_TRANSIENT])
+        status, body = status_of(each), getattr(each, "body", None)
+        if status == 200 and isinstance(body, dict) and body.get("error"):
+            return not reported_failure("", body["error"]).is_final
+        if status:
+            return status in (408, 429) or status >= 500
+        if isinstance(each, ModelFailed) or getattr(each, "is_retryable", None) is True:
+            return True
+        if any(kind.__name__.endswith(TRANSIENT_NAMES) for kind in type(each).__mro__):
+            return True
+    return False
 
 
 def _read_flat(

@@ -7,24 +7,23 @@ was cut off is charged, and then raises an error.
 
 import math
 from collections.abc import AsyncIterator, Callable, Iterator
-from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, suppress
+from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager, suppress
+from json import JSONDecodeError
 
 from genai_prices import Usage, calc_price
 
 from mesh.agent import Context, Refused
+from mesh.agent.model_requests import check_recorded
 from mesh.agent.outcome import ASKED_PAUSE
 from mesh.agent.places import LANE, STEP
+from mesh.integrations.durable.answer_ends import BROKEN
 from mesh.integrations.durable.clients import Sending, limit_ignored, retry_after, sending
-from mesh.integrations.durable.failures import is_transient, status_of
+from mesh.integrations.durable.failures import IS_TRANSIENT, causes_of, is_transient, status_of
+from mesh.models.answers import ABORTED, AT_LIMIT, FILTERED, OUT_OF_CONTEXT
 from mesh.models.bounds import answer_bound
 from mesh.models.errors import ModelFailed, ModelRefused
 
 MILLION = 1_000_000
-AT_LIMIT = ("length", "max_tokens", "max_output_tokens")
-"""What providers call the end of an answer that reached the limit on its length."""
-OUT_OF_CONTEXT = ("model_length", "model_context_window_exceeded")
-FILTERED = ("content_filter", "safety", "recitation")
-ABORTED = ("abort", "aborted", "error", "insufficient_system_resource", "network_error")
 _prices: dict[str, tuple[float, float]] = {}
 
 
@@ -71,6 +70,7 @@ class Meter:
         prompt: A function that returns an upper bound on the prompt's tokens.
         max_tokens: The user's limit on the length of an answer, or None.
         answers: The number of answers that the request asks for.
+        is_default_limit: The framework has chosen `max_tokens`, so nobody wants a shortened answer.
 
     Attributes:
         cap: The ``max_tokens`` that must be added to the request, or None if none is needed.
@@ -87,12 +87,14 @@ class Meter:
         prompt: Callable[[], int],
         max_tokens: int | None,
         answers: int = 1,
+        *,
+        is_default_limit: bool = False,
     ) -> None:
         self._ctx, self._model, self._provider = ctx, model, provider
         self._most_tokens, self._most_usd = 0, 0.0
         self._read = self._written = 0
         self._answers = answers
-        self._has_own_limit = max_tokens is not None and max_tokens > 0
+        self._has_own_limit = max_tokens is not None and max_tokens > 0 and not is_default_limit
         self._sending = Sending()
         self.cap: int | None = None
         if not is_limited(ctx):
@@ -123,7 +125,9 @@ class Meter:
 
         Raises:
             BudgetExceeded: The budget does not cover the reservation.
+            Refused: A strict workflow makes the request, and does not record it.
         """
+        check_recorded()
         async with AsyncExitStack() as stack:
             with _no_replay():
                 reservation = self._ctx.reserve(tokens=self._most_tokens, usd=self._most_usd)
@@ -134,8 +138,12 @@ class Meter:
     @contextmanager
     def reserved_sync(self) -> Iterator[None]:
         """Reserves the request's maximum cost like `reserved`, for a ``with`` block in a thread."""
-        with self._ctx.reserve(tokens=self._most_tokens, usd=self._most_usd), self._settling():
-            yield
+        check_recorded()
+        with ExitStack() as stack:
+            if is_limited(self._ctx):
+                stack.enter_context(self._ctx.reserve(tokens=self._most_tokens, usd=self._most_usd))
+            with self._settling():
+                yield
 
     def spend(self, read: int, written: int, cache_read: int = 0, cache_write: int = 0) -> None:
         """Charges the input (`read`) and output (`written`) tokens that the provider reported.
@@ -155,12 +163,15 @@ class Meter:
         )
         self._pay(tokens=read + written, usd=self._usd(usage) or 0)
 
-    def check(self, finish_reason: str | None, *, is_empty: bool) -> None:
+    def check(
+        self, finish_reason: str | None, *, is_empty: bool, needs_reason: bool = False
+    ) -> None:
         """Raises if the model's answer was cut off, except by the caller's own length limit.
 
         Args:
             finish_reason: why the answer ended, if the framework tells.
             is_empty: the answer has no text.
+            needs_reason: the provider ends each whole answer with a finish reason.
 
         Raises:
             ModelFailed: the provider aborted the answer. Another try may succeed.
@@ -171,7 +182,17 @@ class Meter:
         if limit and is_over and self._written > limit * self._answers:
             self._sending.lengths.is_ignored = True
             raise limit_ignored(model)
-        reason = str(self._sending.finish_reason or finish_reason or "").lower()
+        end = self._sending.end
+        if end and (failure := end.failure):
+            raise (ModelRefused if failure.is_final else ModelFailed)(f"model {model}: {failure}")
+        if needs_reason and not (end or finish_reason):
+            raise ModelFailed(f"model {model}: {BROKEN}")
+        # Both count, because a framework may have sent several prompts at once.
+        for reason in [*filter(None, [end and end.reason, finish_reason])] or [""]:
+            self._check_reason(str(reason).lower(), is_empty=is_empty)
+
+    def _check_reason(self, reason: str, *, is_empty: bool) -> None:
+        model = self._model
         if reason in ABORTED:
             raise ModelFailed(f"model {model}: the provider aborted its answer ({reason})")
         if reason in FILTERED and not is_empty:
@@ -198,7 +219,12 @@ class Meter:
             with sending(self._sending):
                 yield
         except Exception as error:
-            status = status_of(error)
+            if (end := self._sending.end) and end.failure:
+                vars(error)[IS_TRANSIENT] = not end.failure.is_final
+            elif not end and any(isinstance(each, JSONDecodeError) for each in causes_of(error)):
+                vars(error)[IS_TRANSIENT] = True  # A response that was not seen has broken off.
+            # An answer that has begun has a cost, whatever status a framework gives its error.
+            status = 0 if end else status_of(error)
             is_turned_away = status in (503, 529) or (400 <= status < 500 and status != 408)
             if is_turned_away or self._sending.is_refused:
                 self._pay(tokens=0, usd=0)

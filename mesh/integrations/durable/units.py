@@ -22,6 +22,7 @@ from mesh.agent import Cancelled, Context, Refused, WorkflowChanged, current_con
 from mesh.agent.functions import BACKOFF, RETRIES, noted_value
 from mesh.agent.journal import Journal
 from mesh.agent.live import Emit, Feed, Producer
+from mesh.agent.model_requests import UNRECORDED
 from mesh.agent.notes import DONE, LABEL_LIMIT, NOTE, Noted
 from mesh.agent.places import LANE, STEP, Branch, below
 from mesh.agent.signature import returned_by
@@ -245,9 +246,11 @@ async def _ended(
 def _running(own: Branch) -> Iterator[None]:
     running, reset = current_answers().running, _WITHIN.set((*_WITHIN.get(), own))
     running.add(own)
+    reset_unrecorded = UNRECORDED.set(set())
     try:
         yield
     finally:
+        UNRECORDED.reset(reset_unrecorded)
         running.discard(own)
         _WITHIN.reset(reset)
 

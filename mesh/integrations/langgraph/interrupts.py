@@ -15,12 +15,14 @@ from typing import Any
 from langgraph.errors import GraphInterrupt
 from langgraph.types import Interrupt
 
-from mesh.agent import Refused
+from mesh.agent import Refused, current_context
+from mesh.agent.model_requests import UNRECORDED, repeated_request
+from mesh.agent.steps import journal_of
 from mesh.agent.wording import shortened
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.langgraph import patches
-from mesh.integrations.langgraph.nodes import Nodes, position
+from mesh.integrations.langgraph.nodes import TOOL_CALL, Nodes, name_of_node, position
 from mesh.integrations.langgraph.questions import Expected, InvalidAnswer
 from mesh.patching import Function
 
@@ -127,6 +129,7 @@ class Interrupts:
             ids.insert(0, earlier)
         for id in ids:
             if id not in self._answered:
+                self._check_requests(node)
                 self._askers[id] = _id("/".join(self.nodes.lasting_position()))
                 if remark:
                     self._remarks[id] = remark
@@ -144,6 +147,17 @@ class Interrupts:
                 answers.add(lane, id, is_of_person=True)
             return answer
         raise Refused("InvalidAnswer", f"an interrupt got {len(ids)} invalid answers. {remark}")
+
+    def _check_requests(self, node: str) -> None:
+        """Checks the model requests of the code that will run again after an interrupt."""
+        lanes, journal = UNRECORDED.get(), journal_of(current_context())
+        if not lanes or journal is None:
+            return
+        for (other, its_call), lane in tuple(self.nodes.lanes.items()):
+            is_around = f"{node}|".startswith(f"{other}|") and its_call in ("", TOOL_CALL.get()[1])
+            if is_around and lane in lanes:
+                who = f"the node {name_of_node(other)}"
+                journal.refuse_or_warn(repeated_request(who, "an interrupt"))
 
     def _answered_by_order(self, node: str, asked: str) -> str | None:
         """Finds an answer in a stored run whose interrupts have LangGraph's own, numbered ids."""

@@ -25,7 +25,6 @@ from pydantic_core import to_jsonable_python
 from mesh.agent import Context, Refused, current_context
 from mesh.agent.steps import journal_of
 from mesh.integrations.durable import units
-from mesh.integrations.durable.clients import Sending, sending
 from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.durable.metering import Meter, is_limited
 from mesh.integrations.langgraph import patches
@@ -41,6 +40,8 @@ LIMITS = (
     "max_new_tokens",
 )
 """What providers' models call the limit of an answer."""
+ANTHROPIC_LIMIT = 4096
+"""The limit that `ChatAnthropic` gives a model that it does not know."""
 FINISH_REASONS = ("finish_reason", "stop_reason", "stopReason", "done_reason")
 """The names that providers use for the reason why an answer ended."""
 UNSENT = ("callbacks", "config", "metadata", "run_id", "run_name", "tags")
@@ -82,12 +83,14 @@ class _Request:
 
         self._ctx, self._prompts, self._named, self._original = ctx, prompts, named, model
         self._reason: str | None = None
-        self._is_empty = True
+        self._is_empty, self._is_gemini = True, False
         self._usage: UsageMetadata = add_usage(None, None)
         name = setting("model", "model_name", "model_id")
         self._name = name if isinstance(name, str) else type(model).__name__
         answers = len(prompts) * (setting("n") or 1)
-        self.meter = Meter(ctx, self._name, "", prompt, setting(*LIMITS), answers)
+        limit = setting(*LIMITS)
+        is_default = limit == _default_limit(model)
+        self.meter = Meter(ctx, self._name, "", prompt, limit, answers, is_default_limit=is_default)
         field = next((each for each in LIMITS if each in type(model).model_fields), None)
         self.model = model
         if self.meter.cap and field:
@@ -102,9 +105,7 @@ class _Request:
             )
 
     def reserved_sync(self) -> AbstractContextManager[None]:
-        if not is_limited(self._ctx):
-            return sending(Sending())
-        if is_on_loop():
+        if is_limited(self._ctx) and is_on_loop():
             raise blocking()
         return self.meter.reserved_sync()
 
@@ -112,6 +113,9 @@ class _Request:
         self._usage = add_usage(self._usage, getattr(message, "usage_metadata", None))
         self._reason = _finish_reason(message) or self._reason
         self._is_empty &= not getattr(message, "text", "")
+        # Gemini's client prefers aiohttp, whose responses the meter does not see.
+        told = getattr(message, "response_metadata", {})
+        self._is_gemini |= told.get("model_provider") == "google_genai"
 
     def spend(self, result: LLMResult | None = None) -> None:
         """Pays for the answer, and raises if it was cut off."""
@@ -126,10 +130,10 @@ class _Request:
             cache.get("cache_creation", 0),
         )
         if result is None:
-            self.meter.check(self._reason, is_empty=self._is_empty)
+            self.meter.check(self._reason, is_empty=self._is_empty, needs_reason=self._is_gemini)
         for each in chain.from_iterable(result.generations if result else ()):
             reason = _finish_reason(getattr(each, "message", None), each.generation_info)
-            self.meter.check(reason, is_empty=not each.text)
+            self.meter.check(reason, is_empty=not each.text, needs_reason=self._is_gemini)
 
     async def kept(self, send: Callable[[], Awaitable[Any]], given: Sequence[Any]) -> LLMResult:
         async def body() -> Any:
@@ -254,10 +258,18 @@ def _metered() -> Iterator[None]:
         _IS_METERED.reset(reset)
 
 
+def _default_limit(model: BaseChatModel) -> int | None:
+    """Anthropic requires a limit, so its model fills one in, which then looks like the user's."""
+    is_anthropic = any(kind.__name__ == "ChatAnthropic" for kind in type(model).__mro__)
+    return (model.profile or {}).get("max_output_tokens", ANTHROPIC_LIMIT) if is_anthropic else None
+
+
 def _finish_reason(message: Any, info: dict[str, Any] | None = None) -> str | None:
     told = {**(info or {}), **getattr(message, "response_metadata", {})}
     incomplete = told.get("incomplete_details") or {}  # of OpenAI's Responses API
-    return next(filter(None, [*map(told.get, FINISH_REASONS), incomplete.get("reason")]), None)
+    blocked = (told.get("prompt_feedback") or {}).get("block_reason")  # of Gemini
+    reasons = [*map(told.get, FINISH_REASONS), incomplete.get("reason"), blocked]
+    return next(filter(None, reasons), None)
 
 
 def _messages_of(input: Any) -> list[BaseMessage]:

@@ -17,7 +17,7 @@ from mcp.client.streamable_http import MCP_SESSION_ID, streamable_http_client
 
 from mesh.agent.redaction import redactor
 from mesh.agent.vault import SECRET_REFERENCE, NoSecret, with_secrets
-from mesh.integrations.retry_headers import seconds_to_wait
+from mesh.retry_headers import seconds_to_wait
 
 GUARD = Path(__file__).with_name("guard.py")
 LINES_KEPT = 5

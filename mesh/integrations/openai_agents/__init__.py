@@ -3,6 +3,7 @@
 from mesh.integrations.durable.extras import needs_extra
 
 with needs_extra("openai-agents"):
+    from mesh.integrations.durable.clients import watch_clients
     from mesh.integrations.openai_agents.running import (
         StreamedRun,
         durable_call,
@@ -10,5 +11,7 @@ with needs_extra("openai-agents"):
         run_agent_streamed,
     )
     from mesh.integrations.openai_agents.session import MeshSession
+
+    watch_clients()
 
 __all__ = ["MeshSession", "StreamedRun", "durable_call", "run_agent", "run_agent_streamed"]

@@ -14,6 +14,7 @@ from pydantic_core import to_jsonable_python
 from mesh.agent import Context
 from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.durable.metering import Meter
+from mesh.integrations.pydantic_ai.patches import is_later_default
 from mesh.models.bounds import prompt_bound
 
 
@@ -90,7 +91,7 @@ def details_of(model_id: str | None, messages: list[ModelMessage], *how: Any) ->
         [getattr(message, "instructions", None), [_said_by(part) for part in message.parts]]
         for message in messages
     ]
-    return fingerprint([model_id, said, how])
+    return fingerprint([model_id, said, how], without=is_later_default)
 
 
 def _said_by(part: Any) -> Any:
@@ -111,4 +112,10 @@ def _spend(meter: Meter, response: ModelResponse) -> None:
     # pydantic-ai has errors of its own for an answer without text that reached its limit.
     if response.text or response.finish_reason != "length":
         own_name = (response.provider_details or {}).get("finish_reason")
-        meter.check(own_name or response.finish_reason, is_empty=not response.text)
+        # Gemini's client may use aiohttp, whose responses the meter does not see.
+        is_gemini = (response.provider_name or "").startswith("google")
+        meter.check(
+            own_name or response.finish_reason,
+            is_empty=not response.text,
+            needs_reason=is_gemini and response.state == "complete",
+        )

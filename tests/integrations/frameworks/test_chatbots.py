@@ -434,7 +434,9 @@ def test_the_sdk_streams_the_same_events_with_and_without_the_mesh(chat, model):
         yield result.context_wrapper.usage
 
     model.script = [Reply(calls=[("transfer_to_bot", {})]), LOOK, "one two three"]
-    expected = chat.turn(bot, "go", run=agents.Runner.run_streamed).run()
+    plain = chat.turn(bot, "go", run=agents.Runner.run_streamed)
+    plain.mesh_version = 0  # A newer strict run refuses the plain runner.
+    expected = plain.run()
     turn = chat.turn(bot, "go", run=run_agent_streamed)
     assert turn.run() == turn.run() == expected
 

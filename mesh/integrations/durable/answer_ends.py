@@ -1,0 +1,142 @@
+"""Reads from a model's HTTP response how its answer ended, because frameworks lose that.
+
+They take a stream that closes early for a whole answer, drop or invent finish reasons, and turn an
+error inside a 200 response into a different exception each, or into none.
+
+    API                 an answer has ended with
+    chat completions    a finish reason or ``[DONE]``; some servers send only one of them
+    Responses           ``response.completed`` or ``response.incomplete``
+    Anthropic           a stop reason or ``message_stop``
+    Gemini              a finish reason, or the reason why the prompt was blocked
+"""
+
+import json
+import re
+import sys
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import aclosing, suppress
+from functools import partial
+from typing import Any
+
+from mesh.agent.model_requests import Api, body_of
+from mesh.models.failures import Failure, reported_failure
+from mesh.models.streams import DONE, EventReader
+from mesh.patching import Function
+
+BROKEN = "the model's connection closed in mid-answer: a retry may succeed"
+_STREAMED = re.compile(rb'"stream":\s*true')
+_LAST_EVENTS = ("message_stop", "response.completed", "response.done", "response.incomplete")
+_REASONS: dict[Api, list[tuple[str | int, ...]]] = {
+    "chat": [("choices", 0, "finish_reason")],
+    "responses": [("incomplete_details", "reason")],
+    "anthropic": [("stop_reason",), ("delta", "stop_reason")],
+    "gemini": [("candidates", 0, "finishReason"), ("promptFeedback", "blockReason")],
+}
+"""Where an answer or one of its events says why the answer ended."""
+
+
+class AnswerEnd:
+    """Follows a successful response, and makes its stream raise a connection error if it is cut.
+
+    Attributes:
+        reason: The provider's word for why the answer ended, or "".
+        failure: The error that the response has reported, or that it broke off with.
+    """
+
+    def __init__(self, api: Api, response: Any) -> None:
+        self._api, self._request = api, response.request
+        self._events = EventReader()
+        self._has_ended = False
+        self.reason = ""
+        self.failure: Failure | None = None
+        if _asks_for_stream(self._request):
+            response.iter_bytes = partial(self._chunks, response.iter_bytes)
+            response.aiter_bytes = partial(self._async_chunks, response.aiter_bytes)
+        elif response.is_stream_consumed:
+            self._take_body(response.content)
+        else:
+            response.read = partial(self._body, response.read)
+            response.aread = partial(self._async_body, response.aread)
+
+    def _body(self, read: Function) -> bytes:
+        return self._take_body(read())
+
+    async def _async_body(self, read: Function) -> bytes:
+        return self._take_body(await read())
+
+    def _take_body(self, body: bytes) -> bytes:
+        if not self._take(body.decode(errors="replace")) and body.lstrip()[:1] in (b"", b"{"):
+            self.failure = Failure(BROKEN)
+        return body
+
+    def _chunks(self, read: Function, *given: Any, **named: Any) -> Iterator[bytes]:
+        for chunk in read(*given, **named):
+            self._take_events(self._events.feed(chunk))
+            yield chunk
+        self._close()
+
+    async def _async_chunks(
+        self, read: Function, *given: Any, **named: Any
+    ) -> AsyncGenerator[bytes]:
+        async with aclosing(read(*given, **named)) as chunks:
+            async for chunk in chunks:
+                self._take_events(self._events.feed(chunk))
+                yield chunk
+        self._close()
+
+    def _take_events(self, events: list[str]) -> None:
+        for data in events:
+            if not data.startswith(DONE):
+                self._take(data)
+            elif self._api == "chat":
+                self._has_ended = True
+            elif not self._has_ended:  # A proxy has added it, and the client reads no further.
+                self.failure = self.failure or Failure(BROKEN)
+
+    def _take(self, text: str) -> bool:
+        """Notes what a body or an event says, and returns whether it is JSON."""
+        try:
+            event = json.loads(text)
+        except (ValueError, RecursionError):
+            return False
+        kind, answer = _at(event, "type"), _at(event, "response") or event
+        for path in _REASONS[self._api]:
+            if isinstance(reason := _at(answer, *path), str) and reason not in ("", "null"):
+                self.reason = reason
+        self._has_ended |= bool(self.reason) or kind in _LAST_EVENTS
+        error, status = (
+            _at(answer, "error") or _at(event, "choices", 0, "error"),
+            _at(answer, "status"),
+        )
+        if error or kind in ("error", "response.error"):
+            self.failure = reported_failure("the provider", error or event)
+        elif status in ("failed", "cancelled") or (status == "incomplete" and not self.reason):
+            self.failure = self.failure or Failure(f"the provider aborted its answer ({status})")
+        return True
+
+    def _close(self) -> None:
+        self._take_events(self._events.close())
+        if self._has_ended or self.failure:
+            return
+        self.failure = Failure(BROKEN)
+        # These are the errors on which the frameworks fall back to another model.
+        if self._api in ("chat", "responses") and (openai := sys.modules.get("openai")):
+            raise openai.APIConnectionError(message=BROKEN, request=self._request)
+        http = sys.modules[type(self._request.url).__module__.partition(".")[0]]
+        raise http.RemoteProtocolError(BROKEN, request=self._request)
+
+
+def _asks_for_stream(request: Any) -> bool:
+    if _STREAMED.search(body := body_of(request)):  # This may also be the argument of a tool.
+        with suppress(ValueError):
+            return _at(json.loads(body), "stream") is True
+    return bool(request.url.params.get("alt") == "sse")
+
+
+def _at(data: Any, *path: str | int) -> Any:
+    try:
+        for key in path:
+            data = data[key]
+    except (LookupError, TypeError):
+        return None
+    return data
