@@ -77,6 +77,7 @@ COMPENSATING = "Compensating"
 """The refusal of a step once the undo steps are due."""
 FATAL_SINCE = 9
 """The mesh version from which a strict run cannot catch a refusal that protects replay."""
+BEFORE_UPGRADE = ". Tasks of asyncio work in runs that begin after `mesh upgrade finalize`"
 INSTEAD = (
     "give the step its own limit, as in `ctx.ask(…, timeout=60)` or `ctx.options(timeout=60)`, or "
     "write `await ctx.first(step, ctx.sleep(60))`"
@@ -292,7 +293,7 @@ class Journal:
                 "Concurrent",
                 f"{what} begins while {branch.under_way} is still running, so a replay could "
                 "start them in a different order: write `await ctx.gather(…)`, or give each a "
-                'name with `ctx.options(name="…")`',
+                'name with `ctx.options(name="…")`' + ("" if self.mesh_version else BEFORE_UPGRADE),
             )
         branch.count += 1
         branch.under_way = what

@@ -58,10 +58,10 @@ class RefusingLoop:
         """Returns False. asyncio's own classes call this."""
         return False
 
-    def call_soon(self, callback: Any, *args: Any, context: Context | None = None) -> None:
+    def call_soon(self, callback: Any, *args: Any, context: Context | None = None) -> object:
         """Schedules a callback in the workflow to which its context belongs."""
         variables = copy_context() if context is None else context
-        self._callbacks(variables, "call_soon").call_soon(callback, args, variables)
+        return self._callbacks(variables, "call_soon").call_soon(callback, args, variables)
 
     def create_future(self: Any) -> Future[Any]:
         """Returns a new future, to a workflow."""
@@ -72,6 +72,9 @@ class RefusingLoop:
         """Starts a task, for a workflow."""
         self._callbacks(copy_context(), "create_task")
         return Task(coro, loop=self, **options)
+
+    def get_task_factory(self) -> None:
+        """Returns None. anyio's task groups call this."""
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
         """Logs an error that nobody has awaited, as asyncio does."""

@@ -7,6 +7,7 @@ through it, first in and first out as on a real loop. Timers, threads and I/O ar
 
 import asyncio
 from collections.abc import Callable
+from concurrent.futures import Future
 from contextvars import Context as Variables
 from contextvars import ContextVar
 from typing import Any
@@ -38,12 +39,14 @@ class Callbacks:
             self._soon(self._run_round)
         self._ready.append(action)
 
-    def call_soon(self, callback: Any, args: tuple[Any, ...], variables: Variables) -> None:
-        """As `asyncio.AbstractEventLoop.call_soon`."""
+    def call_soon(self, callback: Any, args: tuple[Any, ...], variables: Variables) -> Future[None]:
+        """As `asyncio.AbstractEventLoop.call_soon`, and returns what can cancel the call."""
         if isinstance(task := getattr(callback, "__self__", None), asyncio.Task):
             self._tasks.setdefault(task, variables)
             task._log_destroy_pending = False  # type: ignore[attr-defined]  # noqa: SLF001
-        self.add(lambda: variables.run(callback, *args))
+        handle: Future[None] = Future()
+        self.add(lambda: None if handle.cancelled() else variables.run(callback, *args))
+        return handle
 
     def close(self) -> None:
         """Unwinds the tasks that have not ended."""
@@ -76,6 +79,8 @@ class DrivenTask:
 
         def resume(_: object) -> None:
             self._awaited = None
+            if not future.cancelled():
+                future.exception()  # Otherwise asyncio logs it, if another error is thrown instead.
             step()
 
         future._asyncio_future_blocking = False  # noqa: SLF001  # As every kind of task must.
@@ -86,7 +91,7 @@ class DrivenTask:
         """Raises an error in the coroutine, or cancels the future that it waits for."""
         if self._awaited is None:
             self._coroutine.cancel(error)
-        elif not self._awaited.cancel():
+        elif not self._awaited.cancel(*error.args[:1]):
             self._coroutine.throws = error
 
     def cancel(self, msg: object = None) -> bool:
@@ -108,6 +113,20 @@ class DrivenTask:
         """As `asyncio.Task.done`."""
         return self._coroutine.ended.happened
 
-    def __getattr__(self, name: str) -> Any:
-        """Has the loop refuse everything else, such as what anyio's cancel scopes need."""
-        return getattr(asyncio.get_running_loop(), f"Task.{name}")
+    def get_name(self) -> str:
+        """As `asyncio.Task.get_name`, which `logging` calls."""
+        return "workflow"
+
+    def get_loop(self) -> asyncio.AbstractEventLoop:
+        """As `asyncio.Task.get_loop`."""
+        return asyncio.get_running_loop()
+
+    # What anyio's cancel scopes read of a task.
+
+    @property
+    def _must_cancel(self) -> bool:
+        return self._coroutine.throws is not None
+
+    @property
+    def _fut_waiter(self) -> asyncio.Future[Any] | None:
+        return self._awaited

@@ -6,6 +6,8 @@ import pytest
 import trio
 
 from mesh import Agent, Context, Refused, TaskFailed
+from mesh.agent.current import CURRENT
+from mesh.integrations.durable import units
 from mesh.testing import LocalMesh
 from tests.agent.custody import Custody, refusal_of
 
@@ -40,6 +42,17 @@ async def deadline_around_question(ctx):
         await ctx.ask("May I?")
 
 
+async def in_trio_nursery(ctx):
+    async with trio.open_nursery() as nursery:
+        for _ in range(2):
+            nursery.start_soon(ctx.step, one)
+
+
+async def framework_run_in_thread(ctx):
+    CURRENT.set(lambda: ctx)
+    await trio.to_thread.run_sync(units.workflow)
+
+
 def swallowing(mistake, *, strict):
     async def handler(ctx: Context) -> int:
         with suppress(Exception):
@@ -54,6 +67,8 @@ def swallowing(mistake, *, strict):
 each_mistake = pytest.mark.parametrize(
     ("mistake", "kind"),
     [
+        (in_trio_nursery, "Concurrent"),
+        (framework_run_in_thread, "NoWorkflow"),
         (in_step, "InStep"),
         (in_thread, "InStep"),
         (name_used_twice, "KeyConflict"),

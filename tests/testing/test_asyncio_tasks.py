@@ -1,11 +1,14 @@
 """Workflows with asyncio tasks under kills, redrives, undo steps and forks."""
 
 import asyncio
+import logging
 
+import anyio
 import pytest
 
 from mesh import Context
 from mesh.testing import ForeignAwait, replay
+from protocols.versions import Software
 from tests.testing.workflow_rig import (
     answer,
     do,
@@ -27,7 +30,18 @@ async def task_group(*coroutines):
     return [task.result() for task in tasks]
 
 
-each_way = pytest.mark.parametrize("run_all", [asyncio.gather, task_group])
+async def anyio_group(*coroutines):
+    async def step(each):
+        values[each] = await each
+
+    values = dict.fromkeys(coroutines)
+    async with anyio.create_task_group() as group:
+        for each in coroutines:
+            group.start_soon(step, each)
+    return list(values.values())
+
+
+each_way = pytest.mark.parametrize("run_all", [asyncio.gather, task_group, anyio_group])
 
 
 @each_way
@@ -137,6 +151,33 @@ def test_a_suspension_or_a_lost_race_is_no_result_of_a_task(agent):
         answer(mesh, "Later?", "yes")
         result(mesh, run)
     assert effects() == ["['yes']"]
+
+
+def test_a_run_keeps_the_rules_of_its_mesh_version_until_it_continues_as_new(agent):
+    @agent.workflow(strict=True)
+    async def both(ctx: Context, goes_on: bool = False) -> str:
+        _, second = await asyncio.gather(ctx.now(), ctx.step(do, "ran"), return_exceptions=True)
+        await ctx.sleep(60)
+        return ctx.go_on(True) if goes_on and not ctx.state else getattr(second, "kind", second)
+
+    with local_mesh(agent, software=Software(active=8)) as mesh:
+        old, continued = mesh.client.submit(both), mesh.client.submit(both, goes_on=True)
+        until_suspended(mesh, continued)
+        mesh._world.peers[0].core.version.number = 9  # noqa: SLF001  # It is finalised.
+        assert result(mesh, old) == "Concurrent"
+        assert not replay(mesh.client.export(old.id), agent).differences
+        assert result(mesh, mesh.client.fork(old.id, "2")["task"]) == "Concurrent"
+        assert result(mesh, continued) == mesh.client.call(both) == "ran"
+
+
+def test_a_workflow_may_log_and_ask_for_the_name_of_its_task(agent):
+    @agent.workflow
+    async def named(ctx: Context) -> str:
+        logging.getLogger(__name__).warning("since Python 3.12, this asks for it too")
+        return asyncio.current_task().get_name()
+
+    with local_mesh(agent) as mesh:
+        assert mesh.client.call(named) == "workflow"
 
 
 def test_a_task_may_not_use_the_timers_of_the_loop(agent):

@@ -60,6 +60,14 @@ def in_run() -> bool:
     return LANE.get() is not None and in_workflow()
 
 
+def refusal(kind: str, message: str) -> Refused:
+    """Returns the error for what a replay could get wrong, which a strict run cannot catch."""
+    error, journal = Refused(kind, message), journal_of(current_context())
+    if journal is not None:
+        journal.refuse_or_warn(error)
+    return error
+
+
 def workflow() -> tuple[Context, Journal]:
     """Returns the context and the step journal of the running workflow.
 
@@ -69,7 +77,7 @@ def workflow() -> tuple[Context, Journal]:
     ctx = current_context()
     journal = journal_of(ctx)
     if ctx is None or journal is None or not in_workflow():
-        raise Refused(
+        raise refusal(
             "NoWorkflow",
             "a durable run needs a workflow to record its steps: pass the graph or agent to "
             "`agent.add`, or run it in an `@agent.workflow`, outside of `ctx.step`",

@@ -19,6 +19,7 @@ from mesh.agent import Refused, current_context
 from mesh.agent.model_requests import UNRECORDED, repeated_request
 from mesh.agent.steps import journal_of
 from mesh.agent.wording import shortened
+from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.langgraph import patches
@@ -63,7 +64,7 @@ class Interrupts:
         """
         for id, each in raised.items():
             if id in self.separate:
-                raise Refused(
+                raise units.refusal(
                     "NotDurable",
                     f"no answer can reach the interrupt {shortened(repr(each.value), SHOWN_LIMIT)}"
                     ", because its graph runs on a thread of its own: invoke that graph without a "
@@ -97,7 +98,7 @@ class Interrupts:
                     shortened(repr(each.value), SHOWN_LIMIT)
                     for each in (self._answered[unused[-1]][0], raised[id])
                 )
-                raise Refused(
+                raise units.refusal(
                     "ChangingQuestion",
                     f"a node asks something else each time it runs: {before} was answered, and "
                     f"now it asks {now}: compute what changes, such as a time, in an earlier node"

@@ -6,7 +6,7 @@ They keep their meaning: an interrupt ends the run, and ``Command(resume=…)`` 
 from collections.abc import Callable
 from typing import Any
 
-from mesh.agent import Refused
+from mesh.integrations.durable import units
 from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.log import LOG
 from mesh.integrations.langgraph.running import Graph, Run, types_of
@@ -51,7 +51,7 @@ def _astream(original: Method) -> Method:
 def _astream_events(original: Method) -> Method:
     def astream_events(self: Graph, *given: Any, **named: Any) -> Any:
         if _starts_a_run(self):
-            raise Refused(
+            raise units.refusal(
                 "NotDurable",
                 "`astream_events` reports callbacks, which a replay does not repeat: use "
                 '`astream(…, stream_mode="messages")` for tokens',

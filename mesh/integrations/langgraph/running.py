@@ -280,7 +280,7 @@ def _outside_its_actor(graph: Graph, type: str) -> Refused:
 
 def _saver_of(graph: Graph, options: dict[str, Any]) -> MeshSaver:
     if not isinstance(graph.checkpointer, MeshSaver):
-        raise Refused(
+        raise units.refusal(
             "NotDurable",
             f"{graph.get_name()} is not durable: compile it with `checkpointer=MeshSaver()`",
         )
@@ -288,7 +288,7 @@ def _saver_of(graph: Graph, options: dict[str, Any]) -> MeshSaver:
         each.interrupt_before_nodes or each.interrupt_after_nodes for each in _graphs_in(graph)
     ]
     if any([*stops, options.get("interrupt_before"), options.get("interrupt_after")]):
-        raise Refused(
+        raise units.refusal(
             "NotDurable",
             f"{graph.get_name()} has `interrupt_before` or `interrupt_after`, and resuming after "
             "a crash would skip that interrupt without asking: call `interrupt()` in the node "

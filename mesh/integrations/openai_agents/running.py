@@ -18,7 +18,6 @@ from agents import (
 )
 from pydantic_core import to_json
 
-from mesh.agent import Refused
 from mesh.agent.live import Emit, Feed, live
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
@@ -123,7 +122,7 @@ class StreamedRun:
         if name.startswith("_"):
             raise AttributeError(name)
         if not self.is_complete:
-            raise Refused(
+            raise units.refusal(
                 "NotDurable",
                 f"`{name}` cannot be used before a durable run's events have ended, because a "
                 "replay would be at another point of the run: read `stream_events()` to its end "
@@ -143,7 +142,7 @@ async def _run(
 ) -> Result:
     session = how.get("session")
     if session is not None and not isinstance(session, MeshSession):
-        raise Refused(
+        raise units.refusal(
             "NotDurable",
             f"a durable run cannot use a {type(session).__name__}, because each replay would add "
             "its items again: use a `MeshSession` in an actor's handler, or pass the conversation "

@@ -121,7 +121,7 @@ class _RunHistory(AbstractCapability[Any]):
     async def before_run(self, ctx: RunContext[Any]) -> None:
         self._lane = units.workflow()[1].branch
         if not ctx.in_durable_context:
-            raise Refused(
+            raise units.refusal(
                 "NotDurable",
                 "MeshHistory needs a durable run: add MeshDurability() to the agent's capabilities",
             )
