@@ -120,8 +120,10 @@ def test_tasks_are_listed_in_pages_and_cancelled(http):
     listed = [f"/v1/tasks/{each['task']}" for each in first["tasks"] + second["tasks"]]
     assert listed == [newer, older]
     assert refusal(http.post(f"{older}/redrive")) == (409, "NotRedrivable")
+    http.post(f"{older}/messages/other").raise_for_status()
     assert http.post(f"{older}/cancel", json={"reason": "no"}).json()["state"] == "cancelled"
     assert refusal(http.post(f"{older}/messages/go")) == (409, "Ended")
+    assert http.get(older).json()["unread"] == 1
 
 
 def test_a_message_and_an_event_take_effect_once_for_each_key(http, elsewhere):
