@@ -37,7 +37,7 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.bounds.Account:undo_spent": 9,
     "forks.groups": 9,
     "protocols.tasks.records.WorkflowStatus:fork_group": 9,
-    "protocols.tasks.workflows.fork_groups.Member": 9,
+    "protocols.tasks.lifecycle.fork_groups.Member": 9,
 }
 """The version that introduced each format after `FIRST_VERSION`.
 

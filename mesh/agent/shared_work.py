@@ -40,7 +40,8 @@ class SharedWork:
     """Follows the replay that registers the undo steps."""
 
     def __init__(self, history: History) -> None:
-        places, self._others = decode_value(history.steps[UNDO].value) or ((), ())
+        told: list[list[str]] = decode_value(history.steps[UNDO].value) or [[], []]
+        places, self._others = told
         self.places = frozenset(places)
         self._history = history
         shared = [history.steps[place] for place in places if place in history.steps]

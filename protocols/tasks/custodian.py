@@ -36,6 +36,7 @@ from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.direct import DirectTasks
 from protocols.tasks.lifecycle.erasure import Erasure
 from protocols.tasks.lifecycle.followers import Followers
+from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.lists import Lists
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.queries import Queries
@@ -98,7 +99,6 @@ from protocols.tasks.topics.retention import Retention
 from protocols.tasks.workflows.all_questions import AllQuestions
 from protocols.tasks.workflows.answers import Answers
 from protocols.tasks.workflows.consequences import Consequences
-from protocols.tasks.workflows.fork_groups import ForkGroups
 from protocols.tasks.workflows.forks import Forks
 from protocols.tasks.workflows.key_claims import KeyClaims
 from protocols.tasks.workflows.open_steps import OpenSteps

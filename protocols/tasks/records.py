@@ -173,7 +173,7 @@ class WorkflowStatus(msgspec.Struct, frozen=True, array_like=True):
             therefore runs them; 0 for none.
         mailbox_closed_at: the place of the step that closed its mailbox, "" if that was before a
             continue-as-new, or None while the mailbox is open.
-        fork_group: the name of its group (`workflows/fork_groups.py`), and its number there.
+        fork_group: the name of its group (`lifecycle/fork_groups.py`), and its number there.
     """
 
     warnings: tuple[str, ...] = ()

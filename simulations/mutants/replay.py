@@ -46,8 +46,8 @@ def _all_repeatable() -> Patch:
 def _undos_changed(change: Callable[[list[Undo]], list[Undo]]) -> Patch:
     register = WorkflowRun.register
 
-    def wrong(self: Any, undo: Undo) -> None:
-        register(self, undo)
+    def wrong(self: Any, undo: Undo, *about: Any) -> None:
+        register(self, undo, *about)
         self._undos = change(self._undos)
 
     return patch.object(WorkflowRun, "register", wrong)

@@ -6,8 +6,8 @@ from collections import Counter
 import pytest
 
 from mesh import Agent, Context, Refused
+from protocols.tasks.lifecycle import fork_groups
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.workflows import fork_groups
 from protocols.versions import Software
 from tests.testing.agents import diary
 from tests.testing.workflow_rig import (

@@ -19,6 +19,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.events import TasksResumed
 from protocols.tasks.ids import LOCAL
+from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.outcomes import REDRIVEN, Change, Outcomes
 from protocols.tasks.lifecycle.redrive_plan import Objection, Plan
 from protocols.tasks.lifecycle.submission import Submissions
@@ -36,7 +37,6 @@ from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import CLIENT, TaskStore
 from protocols.tasks.state.task import DEAD, FAILED, UNDECIDED, Task
 from protocols.tasks.stored.listing import Listing
-from protocols.tasks.workflows.fork_groups import ForkGroups
 
 BUSY_RETRY_NS = 100 * MILLISECOND_NS
 REMEMBERED_NS = 10 * SECOND_NS

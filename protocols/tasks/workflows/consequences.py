@@ -10,6 +10,7 @@ import msgspec
 from mesh.limits import UNDECODABLE
 from protocols.machine import Now
 from protocols.tasks.ids import LOCAL
+from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.outcomes import LATE, OVER, PUT, REDRIVEN, UNDO_DUE, Change, Outcomes
 from protocols.tasks.lifecycle.stopping import WHY, Stopping
 from protocols.tasks.messages import (
@@ -33,7 +34,6 @@ from protocols.tasks.state.steps import Steps, ended_call
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import CANCELLED, DEAD, FAILED, UNDECIDED, WAITING, Task
 from protocols.tasks.workflows.apart import set_apart
-from protocols.tasks.workflows.fork_groups import ForkGroups
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.withdrawals import Withdrawals
 from protocols.wire import encode

@@ -20,6 +20,7 @@ from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.submission import Group, Submissions
 from protocols.tasks.messages import (
     CALL,
@@ -38,7 +39,6 @@ from protocols.tasks.state.mailbox import taken_by
 from protocols.tasks.state.steps import Steps, busy, size_of, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
-from protocols.tasks.workflows.fork_groups import ForkGroups
 from protocols.tasks.workflows.fork_plan import is_repeatable, split_history, unrepeatable
 from protocols.wire import encode
 

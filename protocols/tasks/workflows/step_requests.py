@@ -20,6 +20,7 @@ from protocols.tasks.actors.turn_steps import TurnSteps
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.ids import LOCAL, keyed_id
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.submission import InputRefused, Submissions, key_conflict
 from protocols.tasks.limits.gatekeeper import Gatekeeper
@@ -70,7 +71,6 @@ from protocols.tasks.state.steps import (
 )
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED, Task
-from protocols.tasks.workflows.fork_groups import ForkGroups
 from protocols.tasks.workflows.key_claims import Claim, KeyClaims
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.step_replies import StepReplies

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from protocols.machine import Now
 from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.stopping import WHY, Stopping
 from protocols.tasks.messages import ASK, BEGIN, NIL, OPEN, RECEIVE, SLEEP, UNDO
 from protocols.tasks.records import KeptStep, StepsRecorded
@@ -22,7 +23,6 @@ from protocols.tasks.state.mailbox import taken_by
 from protocols.tasks.state.steps import is_undo, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import CANCELLED, UNDECIDED, WAITING, Task
-from protocols.tasks.workflows.fork_groups import ForkGroups
 from protocols.tasks.workflows.open_steps import OpenSteps
 
 GIVEN_UP = "its parent stopped waiting for it"

@@ -5,9 +5,10 @@ import pytest
 from protocols.machine import SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.bounds import Terms
+from protocols.tasks.lifecycle import fork_groups
 from protocols.tasks.messages import EraseWanted, ForkWanted, RunAnswer
 from protocols.tasks.records import KeptStep
-from protocols.tasks.workflows import fork_groups, forks
+from protocols.tasks.workflows import forks
 from protocols.tasks.workflows.fork_plan import is_repeatable
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import note, timed
