@@ -46,6 +46,7 @@ class Plan(msgspec.Struct, frozen=True):
 
     Attributes:
         resident_tasks: If set, leaders keep only this many idle tasks in memory, and only briefly.
+            With an odd seed, they also handle small runs in portions, as they do large ones.
     """
 
     scenario: Scenario
@@ -64,6 +65,9 @@ class Plan(msgspec.Struct, frozen=True):
             resident_tasks=self.resident_tasks,
             resident_ns=self.resident_tasks**2 * RESIDENT_NS,
             family_tasks=self.resident_tasks,
+            portion_tasks=self.resident_tasks + 1
+            if self.seed % 2
+            else settings.tasks.portion_tasks,
             page_out_ns=self.resident_tasks * PAGE_OUT_NS,
         )
         return msgspec.structs.replace(settings, tasks=tasks)

@@ -93,8 +93,10 @@ class Answering:
             case messages.ExportWanted() | messages.DetailsWanted() | messages.MoveWanted():
                 custodian.run_requests.answer(link, message, task, now)
             case messages.ForkWanted():
-                custodian.partitions.page_in_descendants(task, now)
-                custodian.run_requests.fork(link, message, task, now)
+                if (below := custodian.loader.descendants_of(task, now)) is None:
+                    self._outbox.send(link, Redirect(message.request, PENDING), prompt=True)
+                else:
+                    custodian.run_requests.fork(link, message, task, below, now)
             case messages.EraseWanted():
                 custodian.erasure.answer(link, message, task, now)
             case messages.AnswerGiven():

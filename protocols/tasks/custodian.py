@@ -17,6 +17,7 @@ All of them work on what `state/` holds.
 
 import random
 from collections.abc import Callable, Iterable
+from itertools import islice
 
 from protocols.identity import Keyring
 from protocols.machine import Now
@@ -72,6 +73,7 @@ from protocols.tasks.placement.exclusive import Exclusion, waits_for
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
+from protocols.tasks.recovery import Recovery
 from protocols.tasks.replication.channels import Channels
 from protocols.tasks.replication.interrupted import InterruptedCalls
 from protocols.tasks.replication.led_partitions import LedPartitions
@@ -82,6 +84,7 @@ from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
+    ACCEPTED,
     CANCELLED,
     DEAD,
     EXPIRED,
@@ -140,10 +143,12 @@ class Custodian:
         self.outbox = self._outbox = outbox
         self._boots: dict[bytes, int] = {}
         self._sweep_at = NEVER
+        self._timers_left = parameters.portion_tasks
+        """How many more timers of tasks may run before the next wake."""
         self.left: list[Task] = []
         """Undecided tasks that have moved away, and that a client of this peer waits for."""
         drawn = rng.getrandbits(64)
-        self.store = store = TaskStore(parameters, outbox.changed)
+        self.store = store = TaskStore(parameters, outbox.changed, version)
         self.questions = Questions(store, outbox)
         self.loader = Loader(parameters, self)
         self.partitions = partitions = LedPartitions(
@@ -157,7 +162,7 @@ class Custodian:
         self.pools = pools = Pools(me, parameters, outbox, breakers, catalogue, rng)
         self.exclusion = exclusion = Exclusion(me, boot, drawn, pools.dirty, outbox, store)
         self.gate = gate = Gate(
-            exclusion, self.backlog, pools.dirty, outbox, leaders.partition_of, store.interrupted
+            exclusion, self.backlog, pools.dirty, outbox, leaders.partition_of, store
         )
         self.outcomes = outcomes = Outcomes(
             parameters, store, exclusion, gate, catalogue, breakers, timers, outbox, rng
@@ -181,11 +186,8 @@ class Custodian:
             me, parameters, ids, leaders, store, partitions, pools, gate, outcomes, promotion,
             timers, catalogue, outbox, may_submit, version,
         )  # fmt: skip
-        self._fork_groups = fork_groups = ForkGroups(partitions, outcomes, version)
-        self.redrives = Redrives(
-            store, partitions, pools, gate, exclusion, outcomes, self.submissions, promotion,
-            catalogue, fork_groups, outbox,
-        )  # fmt: skip
+        self.fork_groups = fork_groups = ForkGroups(partitions, outcomes, version)
+        self.redrives = Redrives(parameters, self)
         self.replies = replies = StepReplies(self.followers, promotion, outbox)
         self.open_steps = open_steps = OpenSteps(
             parameters, store, outcomes, self.attempts, self.questions, replies, promotion, outbox
@@ -298,7 +300,7 @@ class Custodian:
         """Resume restored tasks. Their attempts are adopted, or lost if their peer is gone."""
         flights: dict[bytes, list[Task]] = {}
         for task in tasks:
-            if task.current is not None:
+            if task.current is not None and task.current.is_restored:
                 flights.setdefault(task.current.peer, []).append(task)
             began_here = was_drawn_for_local_store(task.id) or drawn_hint(task.key)
             is_wanted = task.state in UNDECIDED or began_here
@@ -315,6 +317,19 @@ class Custodian:
         self.open_steps.restored(tasks, now)
         self.stopping.restored(tasks, now)
         self.shared.restored(tasks, now.monotonic_ns)
+
+    def wake_dormant(self, tasks: Iterable[Task], now: Now) -> None:
+        """Give the dormant ones of these tasks their timers and their places in queues."""
+        store = self.store
+        woken = [task for task in tasks if task in store.dormant]
+        # A request or the end of a child may have moved a task on.
+        unmoved = [t for t in woken if store.dormant.pop(t) == t.attempts and t.state == WAITING]
+        for task in unmoved:
+            task.pool.delayed -= 1
+            task.state = ACCEPTED
+        for task in woken:
+            store.touch(task)
+        Recovery(self, now).resume(woken, set(unmoved))
 
     # Members.
 
@@ -361,11 +376,12 @@ class Custodian:
     def wake(self, now: Now) -> None:
         """Run the timers that are due."""
         mono = now.monotonic_ns
+        self.store.allowance = self._timers_left = self._parameters.portion_tasks
         self._run_task_timers(now)
         self.open_steps.wake(now)
         self.step_requests.wake(now)
         self.register_rows.sweep(now)
-        self._fork_groups.sweep(now)
+        self.fork_groups.sweep(now)
         self.attempts.wake_leases(now)
         if mono - self._sweep_at > LATE_NS:
             # After a pause the heartbeats are still unread, so no worker counts as silent.
@@ -379,7 +395,8 @@ class Custodian:
         self.breakers.wake(mono)
         self.pools.wake(mono)
         self.pager.wake()
-        self.loader.wake(mono)
+        self.loader.wake(now)
+        self.redrives.wake(now)
         self.indexer.wake(mono)
         self.mailboxes.wake(mono)
         self.cleaning.wake(now)
@@ -390,7 +407,8 @@ class Custodian:
     def _run_task_timers(self, now: Now) -> None:
         mono = now.monotonic_ns
         is_late = mono - self.timers.next() > LATE_NS
-        for what, task in self.timers.due(mono):
+        for what, task in islice(self.timers.due(mono), self._timers_left):
+            self._timers_left -= 1
             self.pools.touch(task.pool)
             if what == RETRY:
                 self.outcomes.due(task)
@@ -456,6 +474,9 @@ class Custodian:
         if self.breakers.changed:
             self._tell_breakers(mono)
         dirty = self.pools.dirty
+        self.gate.is_stopping = self._is_stopping(mono)
+        if self.gate.doomed and not self.gate.is_stopping:
+            self.gate.release_doomed()
         while dirty:
             looked_at = tuple(dirty)
             dirty.clear()
@@ -470,6 +491,11 @@ class Custodian:
                 self.pools.vacate(slots, count, mono)
             attempts.vacated.clear()
         self.exclusion.end_step(now)
+
+    def _is_stopping(self, now: int) -> bool:
+        """Return whether tasks may be left that a later portion is going to cancel or expire."""
+        is_behind = not self._timers_left and self.timers.next() <= now
+        return is_behind or bool(self.store.unwinding or self.stopping.queue)
 
     def _hold_to_bounds(self, now: Now) -> None:
         """Enforce limits until nothing changes: a task's end can bring others to the gate."""
@@ -519,6 +545,7 @@ class Custodian:
             self.open_steps.deadline(), self.stopping.deadline(), self.step_requests.deadline(),
             self.promotion.deadline(), self.register_rows.due, self.channels.due,
             self.mailboxes.deadline(), self.cleaning.deadline(),
+            self.loader.deadline(), self.consequences.deadline(), self.redrives.deadline(),
             self._outbox.due, self.interrupted.due, self.store.adoptions.due,
             self.deliveries.deadline(), self.retention.due, self.token_expiry.due,
             0 if self.gate.touched or self.settlements.ready else self.gatekeeper.due,

@@ -2,6 +2,7 @@
 
 The rows are read in portions, one for each step, so that the peer goes on with its other work.
 Nothing changes them in the meantime, and requests for the partition are told to come again soon.
+The children of large runs are also resumed in portions (`paging/dormant.py`).
 """
 
 from protocols.errors import Refused
@@ -10,12 +11,14 @@ from protocols.signals import PartitionLed
 from protocols.tasks.custodian import Custodian
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.paging.dormant import DormantTasks
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.placement.pause import PAUSED
 from protocols.tasks.replication.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
+from protocols.tasks.replication.index import RESIDENT
 from protocols.tasks.replication.partition import Partition
-from protocols.tasks.replication.rows import Rows, RowsOf
-from protocols.tasks.replication.tables import LETTER, STEP, Row, StoredTask
+from protocols.tasks.replication.rows import LeftStaged, Rows, RowsOf
+from protocols.tasks.replication.tables import LETTER, STEP, TASKS, Row, StoredTask
 from protocols.tasks.state.task import UNDECIDED
 
 
@@ -23,24 +26,66 @@ class _Loading:
     """A leadership whose tasks are being read.
 
     Attributes:
-        prefixes: Those of the tasks that are still to be read.
+        prefixes: Those of the next tasks to be read, the first one last.
+        tasks: Those that have been read, and are not `dormant`.
         commits: Once all are read, it waits for these commits in the partitions that have some of
             its ids.
     """
 
-    def __init__(self, led: PartitionLed, partition: Partition, portion: int) -> None:
-        """A history of more than `portion` rows is read in several steps."""
-        self._portion = portion
+    def __init__(
+        self,
+        parameters: TaskParameters,
+        led: PartitionLed,
+        partition: Partition,
+        dormant: DormantTasks,
+    ) -> None:
+        self._portion = STEPS_PER_TASK * parameters.resident_tasks
+        """A history of more rows is read in several steps."""
+        self._at_once = parameters.portion_tasks
+        self._staged: LeftStaged | None = LeftStaged(partition.rows)
+        self.dormant = dormant
+        self.is_read = False
+        self._unlisted: list[str] = []
+        """The tasks that were read from a partition without an index, and lack a row there."""
         self._history: HistoryReader | None = None
         """That of the last of the `prefixes`, if it is long."""
         self.led = led
         self.partition = partition
-        self.prefixes, self.unreadable = partition.open()
+        self.prefixes: list[bytes] = []
+        self.unreadable: list[bytes] = []
         self.tasks: list[StoredTask] = []
         self.commits: dict[int, int] = {}
 
     def read(self, most: int) -> int:
         """Read at most this many further tasks, and return how many more could have been read."""
+        if self._staged is not None:
+            if not self._staged.is_done:
+                self._staged.go_on(STEPS_PER_TASK * self._at_once)
+                return 0
+            self.unreadable += self._staged.unreadable + self.partition.open()
+            self._staged = None
+            self._find_after(TASKS + b"\0")
+        most = self._read_tasks(most)
+        if not self.partition.index.exists and len(self.partition.in_memory) > self._at_once:
+            self._create_index()
+        if not self.prefixes:
+            self.dormant.connect(STEPS_PER_TASK * self._at_once)
+            self.is_read = self.dormant.is_connected
+        return most
+
+    def _create_index(self) -> None:
+        """Go on with the index of a large partition. It takes effect with the last portion."""
+        if len(self._unlisted) > self._at_once or not self.prefixes:
+            self.partition.rows.changes |= {
+                RESIDENT + task.encode(): b"" for task in self._unlisted
+            }
+            self._unlisted.clear()
+            if not self.prefixes:
+                self.partition.index.create(())
+            self.partition.rows.release()
+            self.partition.commit(must_confirm=False)
+
+    def _read_tasks(self, most: int) -> int:
         if self._history is not None:
             self._history.read_on()
             if self._history.is_done:
@@ -61,8 +106,13 @@ class _Loading:
         return 0 if self.prefixes or size >= PORTION_BYTES else most
 
     def _move_on(self) -> None:
-        following, strays = self.partition.following(self.prefixes.pop())
-        self.prefixes += following
+        last = self.prefixes.pop()
+        if not self.prefixes:
+            self._find_after(last)
+
+    def _find_after(self, prefix: bytes) -> None:
+        following, strays = self.partition.following(prefix, self._at_once)
+        self.prefixes = following[::-1]
         self.unreadable += strays
 
     def _rows_unless_long(self, prefix: bytes) -> list[Row] | None:
@@ -77,7 +127,13 @@ class _Loading:
 
     def _take(self, rows: list[Row], histories: list[HistoryReader]) -> None:
         tasks, unreadable = self.partition.read(rows, histories)
-        self.tasks += tasks
+        if not self.partition.index.exists:
+            self._unlisted += [each.whole.accepted.task for each in tasks]
+        for each in tasks:
+            if len(self.tasks) < self._at_once or not self.dormant.add(each):
+                self.tasks.append(each)
+            if each.history is not None:
+                self.dormant.add_history(each.whole.accepted.task, each.history)
         self.unreadable += unreadable
 
 
@@ -94,7 +150,8 @@ class Failover:
         self._portion = max(1, parameters.resident_tasks // 8)
         self._left = self._portion
         """What may be read until the next wake. Many leaderships can start in one step."""
-        self._history_portion = STEPS_PER_TASK * parameters.resident_tasks
+        self._parameters = parameters
+        self._waking: dict[int, DormantTasks] = {}
         self._leaders = leaders
         self._custodian = custodian
         self._rows = rows
@@ -105,18 +162,27 @@ class Failover:
         rows = self._rows_of(led.partition)
         if rows is not None:
             partition = Partition(led.partition, rows, self._custodian.outbox, led.generation)
-            self._loading[led.partition] = _Loading(led, partition, self._history_portion)
+            dormant = DormantTasks(self._parameters, self._custodian, partition)
+            self._loading[led.partition] = _Loading(self._parameters, led, partition, dormant)
             self._custodian.partitions.loading.add(led.partition)
             self._advance(led.partition, now)
 
     def deadline(self) -> int:
         """Return when `read_on` is wanted. It is called with every wake."""
-        return 0 if self._loading and self._unread() else NEVER
+        return 0 if self._waking or (self._loading and self._unread()) else NEVER
 
     def read_on(self, now: Now) -> list[int]:
         """Read a further portion of one partition, and return it if it is led from now on."""
         self._left = self._portion
-        return [number for number in self._unread()[:1] if self._advance(number, now)]
+        for number, dormant in tuple(self._waking.items())[:1]:
+            dormant.wake(self._parameters.portion_tasks, now)
+            if not dormant:
+                del self._waking[number]
+        for number in self._unread()[:1]:
+            self._loading[number] = self._loading.pop(number)  # A large one holds up no others.
+            if self._advance(number, now):
+                return [number]
+        return []
 
     def load_postponed(self, now: Now) -> list[int]:
         """Go on with the partitions that need not wait for commits any longer, and return them."""
@@ -131,7 +197,9 @@ class Failover:
         return [number for number in ready if self._advance(number, now)]
 
     def _unread(self) -> list[int]:
-        return [number for number, loading in self._loading.items() if loading.prefixes]
+        outbox = self._custodian.outbox
+        unread = [number for number, loading in self._loading.items() if not loading.is_read]
+        return [number for number in unread if outbox.is_committed(number, outbox.last(number))]
 
     def _rows_of(self, number: int) -> Rows | None:
         """Return the rows of a partition, or None if its leadership has ended already."""
@@ -145,12 +213,12 @@ class Failover:
         """Take the next step towards leading a partition, and return whether it was the last."""
         custodian, loading = self._custodian, self._loading[number]
         if self._rows_of(number) is None:
-            loading.prefixes, loading.commits = [], {}  # It only waits for `leadership_ended`.
+            loading.is_read, loading.commits = True, {}  # It only waits for `leadership_ended`.
             return False
         self._left = loading.read(self._left)
-        if loading.prefixes:
+        if not loading.is_read:
             return False
-        ids = [each.whole.accepted.task for each in loading.tasks]
+        ids = [each.whole.accepted.task for each in loading.tasks] + loading.dormant.twins()
         if commits := custodian.loader.confirm_rivals(ids, loading.commits):
             loading.commits |= commits
             return False
@@ -168,7 +236,9 @@ class Failover:
         custodian.partitions.by_number[number] = partition
         if PAUSED in partition.registers:
             custodian.gate.paused.add(number)
-        custodian.loader.restore(partition, loading.tasks, loading.unreadable, now)
+        custodian.loader.restore(partition, loading.tasks, loading.unreadable, now, loading.dormant)
+        if loading.dormant:
+            self._waking[number] = loading.dormant
         custodian.pager.leadership_started(partition, now)
         custodian.indexer.leadership_started(partition)
         if partition.index.exists:
@@ -199,6 +269,7 @@ class Failover:
         if custodian.partitions.by_number.pop(number, None) is None:
             return []
         self._leaders.ended(number, now.monotonic_ns)
+        self._waking.pop(number, None)
         custodian.claims.leadership_ended(number)
         del custodian.topics.by_partition[number]
         custodian.promotion.leadership_ended(number)

@@ -138,7 +138,8 @@ class Forwarded:
     ) -> Redirect | SubmitAnswer:
         self._refuse_erased(message.partition, specs)
         for parent in dict.fromkeys([spec.parent for spec in specs if spec.parent]):
-            self._partitions.page_in_ancestors(parent, message.partition, now)
+            if not self._partitions.page_in_ancestors(parent, message.partition, now):
+                return Redirect(message.request, PENDING)
         command = SubmitTasks(0, specs, again=True, is_awaited=message.is_awaited)
         groups = self._submissions.checks.plan(command, now)
         if isinstance(groups, bytes):

@@ -830,6 +830,7 @@ class RedriveTold(Message, frozen=True, array_like=True, tag="tasks.redriven"):
         resumed: The shared children that were asked for and go on now, or have a result.
         searched_to: Set if there may be more to redrive: the `after` of the next page.
         begun_ns: When the first page was redriven, by this member's clock.
+        is_preparing: Nothing is redriven yet, and the same page has to be asked for again.
     """
 
     request: CountField
@@ -845,6 +846,7 @@ class RedriveTold(Message, frozen=True, array_like=True, tag="tasks.redriven"):
     resumed: RedrivenField = ()
     searched_to: tuple[CountField, NameField] | None = None
     begun_ns: CountField = 0
+    is_preparing: bool = False
 
 
 # The history and the version of one run: `workflows/run_requests.py`.

@@ -128,6 +128,7 @@ class TaskParameters(msgspec.Struct, frozen=True, kw_only=True):
     resident_bytes: int = 16 * 1024 * 1024
     resident_ns: int = 60 * SECOND_NS
     family_tasks: int = 256
+    portion_tasks: int = 1024
     page_out_ns: int = 2 * SECOND_NS
     segment_bytes: int = 1024 * 1024
     observe_ns: int = 50 * MILLISECOND_NS

@@ -1,6 +1,6 @@
 """Restores a custodian's tasks from records or rows, and writes the records of a snapshot."""
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterable, Iterator, Mapping
 from itertools import chain, repeat
 from typing import TYPE_CHECKING
 
@@ -182,7 +182,7 @@ class Recovery:
         else:
             for task in known:
                 if task.steps is not None:
-                    self._mend(task, task.steps)
+                    self._mend(task, task.steps, task.steps.by_place)
             store.frozen |= {
                 t.id: Frozen(kept_of(t, store), questions.told_before(t)) for t in known
             }
@@ -313,16 +313,24 @@ class Recovery:
             self._end_calls(task, kept.settled_wall_ns)
         return task
 
-    def finish(self) -> None:
-        """Finish restoring: queue the tasks that have no attempt in flight, and set timers."""
-        custodian = self._custodian
+    def finish(self, unmended: Mapping[str, list[str]] | None = None) -> None:
+        """Finish restoring. Of the tasks in `unmended`, only those steps lack their children."""
         # A full shelf may have evicted some of them already.
         restored = [task for task in self._restored if self._store.tasks.get(task.id) is task]
+        whole = {task.id: task.steps.by_place for task in restored if task.steps is not None}
+        for task_id, places in {**whole, **(unmended or {})}.items():
+            if (task := self._store.tasks.get(task_id)) is not None and task.steps is not None:
+                self._mend(task, task.steps, places)
+                self._store.touch(task)
+        self.resume(restored, self._restored)
+        self._custodian.questions.restored(restored)
+
+    def resume(self, restored: list[Task], unqueued: Container[Task]) -> None:
+        """Set the timers of restored tasks, and queue the `unqueued` ones that wait for nothing."""
+        custodian = self._custodian
         for task in restored:
-            if task.steps is not None:
-                self._mend(task, task.steps)
-        for task in restored:
-            if task.state == ACCEPTED and not custodian.outcomes.wait_on(task, self._now):
+            is_unqueued = task.state == ACCEPTED and task in unqueued
+            if is_unqueued and not custodian.outcomes.wait_on(task, self._now):
                 custodian.gate.enter(task)
             custodian.gate.touch(task)
             if task.state not in SETTLED:
@@ -333,7 +341,7 @@ class Recovery:
         self._store.weigh_again(restored)
         custodian.restored(restored, self._now)
 
-    def _mend(self, task: Task, steps: Steps) -> None:
+    def _mend(self, task: Task, steps: Steps, places: Iterable[str]) -> None:
         """Reconnect a task's steps to their children, now that all tasks are loaded.
 
         A snapshot stores a child's value only once, so it is copied back into the step. If a
@@ -342,8 +350,8 @@ class Recovery:
         """
         before = steps.size
         gone: list[str] = []
-        for step in tuple(steps.by_place.values()):
-            if not keeps_child(task, step):
+        for step in tuple(map(steps.by_place.get, places)):
+            if step is None or not keeps_child(task, step):
                 continue
             child = self._store.tasks.get(step.child)
             if child is None:

@@ -39,7 +39,7 @@ def _newest_end_comes_first() -> Patch:
 
 
 def _erases_only_the_top() -> Patch:
-    return patch.object(Erasure, "_unshared", lambda self, top, children: {top.id: top})
+    return patch.object(Erasure, "_unshared", lambda self, top, children, above: {top.id: top})
 
 
 HISTORY_MUTANTS = (

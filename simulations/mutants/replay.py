@@ -54,14 +54,14 @@ def _undos_changed(change: Callable[[list[Undo]], list[Undo]]) -> Patch:
 
 
 def _all_failures_retried() -> Patch:
-    to_retry = redrive_plan._steps_to_retry  # noqa: SLF001 - a mutant is an insider
+    to_retry = redrive_plan.steps_to_retry
 
     def eager(task: Task, steps: Steps) -> list[KeptStep]:
         causes = to_retry(task, steps)
         failed = (step for step in steps.by_place.values() if step.state not in (DONE, OPEN))
         return [*causes, *(step for step in failed if step not in causes and not step.is_withdrawn)]
 
-    return patch.object(redrive_plan, "_steps_to_retry", eager)
+    return patch.object(redrive_plan, "steps_to_retry", eager)
 
 
 _FLOWS, _REDRIVES = ("workflows",), ("redrives",)

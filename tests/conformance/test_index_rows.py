@@ -21,7 +21,7 @@ def test_the_row_of_a_paged_out_task_is_frozen():
     earlier = "9ba4646f6e6591c40165c4026869a16891a16fa177c3a1700102c3"
     assert msgspec.msgpack.decode(bytes.fromhex(earlier), type=PagedOut) == paged_out
     whole = msgspec.structs.replace(paged_out, shown=("1",), callers=(("c", "p", "2", 3),))
-    assert encode(whole).hex() == "9e" + earlier[2:] + "91a1319194a163a170a13203c0"
+    assert encode(whole).hex() == "9f" + earlier[2:] + "91a1319194a163a170a13203c0c400"
 
 
 def test_the_keys_are_frozen():

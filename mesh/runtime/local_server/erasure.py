@@ -70,8 +70,7 @@ class ErasureService:
                     wait_ms * MILLISECOND_NS,
                 )
             for task, part in reversed(parts.items()):
-                count = await self._erase(task, part)
-                parts[task] = msgspec.structs.replace(part, tasks=max(part.tasks, count))
+                parts[task] = await self._erase(task, part)
         key = parts[asked.task].key
         is_fork = FORK_KEY.match(key) is not None  # No caller has submitted that key.
         return {
@@ -114,39 +113,42 @@ class ErasureService:
                 raise Refused(error.kind, text) from None
             await self._add_parts_below(view.task, parts)
 
-    async def _erase(self, task: str, plan: EraseTold) -> int:
-        """Erases one part, and returns how many tasks its leader has reported as erased.
+    async def _erase(self, task: str, plan: EraseTold) -> EraseTold:
+        """Erases one part, and returns what its leader has reported as erased.
 
         A call that was submitted again after a failure may have two copies.
         """
-        count = 0
+        reports: list[EraseTold] = []
         while True:
-            count = max(count, await self._erase_copy(task, plan))
+            reports.append(await self._erase_copy(task, plan))
+            largest = max(reports, key=lambda told: told.tasks)
             if plan.key:
-                return count  # No local store has the id of a caller's key.
+                return largest  # No local store has the id of a caller's key.
             try:
                 erased, plan = plan, await self._plan(task)
             except Refused as error:
                 if error.kind in ("UnknownTask", UNAVAILABLE):
-                    return count
+                    return largest
                 raise
             if plan == erased:
                 raise Refused(
                     "OutcomeUnknown", f"task {task} still exists after the erasure: erase it again"
                 )
 
-    async def _erase_copy(self, task: str, plan: EraseTold) -> int:
-        """Erases one copy, a portion at a time if it is large, and counts the tasks."""
-        count = 0
+    async def _erase_copy(self, task: str, plan: EraseTold) -> EraseTold:
+        """Erases one copy, a portion at a time if it is large, and adds up the reports."""
+        count, keys, kept = 0, 0, dict.fromkeys(plan.kept)
         try:
             while told := (await self._ask(EraseWanted(0, task, plan.accepted_wall_ns))).erased:
-                count += told.tasks
+                count, keys = count + told.tasks, keys + told.keys
+                kept |= dict.fromkeys(told.kept)
                 if not told.is_partial:
                     break
         except Refused as error:
             if error.kind != "UnknownTask":  # Otherwise only the first answer was lost.
                 raise
-        return count
+            count, keys = max(count, plan.tasks), max(keys, plan.keys)
+        return msgspec.structs.replace(plan, tasks=count, keys=keys, kept=tuple(kept))
 
 
 def _store_of(view: TaskView) -> int | bytes:

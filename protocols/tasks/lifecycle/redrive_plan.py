@@ -15,6 +15,7 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.workflow_outcomes import RAISED
 from protocols.tasks.messages import (
     BEGIN,
@@ -66,10 +67,10 @@ class Plan:
         catalogue: Catalogue,
         request: RedriveWanted,
         wall_ns: int,
-        page_in: Callable[[str, int], object],
+        page_in: Callable[[str, int], bool],
         undoer_of: Callable[[Task, Iterable[KeptStep]], str],
     ) -> None:
-        """`page_in` loads a child that is stored apart. `undoer_of` is that of `ForkGroups`."""
+        """`page_in` loads a child. `undoer_of` is that of `ForkGroups`."""
         self._undoer_of = undoer_of
         self._store = store
         self._page_in = page_in
@@ -171,7 +172,7 @@ class Plan:
                     f"it shares work with task {undoer} through a fork, and the undo steps of that "
                     f"task are due or have run: {ADVICE}"
                 )
-            for step in _steps_to_retry(task, task.steps):
+            for step in steps_to_retry(task, task.steps):
                 is_resumed = self._is_resumed(step, added, path)
                 if is_stray(step.place) and not is_resumed:
                     stray = step.child or step.source
@@ -194,8 +195,9 @@ class Plan:
         if step.kind != CALL:
             return step.is_withdrawn and step.state == DONE and step.kind not in (RECEIVE, CLOSE)
         child_id = step.child or step.source
-        if step.child and step.child_version is not None:
-            self._page_in(child_id, path[-1].partition)
+        is_stored = child_id and not step.is_inherited and path[-1].partition != LOCAL
+        if is_stored and not self._page_in(child_id, path[-1].partition):
+            raise Objection(f"its child task {child_id} is still being loaded: try again shortly")
         child = None if step.is_inherited else self._store.tasks.get(child_id)
         if is_fresh(step.place) or not child_id or child in path:
             return False
@@ -269,7 +271,7 @@ def may_have_undone(task: Task, steps: Steps) -> bool:
     return any(each.number > ending.attempt and each.status in CUT_SHORT for each in task.history)
 
 
-def _steps_to_retry(task: Task, steps: Steps) -> list[KeptStep]:
+def steps_to_retry(task: Task, steps: Steps) -> list[KeptStep]:
     """The steps whose failure ended a run, and those that its end stopped.
 
     Raises:

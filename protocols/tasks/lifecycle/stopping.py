@@ -4,19 +4,21 @@ Every step and client that refers to a child is one of its askers; see docs/prot
 
 Invariants:
     nothing-below: no descendant of a cancelled, expired or failed task keeps running, except those
-        that have another asker, and undo steps.
+        that have another asker, and undo steps. Very many are stopped in portions, and none of
+        them starts meanwhile.
 """
 
 from collections import deque
 from collections.abc import Iterable
 
 from protocols.machine import Now
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.lifecycle.outcomes import must_compensate
 from protocols.tasks.messages import DONE
 from protocols.tasks.parameters import NEVER, TaskParameters
-from protocols.tasks.state.steps import is_fresh
+from protocols.tasks.state.steps import is_fresh, is_undo, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import CANCELLED, DEAD, EXPIRED, FAILED, SETTLED, UNDECIDED, Task
 
@@ -47,13 +49,21 @@ class Stopping:
         """Tasks to be stopped, and why."""
         self._looked_at = 0
 
-    def stop_below(self, top: str, why: str) -> None:
-        """Stop the descendants of a task at any depth, except those that have other askers."""
+    def stop_below(self, top: str, why: str, children: list[str] | None = None) -> None:
+        """Stop the descendants of a task at any depth, except those that have other askers.
+
+        With `children`, only these of its own children are looked at.
+        """
         seen = {top: None}
         above = [top]
         while above:
             parent = above.pop()
-            for child_id in tuple(self._store.children.get(parent, ())):
+            is_chosen = parent == top and children is not None
+            task = self._store.tasks.get(parent)
+            if task and task.state != DONE and task in self._store.unwinding and not is_chosen:
+                continue  # Its children are being stopped in portions.
+            below = children if is_chosen else self._store.children.get(parent)
+            for child_id in tuple(below or ()):
                 child = self._store.tasks.get(child_id)
                 if child is None or child_id in seen:
                     continue
@@ -67,8 +77,9 @@ class Stopping:
         """Withdraw a parent's interest in a child. Its recorded steps still refer to the child."""
         above = self._store.tasks.get(parent)
         is_over = above is not None and above.state in SETTLED
+        still_open = () if above is None or above.steps is None else above.steps.open
         for asker in tuple(self._store.askers.get(child.id, ())):
-            if asker[0] == parent and not (is_over and asker[1]):
+            if asker[0] == parent and not (is_over and asker[1] and asker[1] not in still_open):
                 self._store.unask(child.id, asker)
         if child.id not in self._store.askers:
             self.queue.append((child.id, why))
@@ -136,17 +147,36 @@ class Stopping:
         for task in tasks:
             if task.current is not None and task.current.number > 1:
                 self._attempts.await_claims(task, now)
-            if task.state not in (*UNDECIDED, DONE) and task.id in self._store.children:
+            if task.id not in self._store.children or task in self._store.unwinding:
+                continue
+            if places := self._left_to_unwind(task):
+                self._store.unwinding[task] = places
+            elif task.state not in (*UNDECIDED, DONE):
                 self.stop_below(task.id, WHY[task.state])
+
+    def _left_to_unwind(self, task: Task) -> list[str]:
+        """Return the open calls of an ended or ending task that the last leader did not get to."""
+        if task.partition == LOCAL or (task.state in UNDECIDED and task.ending is None):
+            return []
+        store, steps, places = self._store, steps_of(task), []
+        for place in reversed(steps.open):
+            child = store.tasks.get(steps.by_place[place].child)
+            if child is not None and (task.id, place) in store.askers.get(child.id, ()):
+                is_told = is_undo(place) or child.ending or child.bounds.turn
+                if task.state in SETTLED or not is_told:
+                    places.append(place)
+        return places
 
     def check(self) -> None:
         """Check the invariant in the module docstring."""
         if self.queue:
             return
         for task in self._store.tasks.values():
-            if task.steps is not None and task.state not in (*UNDECIDED, DONE):
+            is_stopped = task.state not in (*UNDECIDED, DONE) and task not in self._store.unwinding
+            if task.steps is not None and is_stopped:
                 for child_id in self._store.children.get(task.id, ()):
                     child = self._store.tasks.get(child_id)
                     if child is not None and child.state in UNDECIDED and child.ending is None:
                         others = self._store.askers.get(child_id, ())
-                        assert any(asker != task.id for asker, _ in others), "nothing-below"
+                        is_wanted = any(asker != task.id for asker, _ in others)
+                        assert is_wanted or child in self._store.dormant, "nothing-below"

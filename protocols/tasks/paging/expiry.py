@@ -6,6 +6,7 @@ mesh's default instead of its value, so a new default also applies to what is al
 """
 
 from collections.abc import Iterable
+from itertools import islice
 
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.ids import drawn_hint
@@ -15,13 +16,16 @@ from protocols.tasks.replication.index import ENDED, entry_key, parsed
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import DEAD, Task
+from protocols.tasks.state.task import DEAD, SETTLED, Task
+from protocols.tasks.workflows.apart import ANY_CHILD_APART
 
 DEFAULT, CALL = b"default", b"call"
 """The policies of durable runs, and of calls that began on the fast path. Others are durations."""
 KEYED = b"+key"
 """Ends the policy of a family that has a caller's key."""
 FAMILIES_AT_ONCE = 64
+CIRCLE_LIMIT = 64
+"""How many callers are followed to find families that keep each other."""
 ROWS_PER_TASK = 4
 """One step deletes this many rows for each of the `resident_tasks`, which is about 2,000."""
 
@@ -40,16 +44,30 @@ class Expiry:
         self._partitions = partitions
         self._doubted_until: dict[int, int] = {}
 
-    def entry_of(self, family: list[Task]) -> tuple[bytes, int]:
-        """Return the entry in the index of a family that has ended, and when it expires."""
+    def entry_of(self, family: list[Task]) -> tuple[bytes, int, bytes]:
+        """Return an ended family's entry in the index, its expiry and `PagedOut.without_caller`."""
         tops = [task for task in family if not self._store.is_named(task.id)] or family
-        policy = max(map(self._policy_of, tops), key=self._age_ns)
-        if any(task.key and not drawn_hint(task.key) for task in family):
-            policy += KEYED
-        elif any(map(self._has_lost_caller, tops)):
-            return entry_key(AT_ONCE, family[0].id, 0), 0
-        ended = max([task.settled_wall for task in family])
-        return entry_key(ENDED + policy, family[0].id, ended), ended + self._age_ns(policy)
+        head, ended = family[0].id, max([task.settled_wall for task in family])
+        keyed = KEYED * any(task.key and not drawn_hint(task.key) for task in family)
+        policy = max(map(self._policy_of, tops), key=self._age_ns) + keyed
+        later = b""
+        if any(task.account.called_at for task in family):
+            outliving = self._policy_without_caller(family, tops, policy)
+            later = outliving and entry_key(ENDED + outliving, head, ended)
+            if any(map(self._has_lost_caller, tops)):
+                if not (outliving or keyed):
+                    return entry_key(AT_ONCE, head, 0), 0, b""
+                policy = outliving or policy
+        return entry_key(ENDED + policy, head, ended), ended + self._age_ns(policy), later
+
+    def _policy_without_caller(self, family: list[Task], tops: list[Task], own: bytes) -> bytes:
+        """Return the policy of a family whose caller is deleted, or b"" if it goes at once."""
+        if self._store.version.forbids(ANY_CHILD_APART):
+            return b""
+        is_one_call = len(tops) == 1 and tops[0].account.called_at
+        if not is_one_call or any(task.account.is_shared or task.redriven_wall for task in family):
+            return own
+        return b"0" + KEYED if own.endswith(KEYED) else b""
 
     def _has_lost_caller(self, task: Task) -> bool:
         """Return whether a task is stored apart, and was in memory when its caller was deleted."""
@@ -117,9 +135,26 @@ def _delete(partition: Partition, entry: bytes, most: float, wall: int) -> float
         index.discard(entry)
         return most
     for child, caller, place, ended in found.callers:
-        if partition.is_called_at(child, caller, place):
+        if partition.is_called_at(child, caller, place) and not _keeps(partition, head, caller):
             # It goes with its caller, unless that drops the step. The waits for this double.
             later = entry_key(entry.rpartition(b"\0")[0], head, wall + max(0, wall - ended))
             index.move_expiry(head, found, later)
             return most - ROWS_PER_TASK
     return partition.deletion.begin(head, most)
+
+
+def _keeps(partition: Partition, head: str, task: str) -> bool:
+    """Return whether a task is only kept for this family, as that is kept for the task.
+
+    Two runs that have joined each other's keyed children would otherwise never expire.
+    """
+    callers = [task]
+    for caller in islice(callers, CIRCLE_LIMIT):
+        found = partition.index.paged_out(caller)
+        if found is None or found.state not in SETTLED:
+            continue
+        if (found.head or caller) == head:
+            return True
+        family = partition.index.paged_out(found.head) if found.head else found
+        callers += dict.fromkeys([call[1] for call in family.callers] if family else ())
+    return False

@@ -5,7 +5,7 @@ its steps refer to, and an undecided task with its ancestors. An ended child tha
 is a family of its own. So the rest of the leader's code never meets half a family.
 """
 
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
 
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.lifecycle.attempts import GIVEN_UP
@@ -17,8 +17,13 @@ from protocols.tasks.state.task import DONE, SETTLED, WAITING, Task
 from protocols.tasks.workflows.shared_children import REMOTE
 
 
-def idle_family(first: Task, store: TaskStore) -> tuple[list[Task], bool]:
-    """Return a task's family and True if it is idle, or else some of its members and False."""
+def idle_family(
+    first: Task, store: TaskStore, most: int, oversized: Container[str]
+) -> tuple[list[Task], bool]:
+    """Return a task's family and True if it is idle, or else some of its members and False.
+
+    The search ends with a member that is `oversized`, or that is one more than `most`.
+    """
     if _is_alone(first, store):
         return [first], _is_idle(first, store)
     family: list[Task] = []
@@ -26,6 +31,8 @@ def idle_family(first: Task, store: TaskStore) -> tuple[list[Task], bool]:
         if task.partition != first.partition or not _is_idle(task, store):
             return family or [first], False
         family.append(task)
+        if len(family) > most or task.id in oversized:
+            return family, False
     return family, True
 
 
@@ -52,36 +59,28 @@ def _is_alone(task: Task, store: TaskStore) -> bool:
 def _relatives(task: Task, store: TaskStore) -> Iterator[Task | None]:
     """Yield the tasks that belong with a task. Those that are likely to be busy come first."""
     tasks = store.tasks
-    if _needs_parent(task, store):
+    if _is_tied(task, task.envelope.parent, store):
         yield tasks.get(task.envelope.parent)
-        yield from (tasks.get(asker) for asker, _ in store.askers.get(task.id, ()))
+    yield from (tasks.get(asker) for asker, _ in store.askers.get(task.id, ()))
     if task.steps is not None and task.state not in SETTLED:
         yield from (tasks.get(task.steps.by_place[place].child) for place in task.steps.open)
     for child in map(tasks.get, store.children.get(task.id, ())):
-        if child is not None and _needs_parent(child, store):
+        if child is not None and _is_tied(child, task.id, store):
             yield child
 
 
-def _needs_parent(task: Task, store: TaskStore) -> bool:
-    """Return whether a step refers to a task, or a cancellation may have to pass through it."""
-    seen = {task}
-    left = [task]
-    if task.id in store.askers:
-        return True
-    while left:
-        one = left.pop()
-        if one.state not in SETTLED:
+def _is_tied(task: Task, caller: str, store: TaskStore) -> bool:
+    """Return whether a step refers to a child, or a cancellation may have to pass through it."""
+    if (askers := store.askers.get(task.id)) is not None:
+        is_apart = task.account.called_at and caller == task.envelope.parent
+        if not is_apart or any(asker == caller for asker, _ in askers):
             return True
-        for child in map(store.tasks.get, store.children.get(one.id, ())):
-            if child is not None and child not in seen:
-                seen.add(child)
-                left.append(child)
-    return False
+    return bool(caller) and not store.is_at_rest(task)
 
 
 def _is_idle(task: Task, store: TaskStore) -> bool:
     """Return whether nothing but a request, a time or room in its lane can make a task change."""
-    if task.account.tab is not None:
+    if task.account.tab is not None or task in store.dormant or task in store.unwinding:
         return False
     if task.state in SETTLED:
         # It may have yet to pass on its result, or the key of its actor or its event.

@@ -6,14 +6,17 @@ are led here have one id, then one of these leaderships has usually ended unnoti
 task is loaded only when the first leadership has ended, or has been confirmed.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.paging.dormant import DormantTasks
+from protocols.tasks.paging.entries import OTHERS_LIMIT
+from protocols.tasks.paging.large_families import LargeFamily
+from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.records import Frozen, KeptTask, TasksCopiedRecorded
 from protocols.tasks.recovery import Recovery
 from protocols.tasks.replication.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
@@ -23,6 +26,8 @@ from protocols.tasks.replication.promotion import group_of
 from protocols.tasks.replication.snapshots import kept_of
 from protocols.tasks.replication.tables import StoredTask, prefix_of
 from protocols.tasks.state.steps import MAIL
+from protocols.tasks.state.task import Task
+from protocols.tasks.stored.descendants import Descendants
 
 if TYPE_CHECKING:
     from protocols.tasks.custodian import Custodian
@@ -49,6 +54,13 @@ class Loader:
     def __init__(self, parameters: TaskParameters, custodian: "Custodian") -> None:
         self._custodian = custodian
         self._portion = STEPS_PER_TASK * parameters.resident_tasks
+        self._family_limit = min(parameters.portion_tasks, OTHERS_LIMIT)
+        self._large: dict[int, LargeFamily] = {}
+        """The family that each partition is loading in portions."""
+        self._descendants: dict[Task, tuple[Descendants, int]] = {}
+        """What has been read for forks, and when it was last asked for."""
+        self._ticket = 0
+        """Of the last such portion."""
         self._reading: dict[str, _Reading] = {}
         self._doubts: dict[tuple[int, str], dict[int, int]] = {}
         """The commits that each paged-out family waits for, because others have some of its ids."""
@@ -68,9 +80,23 @@ class Loader:
         """Load a paged-out task with its family. Return False if it has to be asked for again.
 
         That is needed after a commit if another partition has one of its ids. If the caller
-        `can_wait`, it is also needed for each portion of a long history.
+        `can_wait`, it is also needed for each portion of a long history. A large family is always
+        loaded in the background.
         """
-        family = family_of(partition, task, paged_out)
+        head = partition.index.paged_out(paged_out.head) if paged_out.head else paged_out
+        if head is not None and len(head.others) >= self._family_limit:
+            self.load_in_portions(partition, paged_out.head or task)
+            return False
+        return self._load(partition, family_of(partition, task, paged_out), now, can_wait)
+
+    def load_in_portions(self, partition: Partition, head: str) -> None:
+        """Begin to load a large family, unless its partition is busy with one."""
+        if partition.number not in self._large:
+            self._large[partition.number] = LargeFamily(partition, head, self._family_limit)
+
+    def _load(
+        self, partition: Partition, family: dict[str, PagedOut], now: Now, can_wait: bool
+    ) -> bool:
         long = {each: found for each, found in family.items() if self._is_long(found)}
         if long and not self._read_histories(partition, long, now.monotonic_ns, can_wait):
             return False
@@ -119,11 +145,52 @@ class Loader:
                     return False
         return True
 
-    def wake(self, now: int) -> None:
-        """Drop the histories that nobody waits for any more."""
+    def descendants_of(self, top: Task, now: Now) -> Mapping[str, Task] | None:
+        """Return the descendants that a fork examines, or None if it has to ask for more."""
+        custodian = self._custodian
+        if (partition := custodian.partitions.by_number.get(top.partition)) is None:
+            return custodian.store.tasks
+        known = self._descendants.pop(top, None)
+        below = known[0] if known else Descendants(partition, custodian.store.tasks, top)
+        if below.read_on(4 * self._family_limit):
+            return below.tasks
+        if len(self._descendants) < READERS_LIMIT:
+            self._descendants[top] = (below, now.monotonic_ns)
+            custodian.pager.pin(top, now)
+        return None
+
+    def deadline(self) -> int:
+        """Return when to call `wake`."""
+        return 0 if self._large and not self._custodian.outbox.is_held(self._ticket) else NEVER
+
+    def wake(self, now: Now) -> None:
+        """Drop the histories that nobody waits for any more, and go on with a large family."""
         for task, reading in tuple(self._reading.items()):
-            if reading.asked_at + READER_NS <= now:
+            if reading.asked_at + READER_NS <= now.monotonic_ns:
                 del self._reading[task]
+        for top, (_, asked_at) in tuple(self._descendants.items()):
+            if asked_at + READER_NS <= now.monotonic_ns:
+                del self._descendants[top]
+        if not self.deadline():
+            number, family = next(iter(self._large.items()))
+            if not self._load_portion(family, now):
+                del self._large[number]
+
+    def _load_portion(self, family: LargeFamily, now: Now) -> bool:
+        """Load further members of a large family, and return whether to go on with it."""
+        partitions, partition = self._custodian.partitions, family.partition
+        is_led = partitions.by_number.get(partition.number) is partition
+        if not is_led or partition.index.paged_out(family.head) is None:
+            return False
+        partitions.confirm(partition.number)
+        self._ticket = self._custodian.outbox.ticket()
+        is_last = family.is_reduced
+        ids = family.left if is_last else family.next_portion()
+        # Their rows are read again, because an expiry may have been moved.
+        members = {task: found for task in ids if (found := partition.index.paged_out(task))}
+        is_loaded = not members or self._load(partition, members, now, can_wait=is_last)
+        # If an earlier portion has to wait, the next request starts again with what is left.
+        return is_loaded != is_last
 
     def _is_in_doubt(self, number: int, family: dict[str, PagedOut]) -> bool:
         key = (number, min(family))
@@ -139,7 +206,12 @@ class Loader:
         return True
 
     def restore(
-        self, partition: Partition, tasks: list[StoredTask], unreadable: list[bytes], now: Now
+        self,
+        partition: Partition,
+        tasks: list[StoredTask],
+        unreadable: list[bytes],
+        now: Now,
+        dormant: DormantTasks | None = None,
     ) -> None:
         """Go on with tasks that were read from a partition's rows."""
         custodian, number = self._custodian, partition.number
@@ -148,6 +220,9 @@ class Loader:
             custodian.outbox.blame(custodian.peer, f"{text}: {key[:80]!r}")
         tasks.sort(key=lambda each: (each.whole.accepted_wall_ns, each.head.rank))
         dropped = self._drop_local([each.whole.accepted.task for each in tasks])
+        if dormant:
+            dropped += self._drop_local(dormant.twins())
+            dormant.join()
         recovery = Recovery(custodian, now)
         for each in tasks:
             if each.whole.accepted.task in custodian.store.tasks:
@@ -156,7 +231,7 @@ class Loader:
                 continue
             custodian.questions.restore(each.head.told)
             partition.restored(recovery.restore(each.whole, number, each.history))
-        recovery.finish()
+        recovery.finish(None if dormant is None else dormant.unmended)
         self._pass_on_messages(dropped, now)
 
     def imported(

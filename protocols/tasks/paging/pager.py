@@ -10,6 +10,8 @@ from collections import OrderedDict, deque
 from collections.abc import Container
 from typing import TYPE_CHECKING
 
+from msgspec.structs import replace
+
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
@@ -29,6 +31,7 @@ from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER, TaskParameters
 from protocols.tasks.replication.index import BACKING_OFF, DUE, QUEUED, entry_key, parsed
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.state.task import ACCEPTED, SETTLED, WAITING, Task
+from protocols.tasks.workflows.apart import split_off
 
 if TYPE_CHECKING:
     from protocols.tasks.custodian import Custodian
@@ -138,6 +141,13 @@ class Pager:
             self._ended, self._waiting, self._given_up, self._cached, self._busy, self._resting,
         )  # fmt: skip
         self._kept_in: dict[Task, _Idle] = {}
+        self._oversized: set[str] = set()
+        self._oversized_until = 0
+        """The callers whose families were too large a moment ago, so that one search is enough."""
+        self._to_split: OrderedDict[Task, None] = OrderedDict()
+        """The ended members of such families."""
+        self._pinned: OrderedDict[str, int] = OrderedDict()
+        """Until when each task stays, because a request about it is carried out in portions."""
         self._idle_due = NEVER
         self._timers: dict[int, int] = {}
         self._expiries: dict[int, int] = {}
@@ -155,7 +165,7 @@ class Pager:
 
     def deadline(self) -> int:
         """Return when there is work to do that waits for no commit."""
-        if self._backlog.low and self._may_fill():
+        if (self._backlog.low or self._to_split) and self._may_fill():
             return 0
         if self._look_at == NEVER or self._outbox.is_held(self._background):
             return self._idle_due
@@ -172,7 +182,7 @@ class Pager:
             self._latest_wall = now.wall_ns
             self.look_again()  # The clock was set back.
         is_time = min(self._idle_due, self._look_at) <= now.monotonic_ns
-        return is_time or bool(self._backlog.low) or self._wall_due <= now.wall_ns
+        return is_time or bool(self._backlog.low or self._to_split) or self._wall_due <= now.wall_ns
 
     # Leaderships.
 
@@ -205,6 +215,14 @@ class Pager:
         if idle is not None:
             idle.take(task)
 
+    def pin(self, task: Task, now: Now) -> None:
+        """Keep a task in memory for the next portion of a request."""
+        pinned = self._pinned
+        while pinned and next(iter(pinned.values())) <= now.monotonic_ns:
+            pinned.popitem(last=False)
+        pinned[task.id] = now.monotonic_ns + FAN_OUT_REST * self._parameters.page_out_ns
+        pinned.move_to_end(task.id)
+
     # Paging in.
 
     def wake(self) -> None:
@@ -219,6 +237,8 @@ class Pager:
             if most > 0 and self._moves > 0 and self._may_fill():
                 count = self._fill(lane, most, now)
                 left, self._ahead = left - count, self._ahead - count
+        if self._to_split and self._moves > 0 and self._may_fill():
+            self._split()
         if self._wall_due > wall or self._outbox.is_held(self._background):
             return
         left, led = TASKS_PER_STEP, self._partitions.by_number
@@ -233,6 +253,18 @@ class Pager:
                     self._background = self._ticket_in(number)
                     break
         self._wall_due = min((NEVER, *self._timers.values(), *self._expiries.values()))
+
+    def _split(self) -> None:
+        """Store a step's worth of children apart, so that their families can be paged out."""
+        left = TASKS_PER_STEP
+        while self._to_split and left > 0:
+            task = self._to_split.popitem(last=False)[0]
+            led = self._partitions.by_number[task.partition] if task.state in SETTLED else None
+            callers = 0 if led is None else split_off(self._store, led, task, left)
+            left -= max(1, callers)
+            if callers:
+                self._stalled = self._ticket_in(task.partition)
+        self._moves -= TASKS_PER_STEP - left
 
     def _may_fill(self) -> bool:
         return not (self._outbox.is_full or self._outbox.is_held(self._stalled))
@@ -319,6 +351,11 @@ class Pager:
     def page_out(self, written: list[Task], now: Now) -> None:
         """Page out what has no room in memory. The rows of `written` have just been written."""
         mono = now.monotonic_ns
+        is_crowded = len(self._store.tasks) > self._parameters.portion_tasks
+        for led in self._partitions.by_number.values() if is_crowded else ():
+            if not led.index.exists and len(led.in_memory) > self._parameters.portion_tasks:
+                # This writes a row for each task, so it cannot wait until the first one leaves.
+                self._partitions.change(led.number).index.create(led.in_memory)
         queued = self._line_up()
         for task in written:
             if task.state in SETTLED:
@@ -373,7 +410,7 @@ class Pager:
         if self._store.tasks.get(task.id) is not task or not is_idle:
             return 1
         is_forced = kept_in in (self._given_up, self._cached)
-        family, is_idle = idle_family(task, self._store)
+        family, is_idle = self._family_of(task, now)
         due = due_wall(family) if is_idle else NEVER
         if not is_idle or self._must_stay(family, due, now):
             self._keep(family, self._busy, now.monotonic_ns)
@@ -389,8 +426,36 @@ class Pager:
             self._page_out(family, due, now)
         return len(family)
 
+    def _family_of(self, task: Task, now: Now) -> tuple[list[Task], bool]:
+        """Return what `idle_family` does, and have a family split that is too large to leave."""
+        store, most = self._store, self._parameters.portion_tasks
+        if self._oversized and self._oversized_until <= now.monotonic_ns:
+            self._oversized.clear()
+        family, is_idle = idle_family(task, store, most, self._oversized)
+        if len(family) > most:
+            if not self._oversized:
+                self._oversized_until = now.monotonic_ns + self._parameters.page_out_ns
+            self._oversized.update([each.id for each in family if each.id in store.children])
+        if len(family) > most or family[-1].id in self._oversized:
+            self._to_split.update({each: None for each in family if each.state in SETTLED})
+        return family, is_idle and not self._lacks_caller(family, now)
+
+    def _lacks_caller(self, family: list[Task], now: Now) -> bool:
+        """Return whether a large family is only partly loaded, and then ask for the rest."""
+        store, loader = self._store, self._custodian.loader
+        for task in family:
+            for caller, place in store.askers.get(task.id, ()):
+                is_absent = place and caller not in store.tasks
+                found = self._partitions.paged_out(caller, task.partition) if is_absent else None
+                if found is not None:
+                    loader.load_in_portions(found[0], found[1].head or caller)
+                    return True
+        return False
+
     def _must_stay(self, family: list[Task], due: int, now: Now) -> bool:
         """Return whether a family is about to change anyway, or is too large to wake often."""
+        if self._pinned and any(self._pinned.get(t.id, 0) > now.monotonic_ns for t in family):
+            return True
         if _is_large(family):
             queued = sum([task.state == ACCEPTED for task in family])
             if len(family) > FAN_OUT_LIMIT or 2 * queued <= len(family):
@@ -404,9 +469,9 @@ class Pager:
     def _page_out(self, family: list[Task], due: int, now: Now) -> None:
         head, number, custodian = family[0], family[0].partition, self._custodian
         partition = self._partitions.change(number)
-        entries = queue_entries(family)
+        entries, without_caller = queue_entries(family), b""
         if head.state in SETTLED and all(task.state in SETTLED for task in family):
-            entry, expires = self._expiry.entry_of(family)
+            entry, expires, without_caller = self._expiry.entry_of(family)
             entries.append(entry)
             if self._leaders.is_short_of_space(number):
                 expires = now.wall_ns
@@ -423,6 +488,8 @@ class Pager:
             paged_out = describe(
                 family, at, mine, partition, self._store, custodian.questions, custodian.version
             )
+            if without_caller and paged_out.callers:
+                paged_out = replace(paged_out, without_caller=without_caller)
             partition.index.add(task.id, paged_out, mine)
         custodian.leave(family)
         for task in family:

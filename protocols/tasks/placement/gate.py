@@ -23,6 +23,7 @@ from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.records import AccountsRecorded
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, UNDECIDED, WAITING, Task
 from protocols.wire import encode
 
@@ -38,6 +39,8 @@ class Gate:
         touched: The tasks that the gatekeeper has to check.
         turn_ends: For each task that has a turn under a rate limit, when that turn expires.
         paused: The partitions whose tasks all wait here (`pause.py`).
+        is_stopping: Tasks are being cancelled or expired in portions.
+        doomed: The tasks that wait here meanwhile, because they may be among those.
     """
 
     def __init__(
@@ -47,12 +50,14 @@ class Gate:
         dirty: dict[Pool, None],
         outbox: CustodianOutbox,
         partition_of: Callable[[str], int],
-        interrupted: dict[Task, None],
+        store: TaskStore,
     ) -> None:
         self.backlog = backlog
         self._partition_of = partition_of
         self.paused: set[int] = set()
-        self._interrupted = interrupted
+        self._store, self._interrupted = store, store.interrupted
+        self.is_stopping = False
+        self.doomed: list[Task] = []
         self._exclusion = exclusion
         self._dirty = dirty
         self._outbox = outbox
@@ -69,9 +74,13 @@ class Gate:
         if not (is_checked or task in self._interrupted or self.backlog.turns_away(task)):
             self._exclusion.enter(task, is_first)
             return
+        self._hold(task)
+        self.touched[task] = None
+
+    def _hold(self, task: Task) -> None:
         task.is_aside = True
         task.pool.aside += 1
-        self.held[task] = self.touched[task] = None
+        self.held[task] = None
 
     def is_paused(self, task: Task) -> bool:
         """Return whether the partition that a task is in, or will be moved to, is paused."""
@@ -125,6 +134,12 @@ class Gate:
 
     def may_run(self, task: Task, now: Now) -> bool:
         """Return whether a task may take a slot now. If its turn has expired, it waits again."""
+        if self.is_stopping and self._may_be_doomed(task, now):
+            self._exclusion.leave(task)
+            self._hold(task)
+            self.doomed.append(task)
+            self._dirty[task.pool] = None
+            return False
         bounds = task.envelope.bounds
         # The start of an actor's turn concerns the gatekeeper only if it is metered.
         if bounds is not None and (bounds.turn is None or bounds.budgets or bounds.skill.rate):
@@ -134,6 +149,20 @@ class Gate:
                 self.enter(task)
                 return False
         return task.envelope.exclusive is None or self._exclusion.may_run(task, now)
+
+    def _may_be_doomed(self, task: Task, now: Now) -> bool:
+        store = self._store
+        return any(
+            each in store.unwinding
+            or 0 < each.expires_wall <= now.wall_ns
+            or (each.envelope.parent and each.id not in store.askers)
+            for each in store.lineage(task)
+        )
+
+    def release_doomed(self) -> None:
+        """Stop holding the tasks that have not been stopped after all."""
+        self.touched |= {task: None for task in self.doomed if task in self.held}
+        self.doomed.clear()
 
     def keeps(self, task: Task) -> bool:
         """Return whether a task is still open and still led by this peer."""

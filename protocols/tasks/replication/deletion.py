@@ -6,7 +6,8 @@ From the first commit on, the index denies that the partition has any member of 
 nobody reads or loads a part of it, and a new leader goes on where the last one stopped. If a new
 task takes the id of a member in the meantime, the rest is deleted at once.
 
-The children that are stored apart from a member expire when its steps are deleted.
+The children that are stored apart from a member expire when its steps are deleted, unless a key or
+another run keeps them (`PagedOut.without_caller`).
 """
 
 from math import inf
@@ -99,7 +100,7 @@ class Deletion:
             return most
         for key, value in self._rows.all_before_step(prefix):
             if not key.startswith((prefix + tables.HEAD, prefix + tables.PAGED_OUT)):
-                if key.startswith(prefix + tables.STEP) and self._expire_child(key, value):
+                if key.startswith(prefix + tables.STEP) and self._expire_child(task, key, value):
                     most -= MOVED_ROWS
                 self._rows.changes[key] = None
                 most -= 1 + len(value) // ROW_BYTES
@@ -107,8 +108,8 @@ class Deletion:
                     break
         return most
 
-    def _expire_child(self, key: bytes, value: bytes) -> bool:
-        """Let a step's child expire at once if it is stored apart, and return whether it is."""
+    def _expire_child(self, task: str, key: bytes, value: bytes) -> bool:
+        """Let a step's child expire if it is stored apart, and return whether it is."""
         if len(value) >= tables.PIECE_BYTES:
             value = self._rows.value(key)
         try:
@@ -120,8 +121,10 @@ class Deletion:
             return False
         head = found.head or step.child
         family = self._index.paged_out(head) if found.head else found
-        if family is not None and any(call[0] == step.child for call in family.callers):
-            self._index.move_expiry(head, family, entry_key(AT_ONCE, head, 0))
+        if family is not None and any(call[:2] == (step.child, task) for call in family.callers):
+            is_kept = family.without_caller.startswith(ENDED)
+            entry = family.without_caller if is_kept else entry_key(AT_ONCE, head, 0)
+            self._index.move_expiry(head, family, entry)
         return True
 
     def _delete_rest(self, task: str, found: PagedOut) -> int:

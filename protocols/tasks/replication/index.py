@@ -61,6 +61,7 @@ class PagedOut(msgspec.Struct, frozen=True, array_like=True, gc=False):
         shown: If it has a long history, the places of the steps that a lookup needs.
         callers: Of a head: the id, caller, place and end of each member that is stored apart.
         mailbox: The totals of its unread messages, if it has any (`stored/mail.py`).
+        without_caller: Of such a head: its expiry once its caller is deleted, if not at once.
     """
 
     state: str
@@ -77,6 +78,7 @@ class PagedOut(msgspec.Struct, frozen=True, array_like=True, gc=False):
     shown: tuple[str, ...] = ()
     callers: tuple[tuple[str, str, str, int], ...] = ()
     mailbox: Summary | None = None
+    without_caller: bytes = b""
 
 
 _paged_out = msgspec.msgpack.Decoder(PagedOut)
@@ -159,6 +161,12 @@ class Index:
         """Return the prefixes of the rows of the tasks that a new leader loads."""
         keys = [key.removeprefix(RESIDENT) for key, _ in self._rows.all_before_step(RESIDENT)]
         return [tables.TASKS + task + b"\0" for task in keys if task]
+
+    def resident_after(self, prefix: bytes, most: int) -> list[bytes]:
+        """Return the first of the `resident` prefixes that come after this one."""
+        start = RESIDENT + prefix.removeprefix(tables.TASKS)
+        rows = self._rows.scan(start, tables.end_of(RESIDENT), most)
+        return [tables.TASKS + key.removeprefix(RESIDENT) + b"\0" for key, _ in rows]
 
     def paged_out(self, task: str) -> PagedOut | None:
         """Return what is known of a task if it is paged out, and is not being deleted."""

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from protocols.machine import Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
-from protocols.tasks.messages import CALL, NOT_HERE, PENDING, UNKNOWN
+from protocols.tasks.messages import NOT_HERE, PENDING, UNKNOWN
 from protocols.tasks.replication.index import PagedOut
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.snapshots import kept_of
@@ -140,29 +140,18 @@ class LedPartitions:
         """Whether work that can wait for the next step should not page in more."""
         return self.loaded_bytes >= LOADED_BYTES
 
-    def page_in_ancestors(self, parent: str, partition: int, now: Now) -> None:
-        """Load a task and its ancestors, because it is about to get an undecided child."""
+    def page_in_ancestors(
+        self, parent: str, partition: int, now: Now, can_wait: bool = False
+    ) -> bool:
+        """Load a task that is about to get an undecided child, and its ancestors, as `page_in`."""
         seen = {""}
-        while parent not in seen and self.page_in(parent, partition, now):
+        while parent not in seen:
+            if not self.page_in(parent, partition, now, can_wait):
+                return False
             seen.add(parent)
             above = self._store.tasks.get(parent)
             parent = "" if above is None else above.envelope.parent
-
-    def page_in_descendants(self, top: Task, now: Now) -> None:
-        """Load the tasks that a task's steps have called, even those that they have given up.
-
-        The children that are stored apart can be very many, and are left out.
-        """
-        tasks, seen = self._store.tasks, {"", top.id}
-        left = [] if top.partition == LOCAL else [top]
-        while left:
-            steps = left.pop().steps
-            for step in () if steps is None else tuple(steps.by_place.values()):
-                is_wanted = step.kind == CALL and step.child_version is None
-                child = (step.child or step.source) if is_wanted else ""
-                if child not in seen and self.page_in(child, top.partition, now):
-                    seen.add(child)
-                    left += [tasks[child]] if child in tasks else []
+        return True
 
     def copies(self, task: Task) -> int:
         """Return how many copies to show for a task. It has one until its partition commits it."""

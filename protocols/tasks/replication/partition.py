@@ -83,15 +83,10 @@ class Partition:
 
     # Reading.
 
-    def open(self) -> tuple[list[bytes], list[bytes]]:
-        """Read all but the tasks.
-
-        Returns:
-            The prefixes of the tasks that are not paged out, and the keys of what cannot be read.
-            Without an index there is only a prefix before all others, for `following`.
-        """
+    def open(self) -> list[bytes]:
+        """Read all but the tasks, and return the keys of what cannot be read."""
         rows = self.rows
-        unreadable = rows.finish_staged() + self.index.load() + self.feeds.load()
+        unreadable = self.index.load() + self.feeds.load()
         if self.index.exists:
             self.text.load()
             unreadable += self.deletion.load()
@@ -103,13 +98,15 @@ class Partition:
                 self.registers[key.removeprefix(tables.REGISTERS).decode()] = value
             except tables.UNREADABLE:
                 unreadable.append(key)
-        return self.index.resident() if self.index.exists else [tables.TASKS + b"\0"], unreadable
+        return unreadable
 
-    def following(self, prefix: bytes) -> tuple[list[bytes], list[bytes]]:
-        """Without an index, return the prefix of the next task, and the stray keys before it."""
+    def following(self, prefix: bytes, most: int) -> tuple[list[bytes], list[bytes]]:
+        """Return the prefixes of the next tasks that are not paged out, and any stray keys."""
+        if self.index.exists:
+            return self.index.resident_after(prefix, most), []
         start, end = tables.end_of(prefix), tables.end_of(tables.TASKS)
         strays: list[bytes] = []
-        while not self.index.exists and (found := self.rows.scan(start, end, 1)):
+        while found := self.rows.scan(start, end, 1):
             task, is_of_task, _ = found[0][0].partition(b"\0")
             if is_of_task:
                 return [task + b"\0"], strays
@@ -164,9 +161,14 @@ class Partition:
             written.ranks, written.next_rank = stored.ranks, max(stored.ranks.values()) + 1
         self._next_rank = max(self._next_rank, stored.head.rank + 1)
 
-    def restored(self, task: Task) -> None:
-        """Take note that a task has just been made from its rows."""
+    def restored(self, task: Task, unchanged: tables.Head | None = None) -> None:
+        """Take note that a task has just been made from its rows.
+
+        A head that is `unchanged` need not be written again for lacking the newest fields.
+        """
         written = self._written[task.id]
+        if unchanged is not None:
+            written.digest = _digest(encode(unchanged))
         written.steps = task.steps
         if task.settled_wall and written.ends is None and not task.envelope.stands_for:
             self._outbox.touch(task)  # It was migrated or imported, and its end has no number yet.
@@ -298,6 +300,11 @@ class Partition:
         if long or written.ranks or written.values != NO_VALUES:
             return b""
         return tables.HEAD + tables.INPUT if written.has_input else tables.HEAD
+
+    def condemn(self, task: Task) -> None:
+        """Have an ended task deleted in several commits. No other deletion may be under way."""
+        self.index.add(task.id, PagedOut(task.state, (), self.let_go(task.id)), {})
+        self.deletion.begin(task.id, 0)
 
     def remove_entries(self, task: str, paged_out: PagedOut) -> None:
         """Take a paged-out task out of the indexes, because it is loaded."""

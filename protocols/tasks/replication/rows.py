@@ -135,18 +135,11 @@ class PartitionRows:
 
     # Writing.
 
-    def finish_staged(self) -> list[bytes]:
-        """Apply or discard what an earlier leader has staged. Return the unreadable keys."""
-        staged = list(self.all_before_step(tables.STAGED))
-        try:
-            parts = [tables.staged_decoder.decode(value) for _, value in staged]
-        except tables.UNREADABLE:
-            return [key for key, _ in staged]
-        for (key, _), part in zip(staged, parts, strict=True):
-            changes = (*(part.changes if parts[-1].is_last else ()), (key, None))
-            self._outbox.commit(self._number, changes)
-            self._under_way.append((self._outbox.last(self._number), dict(changes)))
-        return []
+    def commit_part(self, changes: RowChanges) -> None:
+        """Commit changes that an earlier leader has staged."""
+        self.release()
+        self._outbox.commit(self._number, changes)
+        self._under_way.append((self._outbox.last(self._number), dict(changes)))
 
     def commit(self, must_confirm: bool) -> None:
         """Commit what this step has changed, or confirm its reads if it has changed nothing."""
@@ -168,6 +161,53 @@ class PartitionRows:
         """Let go of the changes that the stored rows show by now."""
         while self._under_way and self._under_way[0][0] <= self._stored.last_commit:
             self._under_way.popleft()
+
+
+class LeftStaged:
+    """Applies or discards what an earlier leader has staged, a portion at a time.
+
+    A part stays until all its changes are applied, and applying a change again does no harm.
+
+    Attributes:
+        unreadable: The key of a part that cannot be read. Nothing is applied then.
+    """
+
+    def __init__(self, rows: PartitionRows) -> None:
+        self._rows = rows
+        self._start = tables.STAGED if rows.first(tables.STAGED, 1) else b""
+        self._parts: deque[tuple[bytes, RowChanges]] = deque()
+        self._is_complete = False
+        self._applied = 0
+        self.unreadable: list[bytes] = []
+
+    @property
+    def is_done(self) -> bool:
+        """Whether `go_on` has nothing left to do."""
+        return bool(self.unreadable) or not (self._start or self._parts)
+
+    def go_on(self, most: int) -> None:
+        """Read the next part or, after the last, commit this many of their changes."""
+        if self._start:
+            self._read_part()
+            return
+        key, changes = self._parts[0]
+        portion = changes[self._applied : self._applied + most] if self._is_complete else ()
+        self._applied += most
+        if not portion:
+            self._parts.popleft()
+            self._applied = 0
+        self._rows.commit_part(portion or ((key, None),))
+
+    def _read_part(self) -> None:
+        start, self._start = self._start, b""
+        for key, value in self._rows.scan(start, tables.end_of(tables.STAGED), 1):
+            try:
+                part = tables.staged_decoder.decode(value)
+            except tables.UNREADABLE:
+                self.unreadable.append(key)
+                return
+            self._parts.append((key, part.changes))
+            self._start, self._is_complete = key + b"\0", part.is_last
 
 
 def _parts_of(changes: Changes) -> list[RowChanges]:

@@ -1,6 +1,7 @@
 """A task as it is at one moment: what rows, imports and the journal's snapshots are made of."""
 
 from collections.abc import Iterable, Iterator
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -10,7 +11,10 @@ from protocols.tasks.parameters import HISTORY_LIMIT
 from protocols.tasks.records import NO_STATUS, Accepted, KeptAttempt, KeptStep, KeptTask, TasksKept
 from protocols.tasks.state.steps import MAIL, Steps, size_of
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import SETTLED, Task, end_of
+from protocols.tasks.state.task import SETTLED, Task, end_of, restore_history, restore_outcome
+
+if TYPE_CHECKING:
+    from protocols.tasks.placement.scheduler import Pool
 
 KEPT_PER_RECORD = 256
 KEPT_BYTES = 2 * 1024 * 1024
@@ -54,6 +58,24 @@ def kept_of(task: Task, store: TaskStore, with_steps: bool = True) -> KeptTask:
         () if steps is None else steps.parts,
         task.accepted_by,
     )  # fmt: skip
+
+
+def task_of(kept: KeptTask, pool: "Pool") -> Task:
+    """Return the task of a snapshot, with no attempt in flight. It is in no store or queue."""
+    accepted = kept.accepted
+    task = Task(
+        accepted.task, kept.envelope, pool, accepted.input, accepted.key, accepted.weight_us,
+        kept.fingerprint, kept.accepted_wall_ns, kept.accepted_by,
+    )  # fmt: skip
+    restore_history(task, kept)
+    if kept.end is not None and kept.end.state in SETTLED:
+        restore_outcome(task, kept.end, kept.settled_wall_ns)
+    task.steps, task.account = stored_steps(kept), kept.account or task.account
+    task.failures, task.losses, task.suspicions = kept.failures, kept.losses, kept.suspicions
+    task.attempts_before, task.refusals = kept.attempts_before, kept.refusals
+    task.redriven_wall, task.due_wall = kept.redriven_wall_ns, kept.due_wall_ns
+    task.is_awaited = accepted.is_awaited
+    return task
 
 
 def kept_steps(steps: Steps) -> Iterator[KeptStep]:

@@ -59,6 +59,8 @@ ELECTION_NS = 5 * SECOND_NS
 """How long after the loss of a leader its successor is waited for."""
 PAGES_NS = 10 * SECOND_NS
 """How much longer a list of many pages may take."""
+PREPARING_NS = 25 * SECOND_NS
+"""How long a member may take to prepare the redrive of a large run. The next redrive continues."""
 SEARCH_NS = 3 * SECOND_NS
 """How long a search for text goes on, before it says how far it got."""
 OWN_PAGE_NS = MILLISECOND_NS
@@ -286,6 +288,12 @@ class Surveys:
             return
         assert isinstance(survey.message, messages.RedriveWanted), "a redrive was asked for"
         before, reached = survey.searched_to.get(link), message.searched_to
+        if message.is_preparing and now < survey.begun + PREPARING_NS:
+            survey.round_ends = now + self._parameters.unavailable_ns
+            page = replace(survey.message, after=before, begun_ns=message.begun_ns)
+            self._ask_for_more(link, survey, page, now)
+            return
+        survey.redrive.has_more |= message.is_preparing
         survey.redrive.told(survey.message, message)
         if before is not None and reached is not None and reached >= before:
             return  # It repeats an earlier page.

@@ -15,7 +15,7 @@ Invariants:
 """
 
 from collections import OrderedDict
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING
 
 import msgspec
@@ -38,6 +38,7 @@ from protocols.tasks.state.task import (
     UNDECIDED,
     Task,
 )
+from protocols.versions import ActiveVersion
 
 if TYPE_CHECKING:
     from protocols.tasks.placement.scheduler import Pool
@@ -122,10 +123,19 @@ class TaskStore:
             attempt, so a task that is not here may go on elsewhere.
     """
 
-    def __init__(self, parameters: TaskParameters, changed: dict[str, int]) -> None:
+    def __init__(
+        self, parameters: TaskParameters, changed: dict[str, int], version: ActiveVersion
+    ) -> None:
         """`changed` collects the replicated tasks whose rows are to be written."""
         self._parameters = parameters
         self._changed = changed
+        self.version = version
+        self.dormant: dict[Task, int] = {}
+        """The tasks that are still to be woken (`paging/dormant.py`), and their last attempts."""
+        self.unwinding: dict[Task, list[str]] = {}
+        """Ended or ending tasks, and the open calls whose children have yet to learn of that."""
+        self.allowance = parameters.portion_tasks
+        """How many more children may learn of it before the peer attends to its other work."""
         self.frozen: dict[str, Frozen] = {}
         self.importing: dict[int, None] = {}
         self.reserved: dict[str, None] = {}
@@ -173,6 +183,19 @@ class TaskStore:
             above = self.tasks.get(above.envelope.parent)
         return found
 
+    def is_at_rest(self, top: Task) -> bool:
+        """Return whether a task and its descendants have ended."""
+        if top.id not in self.children:
+            return top.state in SETTLED
+        tasks, seen = [top], {top.id}
+        for task in tasks:
+            if task.state not in SETTLED:
+                return False
+            children = [child for child in self.children.get(task.id, ()) if child not in seen]
+            seen.update(children)
+            tasks += filter(None, map(self.tasks.get, children))
+        return True
+
     def add(self, task: Task) -> None:
         """Add a task that was accepted."""
         self.tasks[task.id] = task
@@ -183,6 +206,18 @@ class TaskStore:
         if parent:
             self.children.setdefault(parent, {})[task.id] = None
 
+    def absorb(self, other: "TaskStore") -> None:
+        """Take over dormant tasks, none of which is here yet."""
+        for parent in sorted(self.children.keys() & other.children.keys()):
+            other.children[parent] |= self.children[parent]
+        self.tasks |= other.tasks
+        self.children |= other.children
+        self.askers |= other.askers
+        self.dormant |= other.dormant
+        self.open_tasks += other.open_tasks
+        self.open_bytes += other.open_bytes
+        self.steps_bytes += other.steps_bytes
+
     # Who asks for a task.
 
     def ask(self, task: str, asker: Asker) -> bool:
@@ -191,7 +226,9 @@ class TaskStore:
         if askers is None:
             there = self.tasks.get(task)
             # The original submitter remains an asker, even though it was not a step.
-            first = (there.envelope.parent, "") if there is not None else asker
+            first = asker
+            if there is not None and not (there.account.called_at and there.state in SETTLED):
+                first = (there.envelope.parent, "")
             askers = self.askers[task] = {} if first[0] == asker[0] else {first: None}
         elif asker in askers:
             return False
@@ -285,27 +322,41 @@ class TaskStore:
             return
         if steps is not None:
             self.steps_bytes -= steps.size
-            # A child may have ended just now too, so that its step is still open.
-            still_open = [steps.by_place[place] for place in steps.open]
-            self.reshelve(self.release(task, still_open, goes_on=True), monotonic_ns)
+            if task.id in self.children and not self.postpones(task, steps.open):
+                # A child may have ended just now too, so that its step is still open.
+                still_open = [steps.by_place[place] for place in steps.open]
+                self.reshelve(self.release(task, still_open, goes_on=True), monotonic_ns)
             # Changes to steps are not written while a task is local, or is being restored.
             if task.state == DONE and task.envelope.is_workflow and steps.changed is not None:
                 self._unshare(task, steps)
         self._shelve(task, monotonic_ns)
+
+    def postpones(self, task: Task, places: Collection[str]) -> bool:
+        """Leave these open calls to `unwinding` if they are too many, and return whether it did."""
+        if task.partition == LOCAL or not places:
+            return False
+        most = self._parameters.portion_tasks if task.state == DONE else self.allowance
+        if len(places) <= most or self.version.forbids("children stopped in portions"):
+            self.allowance -= len(places)
+            return False
+        self.unwinding[task] = list(places)[::-1]
+        return True
 
     def _unshare(self, task: Task, steps: Steps) -> None:
         """Let a finished workflow copy the results of the children that other tasks refer to.
 
         Otherwise a popular key would tie all its callers together, so that none could be paged out.
         """
-        for step in tuple(steps.by_place.values()):
-            askers = self.askers.get(step.child, ()) if step.state == DONE else ()
-            if any(place and asker != task.id for asker, place in askers):
-                steps.change(msgspec.structs.replace(step, is_own=True))
-                self.unask(step.child, (task.id, step.place))
-                if (child := self.tasks.get(step.child)) is not None:
+        for child in filter(None, map(self.tasks.get, tuple(self.children.get(task.id, ())))):
+            named = [each for each in self.askers.get(child.id, ()) if each[1]]
+            is_anothers = child.account.called_at and child.envelope.parent != task.id
+            if not is_anothers and all(asker == task.id for asker, _ in named):
+                continue
+            for step in [steps.by_place.get(place) for asker, place in named if asker == task.id]:
+                if step is not None and step.state == DONE:
+                    steps.change(msgspec.structs.replace(step, is_own=True))
+                    self.unask(child.id, (task.id, step.place))
                     child.account = msgspec.structs.replace(child.account, is_shared=True)
-                    self.touch(child)
 
     def _shelve(self, ended: Task, now: int) -> None:
         """Shelve a task that has ended, unless a step still refers to it."""
@@ -319,7 +370,7 @@ class TaskStore:
             for asker, _ in self.askers.pop(task.id, ()):
                 self._disown(asker, task.id)
             keeps_steps = task.envelope.is_workflow or task.account.called_at
-            if task.steps is not None and not keeps_steps:
+            if task.steps is not None and not (keeps_steps or task in self.unwinding):
                 tasks += self.let_go(task)
                 task.steps = task.steps.only_unread()
             task.size = size_of(task)
@@ -424,6 +475,7 @@ class TaskStore:
             # The client that redrives it becomes an asker, whatever became of its parent.
             self.ask(task.id, CLIENT)
         self._unshelve(task)
+        self.unwinding.pop(task, None)
         self.touch(task)
         task.reopen(redriven.deadline_wall_ns, now.wall_ns)
         task.size = len(task.input)
@@ -448,6 +500,7 @@ class TaskStore:
         if dropped is None:
             dropped = tuple([each.place for each in steps.by_place.values() if _is_void(each)])
         resumed = [steps.by_place[each] for each in redriven.resumed if each in steps.by_place]
+        resumed = [each for each in resumed if not self._is_open_call(task, each)]
         reopened = [each for each in resumed if each.state != DONE or each.kind == CALL]
         gone = dict.fromkeys((*dropped, *(each.place for each in reopened)))
         ended = self.release(task, steps.drop([each for each in gone if each in steps.by_place]))
@@ -479,6 +532,11 @@ class TaskStore:
                 fork_group=status.fork_group,
             )
         steps.awaited = ()
+
+    def _is_open_call(self, task: Task, step: KeptStep) -> bool:
+        """Return whether a step already waits for an undecided child."""
+        is_asker = step.state == OPEN and (task.id, step.place) in self.askers.get(step.child, ())
+        return is_asker and self.tasks[step.child].state in UNDECIDED
 
     def clear_steps(self, task: Task, state: msgspec.Raw | None, now: int) -> list[str]:
         """Remove all steps of an undecided task, and return the children left without an asker.
@@ -557,6 +615,9 @@ class TaskStore:
 
     def _drop(self, task: Task) -> None:
         del self.tasks[task.id]
+        if self.dormant or self.unwinding:
+            self.dormant.pop(task, None)
+            self.unwinding.pop(task, None)
         self.touch(task)
         if task.id in self.askers:
             for asker, _ in self.askers.pop(task.id):

@@ -26,7 +26,9 @@ def attach_strays(store: TaskStore, task: Task, wall_ns: int) -> tuple[KeptStep,
         if step.place not in steps.by_place:
             steps.put(step)
             store.ask(stray.id, (task.id, step.place))
-            store.unask(stray.id, (caller, ""))
+            for asker in [each for each in store.askers[stray.id] if each[0] == caller]:
+                if asker[1] != step.place:
+                    store.unask(stray.id, asker)
             attached.append(step)
     store.steps_bytes += steps.size - before
     return tuple(attached)
@@ -37,11 +39,16 @@ def _strays_of(store: TaskStore, task: Task) -> Iterator[tuple[str, Task]]:
     seen, callers = {task.id}, [task.id]
     while callers:
         caller = callers.pop()
+        has_returned = caller != task.id and store.tasks[caller] in store.unwinding
         for child in map(store.tasks.get, store.children.get(caller, ())):
             if child is None or child.id in seen:
                 continue
             askers = list(store.askers.get(child.id, ()))
-            if child.state in UNDECIDED and child.ending is None and askers == [(caller, "")]:
+            # A child that has returned may not have let go of all its calls yet.
+            is_loose = askers == [(caller, "")] or (
+                has_returned and len(askers) == 1 and askers[0][0] == caller
+            )
+            if child.state in UNDECIDED and child.ending is None and is_loose:
                 seen.add(child.id)
                 yield caller, child
             elif child.state == DONE and all(asker == caller for asker, _ in askers):

@@ -11,8 +11,8 @@ from protocols.tasks.replication import index, tables
 from protocols.tasks.replication.index import PagedOut, entry_key, parsed
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.partition import Partition
-from protocols.tasks.replication.snapshots import stored_steps
-from protocols.tasks.state.task import SETTLED, Task, restore_history, restore_outcome
+from protocols.tasks.replication.snapshots import task_of
+from protocols.tasks.state.task import Task
 from protocols.tasks.stored.facets import children_range
 
 if TYPE_CHECKING:
@@ -32,17 +32,22 @@ class Peeked(NamedTuple):
 
 
 def peek(
-    partition: Partition, task_id: str, with_steps: bool = False, with_input: bool = False
+    partition: Partition,
+    task_id: str,
+    with_steps: bool = False,
+    with_input: bool = False,
+    is_whole: bool = False,
 ) -> Peeked | None:
     """Return a paged-out task. Unless they are asked for, it lacks its steps and a large input.
 
-    `with_steps` includes the input. Of a long history it reads only `PagedOut.shown`.
+    `with_steps` includes the input. Of a long history it reads only `PagedOut.shown`, unless it
+    `is_whole`.
     """
     paged_out = partition.index.paged_out(task_id)
     if paged_out is None:
         return None
     prefix = tables.prefix_of(task_id)
-    if with_steps and paged_out.shown:
+    if with_steps and paged_out.shown and not is_whole:
         rows = dict(partition.rows_but_history(prefix))
         for place in paged_out.shown:
             rows.update(partition.rows.pieces(tables.step_key(prefix, place, is_letter=False)))
@@ -60,22 +65,12 @@ def peek(
         kept = tables.read_task(prefix, values).whole
     except tables.UNREADABLE:
         return None
-    accepted = kept.accepted
-    task = Task(
-        task_id, kept.envelope, NO_POOL, accepted.input, accepted.key, accepted.weight_us,
-        kept.fingerprint, kept.accepted_wall_ns, kept.accepted_by,
-    )  # fmt: skip
-    restore_history(task, kept)
-    if kept.end is not None and kept.end.state in SETTLED:
-        restore_outcome(task, kept.end, kept.settled_wall_ns)
+    task = task_of(kept, NO_POOL)
     task.partition, task.state, task.progress = (
         partition.number,
         paged_out.state,
         paged_out.progress,
     )
-    task.steps, task.account = stored_steps(kept), kept.account or task.account
-    task.attempts_before, task.refusals = kept.attempts_before, kept.refusals
-    task.redriven_wall, task.due_wall = kept.redriven_wall_ns, kept.due_wall_ns
     return Peeked(task, paged_out, sum(map(len, values.values())))
 
 

@@ -2,7 +2,8 @@
 
 `Outcomes.changed` lists what has ended. Callers are told how their children ended, the steps of a
 plain handler's failed attempt are cleared, and tasks without an asker are stopped. All of this
-happens before any new work starts.
+happens before any new work starts, except that very many children are stopped in portions. The gate
+keeps those from starting meanwhile.
 """
 
 import msgspec
@@ -11,7 +12,15 @@ from mesh.limits import UNDECODABLE
 from protocols.machine import Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
-from protocols.tasks.lifecycle.outcomes import LATE, OVER, PUT, REDRIVEN, UNDO_DUE, Change, Outcomes
+from protocols.tasks.lifecycle.outcomes import (
+    LATE,
+    OVER,
+    PUT,
+    REDRIVEN,
+    UNDO_DUE,
+    Change,
+    Outcomes,
+)
 from protocols.tasks.lifecycle.stopping import WHY, Stopping
 from protocols.tasks.messages import (
     ANEW,
@@ -23,14 +32,14 @@ from protocols.tasks.messages import (
     SLEEP,
     Step,
 )
-from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.records import StepsRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.mailbox import NAME_LIMIT
 from protocols.tasks.state.people import PLACE, question_of
-from protocols.tasks.state.steps import Steps, ended_call
+from protocols.tasks.state.steps import Steps, ended_call, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import CANCELLED, DEAD, FAILED, UNDECIDED, WAITING, Task
 from protocols.tasks.workflows.apart import set_apart
@@ -74,7 +83,7 @@ class Consequences:
         """Apply the pending ends of tasks and attempts to steps and descendants."""
         changed, stopping = self._outcomes.changed, self._stopping
         stops = 0
-        while changed or (stopping.queue and stops < STOPS_LIMIT):
+        while True:
             # The list may grow during this loop.
             for change in changed:
                 self._follow(change, now)
@@ -82,6 +91,34 @@ class Consequences:
             if stopping.queue and stops < STOPS_LIMIT:
                 stops += 1
                 stopping.stop_next(now)
+            elif self._store.unwinding and self._store.allowance > 0:
+                self._unwind(now)
+            else:
+                return
+
+    def deadline(self) -> int:
+        """Return when to go on with the children of tasks that have ended or are ending."""
+        return 0 if self._store.unwinding else NEVER
+
+    def _unwind(self, now: Now) -> None:
+        """Let a portion of one task's children know that it has ended, or is ending."""
+        store = self._store
+        task = next(iter(store.unwinding))
+        places, steps = store.unwinding.pop(task), steps_of(task)
+        portion = [places.pop() for _ in range(min(len(places), store.allowance))]
+        store.allowance -= max(1, len(portion))
+        if places:
+            store.unwinding[task] = places
+        calls = [steps.by_place[place] for place in portion if place in steps.open]
+        if task.state in UNDECIDED:
+            self._withdrawals.stop_children(task, calls, now)
+            return
+        store.reshelve(store.release(task, calls, goes_on=True), now.monotonic_ns)
+        if task.state != DONE:
+            children = [step.child for step in calls] if places else None
+            self._stopping.stop_below(task.id, WHY[task.state], children)
+        if not places:
+            store.reshelve((task,), now.monotonic_ns)
 
     def _follow(self, change: Change, now: Now) -> None:
         task, steps = change.task, change.steps
@@ -158,7 +195,8 @@ class Consequences:
             self._promotion.want_later(task)  # somebody may redrive it
         if task.state != DONE:
             self._fork_groups.stopped(task)
-            self._stopping.stop_below(task.id, WHY[task.state])
+            if task not in self._store.unwinding:
+                self._stopping.stop_below(task.id, WHY[task.state])
         elif task.partition == LOCAL:
             for child_id in self._store.children.get(task.id, ()):
                 child = self._store.tasks.get(child_id)

@@ -6,7 +6,7 @@ chooses the steps, and `fork_groups.py` decides which run may undo them.
 """
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from itertools import islice
 
 import msgspec
@@ -81,6 +81,7 @@ class Forks:
         link: bytes,
         wanted: ForkWanted,
         original: Task,
+        below: Mapping[str, Task],
         envelope_for: Callable[[], Envelope],
         now: Now,
     ) -> ForkTold | None:
@@ -115,7 +116,7 @@ class Forks:
         envelope = envelope_for()
         inherited, others = split_history(original, wanted.place)
         kin = self._fork_groups.plan(original, task_id, inherited, now)
-        told = self._told(original, envelope, inherited, others)
+        told = self._told(original, envelope, inherited, others, below)
         if told.unrepeatable and not (wanted.is_dry_run or wanted.may_repeat):
             raise Refused(
                 "Unrepeatable",
@@ -144,10 +145,15 @@ class Forks:
         return replace(told, task=task_id)
 
     def _told(
-        self, original: Task, envelope: Envelope, inherited: list[KeptStep], others: list[KeptStep]
+        self,
+        original: Task,
+        envelope: Envelope,
+        inherited: list[KeptStep],
+        others: list[KeptStep],
+        below: Mapping[str, Task],
     ) -> ForkTold:
         calls = [step for step in others if step.kind == CALL]
-        found = islice(unrepeatable(others, self._store.tasks), UNREPEATABLE_LIMIT)
+        found = islice(unrepeatable(others, below), UNREPEATABLE_LIMIT)
         return ForkTold(
             "",
             envelope.version,

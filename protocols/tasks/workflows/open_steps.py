@@ -317,16 +317,18 @@ class OpenSteps:
     # Time.
 
     def wake(self, now: Now) -> None:
-        """End the steps that are due by either clock.
+        """End a portion of the steps that are due by either clock.
 
         Only the wall clock counts the time during which this host or this peer was stopped.
         """
         self._looked = now
-        while self._clock and self._clock[0][0] <= now.wall_ns:
-            due, _, task, place = heapq.heappop(self._clock)
-            self._time_out(due, task, place, now)
-        while self._patience and self._patience[0][0] <= now.monotonic_ns:
-            _, _, task, place, due = heapq.heappop(self._patience)
+        for _ in range(self._parameters.portion_tasks):
+            if self._clock and self._clock[0][0] <= now.wall_ns:
+                due, _, task, place = heapq.heappop(self._clock)
+            elif self._patience and self._patience[0][0] <= now.monotonic_ns:
+                _, _, task, place, due = heapq.heappop(self._patience)
+            else:
+                return
             self._time_out(due, task, place, now)
 
     def _timed(self, due: int, task: Task, place: str) -> KeptStep | None:
@@ -373,13 +375,12 @@ class OpenSteps:
         self._looked = now
 
     def restored(self, tasks: Collection[Task], now: Now) -> None:
-        """Restart the timers of restored tasks, and index their questions."""
+        """Restart the timers of restored tasks."""
         self._looked = now
         for task in tasks:
             if task.state in UNDECIDED and task.steps is not None:
                 for place in task.steps.open:
                     self._time(task, task.steps.by_place[place], now)
-        self._questions.restored(tasks)
 
     def check(self) -> None:
         """Check the invariants listed in the docstrings of this module and of `state/steps.py`."""

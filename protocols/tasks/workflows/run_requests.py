@@ -9,6 +9,7 @@ Invariants:
         only if its history is still the one that was replayed.
 """
 
+from collections.abc import Mapping
 from functools import partial
 
 import msgspec
@@ -95,15 +96,17 @@ class RunRequests:
         peeked = None if task or led is None else peek(led, child, with_input=True)
         return task if peeked is None else peeked.task
 
-    def fork(self, link: bytes, wanted: ForkWanted, task: Task, now: Now) -> None:
-        """Answer a member's request to fork a task."""
+    def fork(
+        self, link: bytes, wanted: ForkWanted, task: Task, below: Mapping[str, Task], now: Now
+    ) -> None:
+        """Answer a member's request to fork a task. `below` has its descendants with steps."""
         version = wanted.version or task.envelope.version
         if version == LATEST:
             version = self._catalogue.newest(task.envelope.skill) or task.envelope.version
         try:
             check_history(task)
             envelope_for = partial(self._envelope_for, task, version, task.input)
-            told = self._forks.fork(link, wanted, task, envelope_for, now)
+            told = self._forks.fork(link, wanted, task, below, envelope_for, now)
         except Refused as error:
             refusal = RunAnswer(wanted.request, error.kind, error.message[:MESSAGE_LIMIT])
             self._outbox.send(link, refusal)

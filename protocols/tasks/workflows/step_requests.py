@@ -71,6 +71,7 @@ from protocols.tasks.state.steps import (
 )
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED, Task
+from protocols.tasks.workflows.apart import set_apart
 from protocols.tasks.workflows.key_claims import Claim, KeyClaims
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.step_replies import StepReplies
@@ -505,6 +506,9 @@ class StepRequests:
             child = self._store.tasks[kept.child]
             if child.state in SETTLED:
                 steps.put(ended_call(kept, child, child.settled_wall))
+                if led := self._submissions.partitions.by_number.get(task.partition):
+                    ended, most = steps.by_place[kept.place], self._parameters.family_tasks
+                    set_apart(self._store, led, task, ended, child, most)
         for _, step, body in fresh.values():
             if isinstance(body, Noted):
                 kept = _noted(task, steps, step, body, wall)

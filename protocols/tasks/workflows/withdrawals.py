@@ -110,11 +110,24 @@ class Withdrawals:
         run their undo steps first. The step of a keyed child is withdrawn when that has ended, so
         that its key is free again. A function that has begun may still record its end.
         """
-        steps, ending = task.steps, task.ending
-        assert steps is not None and ending is not None, "only a workflow that is ending does"
+        steps = steps_of(task)
         self.withdraw(task, (steps.by_place[UNDO],), now)
+        waits = {place: steps.by_place[place] for place in steps.open}
+        children = {place: self._store.tasks.get(step.child) for place, step in waits.items()}
+        calls = {
+            place: None for place, child in children.items() if child and not child.bounds.turn
+        }
+        later = calls if self._store.postpones(task, calls) else {}
+        self.stop_children(task, [step for step in waits.values() if step.place not in later], now)
+        if task.state == WAITING:
+            self._open_steps.go_on(task)
+
+    def stop_children(self, task: Task, waits: list[KeptStep], now: Now) -> None:
+        """Stop or withdraw these open steps of a workflow whose undo steps are due."""
+        ending = task.ending
+        assert ending is not None, "only a workflow that is ending winds down"
         given_up: list[KeptStep] = []
-        for step in [steps.by_place[place] for place in steps.open]:
+        for step in waits:
             child = self._store.tasks.get(step.child)
             if child is None:
                 given_up += [step] * (step.kind != BEGIN)
@@ -127,5 +140,3 @@ class Withdrawals:
                         child, CANCELLED, "Cancelled", why, now, is_unasked=frees_key
                     )
         self.withdraw(task, given_up, now)
-        if task.state == WAITING:
-            self._open_steps.go_on(task)

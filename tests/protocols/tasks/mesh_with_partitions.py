@@ -31,6 +31,7 @@ from protocols.tasks.ids import keyed_id, partition_of
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
+from protocols.versions import NEWEST_VERSION, ActiveVersion
 from protocols.wire import BULK_LIMIT, Codec, encode
 from simulations.store import SimulatedStore
 from tests.protocols.members import down
@@ -74,10 +75,12 @@ class MeshWithPartitions(MeshWithLog):
         founders: str = "abc",
         partitions: int = 1,
         settings: PartitionParameters | None = None,
+        version: int = NEWEST_VERSION,
         **fields: Any,
     ) -> None:
         super().__init__(*names, **fields)
         self.count = partitions
+        self.version = ActiveVersion(version)
         self.settings = settings or PartitionParameters(
             balance_ns=HOUR_NS, starting_ns=1, replace_ns=HOUR_NS
         )
@@ -308,6 +311,7 @@ class MeshWithPartitions(MeshWithLog):
         return Tasks(
             KeyOf(peer.id), peer.boot, self.parameters, other, compile_schema, Trust(MESH),
             rows=peer.partitions.rows, standby_has=peer.partitions.standby_has,
+            version=self.version,
         )  # fmt: skip
 
     def _member(self, peer: Peer) -> MemberUp:

@@ -7,7 +7,6 @@ from msgspec.structs import replace
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.lifecycle import erasure
 from protocols.tasks.messages import ANEW, EraseWanted, RunAnswer, TasksErased
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.replication import index, tombstones
@@ -260,10 +259,3 @@ def test_no_peer_hands_out_an_erased_result_from_its_cache():
     erase(made, first.task)
     made.run(SECOND_NS)
     assert not call("b").is_cached
-
-
-def test_one_request_loads_only_so_many_families(monkeypatch):
-    made = founded(hanging, parameters=little_memory())
-    task = ended_run(made)
-    monkeypatch.setattr(erasure, "FAMILIES_LIMIT", 0)
-    assert (plan(made, task).refusal, len(known(made))) == ("TooLarge", 4)

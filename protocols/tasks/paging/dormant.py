@@ -1,0 +1,155 @@
+"""Restores the many children of large runs in portions, so that a new leader stays responsive.
+
+While a partition is read, its children without a running attempt are built in a store of their own,
+which nothing else can see. When all rows have been read, that store joins the custodian's, at the
+cost of copying a few dictionaries. These tasks are then *dormant*: they answer requests and can be
+cancelled, but those that are undecided merely wait, without a timer or a place in a queue. The
+leader wakes a portion of them at a time, oldest first.
+"""
+
+import heapq
+from typing import TYPE_CHECKING
+
+from msgspec.structs import replace
+
+from protocols.machine import Now
+from protocols.tasks.messages import ASK, DONE, NIL, OPEN
+from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.replication.partition import Partition
+from protocols.tasks.replication.snapshots import task_of
+from protocols.tasks.replication.tables import StoredTask
+from protocols.tasks.state.steps import Steps
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import SETTLED, WAITING, Task
+
+if TYPE_CHECKING:
+    from protocols.tasks.custodian import Custodian
+
+
+class DormantTasks:
+    """The dormant tasks of one leadership.
+
+    Attributes:
+        store: Has them until they `join` the custodian.
+        unmended: For each history that was connected to its dormant children in advance, the places
+            of the steps that refer to other children.
+    """
+
+    def __init__(
+        self, parameters: TaskParameters, custodian: "Custodian", partition: Partition
+    ) -> None:
+        self._custodian = custodian
+        self._partition = partition
+        self.store = TaskStore(parameters, {}, custodian.version)
+        self.unmended: dict[str, list[str]] = {}
+        self._histories: list[tuple[str, Steps, list[str]]] = []
+        self._by_pool: dict[Pool, list[Task]] = {}
+        self._asking: dict[Task, tuple[str, ...]] = {}
+        """Those that have questions, and the questions of which people were notified."""
+        self._by_age: list[tuple[int, int, str, Task]] = []
+
+    def __len__(self) -> int:
+        return len(self._by_age)
+
+    def add(self, stored: StoredTask) -> bool:
+        """Build a task that was read, unless it cannot be dormant. Return whether it was built."""
+        kept, store = stored.whole, self.store
+        if not _can_be_dormant(stored):
+            return False
+        task = task_of(kept, self._custodian.pools.of(kept.envelope))
+        task.partition = self._partition.number
+        store.add(task)
+        store.restore_askers(task.id, kept.askers)
+        store.dormant[task] = task.attempts
+        if task.steps is not None:
+            store.steps_bytes += task.steps.size
+            self._histories.append((task.id, task.steps, list(task.steps.by_place)))
+            if any(step.kind == ASK for step in kept.steps):
+                self._asking[task] = stored.head.told
+        if task.state in SETTLED:
+            store.settle(task, 0)
+        else:
+            task.state = WAITING
+            self._by_pool.setdefault(task.pool, []).append(task)
+        self._partition.restored(task, stored.head)
+        heapq.heappush(self._by_age, (task.accepted_wall, stored.head.rank, task.id, task))
+        return True
+
+    def add_history(self, task: str, steps: Steps) -> None:
+        """Have the long history of a task that is not dormant connected in portions too."""
+        self._histories.append((task, steps, list(steps.by_place)))
+        self.unmended[task] = []
+
+    @property
+    def is_connected(self) -> bool:
+        """Whether `connect` has nothing left to do."""
+        return not self._histories
+
+    def connect(self, most: int) -> None:
+        """Give this many further steps the results of their children. All must have been added."""
+        while self._histories and most > 0:
+            caller, steps, places = self._histories[-1]
+            portion, before = places[-most:], steps.size
+            del places[-most:]
+            self._connect(caller, steps, portion)
+            if (task := self.store.tasks.get(caller)) and task.state not in SETTLED:
+                self.store.steps_bytes += steps.size - before
+            most -= 1 + len(portion)
+            if not places:
+                self._histories.pop()
+
+    def _connect(self, caller: str, steps: Steps, places: list[str]) -> None:
+        for step in map(steps.by_place.__getitem__, places):
+            if not step.child or step.child_version is not None:
+                continue
+            is_asked = (caller, step.place) in self.store.askers.get(step.child, ())
+            child = self.store.tasks[step.child] if is_asked else None
+            if child is None or (step.state == OPEN and child.state in SETTLED):
+                self.unmended.setdefault(caller, []).append(step.place)
+            elif step.state == DONE and step.value == NIL and not step.is_own:
+                steps.change(replace(step, value=child.value), is_stored=True)
+
+    def twins(self) -> list[str]:
+        """Return the ids that the custodian has already."""
+        return sorted(self.store.tasks.keys() & self._custodian.store.tasks.keys())
+
+    def join(self) -> None:
+        """Hand the tasks to the custodian, except those that another of its partitions has."""
+        custodian = self._custodian
+        for twin in map(self.store.tasks.__getitem__, self.twins()):
+            if twin.state == WAITING:
+                self._by_pool[twin.pool].remove(twin)
+            self.store.leave(twin)
+            self._asking.pop(twin, None)
+            custodian.partitions.change(self._partition.number).delete_task(twin.id)
+        for tasks in filter(None, self._by_pool.values()):
+            pool = custodian.pools.of(tasks[0].envelope)
+            pool.delayed += len(tasks)
+            for task in () if pool is tasks[0].pool else tasks:
+                task.pool = pool  # The first was forgotten, because it seemed to be empty.
+        custodian.store.absorb(self.store)
+        custodian.questions.restore([each for told in self._asking.values() for each in told])
+        custodian.questions.restored(self._asking)
+
+    def wake(self, most: int, now: Now) -> None:
+        """Resume the oldest ones."""
+        oldest = [heapq.heappop(self._by_age)[-1] for _ in range(min(most, len(self)))]
+        self._custodian.wake_dormant(oldest, now)
+
+
+def _can_be_dormant(stored: StoredTask) -> bool:
+    """Return whether a task is a child that holds no slot, lease, reservation or actor's key."""
+    kept, bounds = stored.whole, stored.whole.envelope.bounds
+    if not (kept.envelope.parent and kept.accepted_by) or stored.history is not None:
+        return False
+    if bounds is not None and (bounds.turn is not None or bounds.event is not None):
+        return False
+    if kept.account is not None and kept.account.tab is not None:
+        return False
+    if kept.end is not None:
+        is_numbered = stored.head.ends is not None or bool(kept.envelope.stands_for)
+        has_open_calls = any(step.child and step.state == OPEN for step in kept.steps)
+        return kept.end.state in SETTLED and is_numbered and not has_open_calls
+    is_ending = kept.status is not None and kept.status.ending is not None
+    return not is_ending and all(last.status and not last.token for last in kept.history[-1:])
