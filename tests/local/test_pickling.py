@@ -17,7 +17,7 @@ import mesh.agent
 import mesh.client
 import mesh.local
 from mesh import Missing, Partial, Refused, Result, TaskFailed
-from mesh.agent import Bid, Offer, RetryAfter, StepFailed, Unanswered
+from mesh.agent import Bid, Offer, RetryAfter, StepFailed, Unanswered, UnreadMessage
 from mesh.client import Decision, Outcome, Vote
 from mesh.local.errors import BatchRefused, MeshError, PeerFull, TokenUnconfirmed
 from mesh.local.options import Options
@@ -40,6 +40,7 @@ MADE: dict[type, Any] = {
         RetryAfter(5, "too many"),
         StepFailed("judge", "ValueError", "ink is out\nTraceback"),
         Unanswered("Publish this?", "Unanswered", "nobody did"),
+        UnreadMessage("note", {"a": [1]}),
         Result({"a": [1]}, 0.5),
         Missing(1, TASK_FAILED),
         Partial([None, 2], [Missing(0, REFUSED)]),
