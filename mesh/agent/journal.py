@@ -12,7 +12,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from threading import get_ident
-from typing import TYPE_CHECKING, NoReturn, TypeVar
+from typing import TYPE_CHECKING, NoReturn, Protocol, TypeVar
 
 import msgspec
 
@@ -84,6 +84,18 @@ INSTEAD = (
 )
 
 
+class ContextWatch(Protocol):
+    """Records what the steps inside a framework's run change in that run's context."""
+
+    async def step(
+        self, function: Callable[..., object], make: Callable[[Wait], Awaitable[Noted]], wait: Wait
+    ) -> Noted:
+        """Does the work of a function's step."""
+
+    def skip(self, is_skipped: Callable[[str], bool]) -> None:
+        """Restores the changes of the recorded steps at some places."""
+
+
 class Journal:
     """The steps of one attempt. Confined to the loop that runs the handler.
 
@@ -149,7 +161,7 @@ class Journal:
         self.has_sensitive_values = False
         self.has_lost_key = False
         self.overtaken = 0
-        self.context_watch: object = None
+        self.context_watch: ContextWatch | None = None
         self.is_halted = False
         self._timeouts = LoopTimeouts(self._limit_began)
         self._outer_deadline = math.inf

@@ -133,7 +133,11 @@ class Steps(Shared):
         schema, write, read = returned_by(function)
         make = self._tries_of(function, args, kwargs, write, journal.pause)
         fingerprint = self._fingerprint_of(function, args, kwargs, schema)
+        if watch := journal.context_watch if LANE.get() else None:
+            make = partial(watch.step, function, make)
         step = await self._noted(name_of_function(function), make, fingerprint)
+        if watch:
+            watch.skip(step.place.__eq__)
         self._raise_failure_of(step)
         return read(decode_value(step.value))
 

@@ -4,6 +4,7 @@ import copy
 import datetime
 import decimal
 import enum
+import importlib
 from collections import Counter, OrderedDict, defaultdict, deque
 from dataclasses import dataclass
 from types import SimpleNamespace
@@ -36,6 +37,10 @@ class Untracked(msgspec.Struct, gc=False):
 
 
 class Plain:
+    cents = 0
+
+
+class Basket(list):
     cents = 0
 
 
@@ -87,7 +92,7 @@ def test_new_values_keep_their_types():
     assert (twin, repr(twin)) == (values, repr(values))
 
 
-@pytest.mark.parametrize("kind", [Order, Slotted, Untracked, Plain, SimpleNamespace])
+@pytest.mark.parametrize("kind", [Order, Slotted, Untracked, Plain, Basket, SimpleNamespace])
 def test_an_attribute_is_set_in_place_and_an_alias_stays_one(kind):
     def change(context):
         context["current"] = context["all"][0]
@@ -97,6 +102,17 @@ def test_an_attribute_is_set_in_place_and_an_alias_stays_one(kind):
     twin = replayed({"all": (kind(),)}, change)
     assert twin["current"] is twin["all"][0]
     assert twin["current"].cents == 5
+
+
+def test_a_library_is_recognised_beside_the_application(tmp_path, monkeypatch):
+    names = ("installed_beside", "written_beside")
+    for name in names:
+        (tmp_path / f"{name}.py").write_text("class Client: ...")
+    (tmp_path / "a-1.dist-info").mkdir()
+    (tmp_path / "a-1.dist-info/RECORD").write_text("installed_beside.py,,\n")
+    monkeypatch.syspath_prepend(tmp_path)
+    kinds = [importlib.import_module(name).Client for name in names]
+    assert [*map(OBJECTS.is_data, kinds)] == [False, True]
 
 
 def test_the_order_of_an_ordered_dict_is_restored():

@@ -223,9 +223,14 @@ def _fault(record: dict[str, Any]) -> Any:
     return fault
 
 
-@lru_cache(maxsize=1024)
-def slots_of(kind: type) -> dict[str, Any]:
+def slots_of(value: object) -> dict[str, Any]:
     """The attributes that are stored outside ``__dict__``, such as `OSError.errno`."""
+    kind: type = type(value)
+    return _slots(kind)
+
+
+@lru_cache(maxsize=1024)
+def _slots(kind: type) -> dict[str, Any]:
     return {
         name: slot
         for base in kind.__mro__
@@ -240,7 +245,7 @@ def attributes_of(value: Any) -> Iterator[tuple[str, Any]]:
     for name, each in getattr(value, "__dict__", {}).copy().items():
         if not name.startswith("__"):
             yield name, each
-    for name, slot in slots_of(type(value)).items():
+    for name, slot in slots_of(value).items():
         with suppress(AttributeError):
             each = slot.__get__(value)
             # An unset slot of a built-in error reads as None, but prints differently once set.
@@ -249,7 +254,7 @@ def attributes_of(value: Any) -> Iterator[tuple[str, Any]]:
 
 
 def _filled(value: Any, attributes: dict[str, Any]) -> Any:
-    slots = slots_of(type(value))
+    slots = slots_of(value)
     for name, each in attributes.items():
         if name in slots:
             slots[name].__set__(value, _read(each))

@@ -61,7 +61,10 @@ async def durable_run(
     """
     _, journal = units.workflow()
     outer, is_nested = journal.branch, units.in_run()
-    with units.run(name, prompt) as lane, current_watch().run(lane.place, contexts or {}):
+    with (
+        units.run(name, prompt) as lane,
+        current_watch().run(lane.place, contexts or {}, has_gone_on=journal.has_gone_on(outer)),
+    ):
         if is_nested:
             current_answers().settle(outer)
             yield lane

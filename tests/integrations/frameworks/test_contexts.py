@@ -15,12 +15,14 @@ from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.runtime import get_runtime
 
 from mesh.agent import Refused, current_context
+from mesh.agent.redaction import Redactor
 from mesh.agent.steps import journal_of
 from mesh.integrations.durable.contexts import watching
 from mesh.integrations.durable.contexts.changes import LABEL
 from mesh.integrations.langgraph import MeshSaver, run_graph
 from mesh.integrations.openai_agents import run_agent
 from tests.integrations.frameworks.attempts import Workflow
+from tests.integrations.frameworks.test_graph_threads import SAVER
 from tests.integrations.frameworks.test_subgraphs import make_strict
 from tests.integrations.frameworks.tool_rounds import (
     FRAMEWORKS,
@@ -29,7 +31,9 @@ from tests.integrations.frameworks.tool_rounds import (
     graph_of,
     openai_agent,
     openai_tools,
+    pydantic_tools,
 )
+from tests.integrations.frameworks.turns import Turn
 
 everywhere = pytest.mark.parametrize("run", FRAMEWORKS)
 
@@ -127,7 +131,9 @@ def test_a_change_before_an_error_stays(run):
     check(use, Trip(count=1))
 
 
-@pytest.mark.parametrize("run", FRAMEWORKS[:2])
+@pytest.mark.parametrize(
+    "run", [openai_tools, pytest.param(pydantic_tools, marks=pytest.mark.slow)]
+)
 def test_a_tool_runs_agents_on_its_own_context_and_on_another(run):
     async def delegate(trip):
         trip.log.append("before")
@@ -138,12 +144,65 @@ def test_a_tool_runs_agents_on_its_own_context_and_on_another(run):
     check(lambda trip: run(trip, [delegate]), Trip("30C", 7, ["before", "chose"]))
 
 
+@pytest.mark.parametrize("run", [openai_tools, graph_nodes])
+def test_a_step_and_tasks_inside_a_tool_change_the_context(run):
+    async def arrange(trip):
+        await current_context().step(choose, trip)
+        await asyncio.gather(book(trip))
+        await current_context().now()
+
+    check(lambda trip: run(trip, [arrange]), BOOKED)
+
+
+def test_a_redriven_tool_starts_without_the_changes_of_its_failed_call():
+    errors = [ValueError("sold out")]
+
+    async def reserve(trip):
+        trip.count += 1
+        if errors:
+            trip.seat = "none"
+            raise errors.pop()
+
+    workflow = workflow_of(lambda trip: openai_tools(trip, [reserve]))
+    with pytest.raises(agents.UserError):
+        workflow.run()
+    workflow.redrive()
+    assert workflow.run() == workflow.run() == Trip(count=1)
+
+
+def test_a_streamed_graph_on_an_actors_thread_restores_its_context():
+    async def count(trip):
+        trip.count *= 10
+
+    async def body(ctx):
+        graph, trip = graph_of([choose], [count]).compile(SAVER), Trip()
+        async for _ in graph.astream({"messages": []}, context=trip):
+            pass
+        return trip.count
+
+    assert set(Turn(body).finish_from_each_step(yes)) == {10}
+
+
+def test_a_secret_is_not_stored_and_the_other_changes_are(monkeypatch):
+    monkeypatch.setattr(watching, "redactor", Redactor())
+    watching.redactor.keep_out("sk-in-a-context", "key")
+
+    async def log_in(trip):
+        trip.seat, trip.extra = "30C", {"key": "sk-in-a-context"}
+
+    workflow = workflow_of(lambda trip: openai_tools(trip, [log_in]), is_strict=False)
+    workflow.run()
+    assert "holds [secret key]" in workflow.warnings[0]
+    assert not any(b"sk-in" in bytes(each.value) for each in workflow.steps.values())
+    assert workflow.run().seat == "30C"
+
+
 def test_concurrent_runs_share_a_context():
     async def add(trip):
         trip.count += 1
 
     async def use(trip):
-        await current_context().gather(*(run(trip, [add]) for run in FRAMEWORKS[:2]))
+        await asyncio.gather(*(run(trip, [add]) for run in FRAMEWORKS[:2]))
 
     check(use, Trip(count=2))
 
@@ -187,6 +246,7 @@ def test_a_change_that_cannot_be_recorded_stops_a_strict_run_and_warns_in_others
     [
         (lambda: SHARED, lambda trip: trip.log.append(1), "share the module variable SHARED"),
         (lambda: Trip(extra=io.StringIO()), lambda trip: trip.extra.write("x"), "a StringIO"),
+        (lambda: [0] * (watching.VALUES_LIMIT + 1), list.pop, "a list beyond the first"),
         (Trip, lambda trip: trip.log.append("x" * watching.RECORD_LIMIT), "larger than"),
         (Trip, lambda trip: trip.log.append("\ud800"), "cannot be written as UTF-8"),
     ],

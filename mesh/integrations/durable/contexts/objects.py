@@ -15,6 +15,7 @@ from collections import ChainMap, UserDict, UserList, deque
 from contextlib import suppress
 from enum import Enum
 from functools import cached_property, lru_cache
+from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
@@ -69,7 +70,7 @@ class Objects:
 
     def content_of(self, value: Any) -> Content | None:
         """Returns a shallow copy of an object's items or attributes, or None if it is opaque."""
-        kind = type(value)
+        kind: type = type(value)
         if issubclass(kind, dict):
             return dict(value)
         if issubclass(kind, list | tuple | deque):
@@ -101,6 +102,8 @@ def checksum_of(value: Any) -> Any:
     kind = type(value)
     package = kind.__module__.partition(".")[0]
     with suppress(TypeError, ValueError, NotImplementedError):  # It is closed, or has no state.
+        if issubclass(kind, dict | list | set | deque):  # It is too large to be copied.
+            return len(value)
         if kind in (bytearray, array.array):
             return zlib.crc32(value)
         if kind in (io.StringIO, io.BytesIO):
@@ -135,4 +138,9 @@ def _is_installed(package: str) -> bool:
     path = names.get("__file__") or next(iter(names.get("__path__") or ()), "")
     if not path:
         return package != "__main__"
-    return path.startswith(_STANDARD_LIBRARY) or "site-packages" in path or "dist-packages" in path
+    if path.startswith(_STANDARD_LIBRARY) or "site-packages" in path or "dist-packages" in path:
+        return True
+    # `pip install --target` puts libraries anywhere, even beside the application.
+    records = Path(path.removesuffix("__init__.py")).parent.glob("*.dist-info/RECORD")
+    starts = (f"{package}/".encode(), f"{package}.py,".encode())
+    return any(line.startswith(starts) for each in records for line in each.read_bytes().split())

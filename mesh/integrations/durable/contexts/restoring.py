@@ -75,15 +75,15 @@ class Restorer:
             pending.remove(repeated)
             self._restore_due()
 
-    def end(self, name: str, *, is_run: bool) -> None:
+    def end(self, name: str, *, keeps_unfinished: bool) -> None:
         """Settles what is left of the changes inside a run or unit that has ended.
 
-        What is left of a run was done by units that were cancelled or failed, and it stays done.
+        With `keeps_unfinished`, what cancelled or failed units did is restored and not dropped.
         """
         self._ended.add(name)
         pending = self._changes.pending
         for change in [each for each in pending if each.is_within(name)]:
-            if is_run or any(map(self._has_finished, change.authors)):
+            if keeps_unfinished or any(map(self._has_finished, change.authors)):
                 self._due.add(change)
             else:
                 pending.remove(change)

@@ -103,7 +103,7 @@ class Snapshot:
     def edits_until(self, later: "Snapshot") -> Iterator[Edit]:
         """Yields what has changed, with the values themselves, which `written` encodes."""
         for key, (value, old) in self.nodes.items():
-            # An object that has left the context may have been put into a new one, or be unwatched.
+            # An object that has left the context may be known elsewhere, or have grown too large.
             node = later.nodes.get(key)
             new: Any = self._objects.content_of(value) if node is None else node.content
             if isinstance(old, list):
@@ -111,7 +111,7 @@ class Snapshot:
             else:
                 yield from _assignments(self._paths[key], value, old, new)
         for key, (value, checksum) in self.checksums.items():
-            if key in later.checksums and later.checksums[key][1] != checksum:
+            if (later.checksums.get(key) or (value, checksum_of(value)))[1] != checksum:
                 yield Edit(self._paths[key], "", "unknown", [value])
 
     def written(self, edits: list[Edit], refuse: Callable[[Path, str], None]) -> list[Edit]:
@@ -119,7 +119,8 @@ class Snapshot:
         writer, written = Writer(self._objects, self._paths), []
         for edit in edits:
             if edit.action == "unknown":
-                refuse(edit.location, f"it is a {type(edit.values[0]).__name__}")
+                size = f" beyond the first {VALUES_LIMIT} values" * (edit.path in self.unwatched)
+                refuse(edit.location, f"it is a {type(edit.values[0]).__name__}{size}")
                 continue
             count = len(writer.numbers)
             try:
@@ -160,6 +161,7 @@ class Snapshot:
                 continue
             if (len(value) if is_container else 1) > left:
                 self.unwatched.append(path)
+                self.checksums[id(value)] = value, checksum_of(value)
                 continue
             # This comes first, so that what a thread changes during the copy is noticed later.
             self._note_referents(value, is_container=is_container)
@@ -251,6 +253,8 @@ def _children(node: _Node) -> Iterator[tuple[str, Any]]:
     for key, each in enumerate(content) if isinstance(content, list) else content.items():
         if type(each) not in PLAIN:
             yield _step(value, key), each
+    if isinstance(value, dict | list | set | deque) and hasattr(value, "__dict__"):
+        yield ".__dict__", vars(value)
 
 
 def _step(value: Any, key: Any) -> str:

@@ -142,7 +142,7 @@ def scalar_of(value: Any) -> list[Any] | None:
 
 def set_attribute(target: Any, name: str, value: Any) -> None:
     """Stores an attribute without running setters or validators, which ran the first time."""
-    if slot := slots_of(type(target)).get(name):
+    if slot := slots_of(target).get(name):
         slot.__set__(target, value)
     else:
         vars(target)[name] = value

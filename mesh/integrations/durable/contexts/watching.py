@@ -7,15 +7,19 @@ The handler's own changes are left alone. docs/decisions/0037-changes-of-context
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field
+from inspect import iscoroutinefunction
 from threading import RLock, get_ident
 from typing import Any
 
 from mesh.agent import Refused, current_context
+from mesh.agent.functions import name_of_function
 from mesh.agent.journal import Journal
+from mesh.agent.notes import Noted
 from mesh.agent.redaction import redactor
+from mesh.agent.scheduler import Wait
 from mesh.agent.steps import handler_module_of, journal_of
 from mesh.integrations.durable.contexts.authors import AUTHOR, Author, observed
 from mesh.integrations.durable.contexts.changes import RECORD_LIMIT, Change, Changes
@@ -31,6 +35,7 @@ from mesh.integrations.durable.contexts.snapshots import (
 from mesh.integrations.durable.contexts.values import Path
 from mesh.local.codec import encode_value
 
+Make = Callable[[Wait], Awaitable[Noted]]
 RECORDED_SINCE = 9
 """The mesh version of the format ``step context changes``."""
 INSTEAD = (
@@ -92,14 +97,20 @@ class Watch:
     # What the integrations call.
 
     @contextmanager
-    def run(self, name: str, contexts: Mapping[str, Any]) -> Iterator[None]:
-        """Watches contexts, which are given by their names in errors, while a run is under way."""
+    def run(self, name: str, contexts: Mapping[str, Any], *, has_gone_on: bool) -> Iterator[None]:
+        """Watches contexts, which are given by their names in errors, while a run is under way.
+
+        `has_gone_on` says that an earlier attempt acted on how the run left them.
+        """
         with self._watching(name, contexts):
             if self._snapshot is not None:
                 self._hooks[name] = _Hooks(self._snapshot)
             try:
                 with self._scope(name):
                     yield
+                    with self._lock:
+                        self._look()
+                        self._restorer.end(name, keeps_unfinished=has_gone_on)
                     self.settle_hooks(name, name)
             finally:
                 self._hooks.pop(name, None)
@@ -110,6 +121,17 @@ class Watch:
         self._labels[name] = label
         with self._scope(name):
             yield
+
+    async def step(self, function: Callable[..., Any], make: Make, wait: Wait) -> Noted:
+        """Runs the work of a `ctx.step` inside a run as a unit."""
+        with (
+            self.unit(wait.places[0], f"the step {name_of_function(function)}"),
+            nullcontext() if iscoroutinefunction(function) else self.in_thread(AUTHOR.get()),
+        ):
+            noted = await make(wait)
+        if self._changes.made:  # This step has begun, so nothing else holds its outcome back.
+            await self._journal.finish_chores()
+        return noted
 
     @contextmanager
     def _watching(self, place: str, contexts: Mapping[str, Any]) -> Iterator[None]:
@@ -221,7 +243,7 @@ class Watch:
                     each.remove(author)
                 self._on_loop = outer if is_on_loop else self._on_loop
                 if is_live:
-                    self._restorer.end(name, is_run=not is_unit)
+                    self._restorer.end(name, keeps_unfinished=not is_unit)
             if is_live:
                 self.save()
 
