@@ -143,7 +143,7 @@ def rm(
 ) -> None:
     """Remove a blob from the disks of all local peers, or of the one given by --peer.
 
-    Exits with status 1 if none of them has the blob.
+    Exits with status 1 if none of them has the blob, or only as a copy for another live peer.
     """
     from mesh.client import Refused
 
@@ -163,7 +163,10 @@ def rm(
         print(f"removed from {', '.join(removed)}")
     if not removed:
         if not as_json:
-            say(f"mesh: no running local peer has {wanted.blob}")
+            say(
+                f"mesh: no running local peer has {wanted.blob}, except perhaps as a copy for the "
+                "peer where it was put: remove it there"
+            )
         raise SystemExit(FAILED)
 
 

@@ -6,7 +6,7 @@ from typing import Any
 import msgspec
 
 from mesh.local.blob_requests import PIECE
-from mesh.runtime.local_server.blobs import may_come, require_upload
+from mesh.runtime.local_server.blobs import is_removed, may_come, require_upload
 from mesh.testing.coroutines import VirtualEvent
 from protocols.blobs import commands, events
 from protocols.blobs.messages import REMOVED, CopiesCounted
@@ -140,9 +140,10 @@ class VirtualBlobs:
         blob = bytes.fromhex(arguments["blob"])
         holder = arguments.get("holder", "")
         require_upload(self._core, blob, holder)
+        was_upload = bool(self._core.blobs.holders(blob))
         self._number += 1
         await self._ended(self._number, commands.RemoveBlob(blob, holder, self._number))
-        return {"blob": arguments["blob"], "removed": not self._core.blobs.has(blob)}
+        return {"blob": arguments["blob"], "removed": is_removed(self._core, blob, was_upload)}
 
     async def _ended(self, number: int, command: msgspec.Struct) -> msgspec.Struct:
         over, end = VirtualEvent(), list[msgspec.Struct]()

@@ -81,3 +81,12 @@ def test_a_fetch_asks_a_holder_that_came_back_while_the_others_were_asked() -> N
 def test_what_nobody_has_is_refused() -> None:
     with local_mesh() as mesh, pytest.raises(Refused, match="NoHolder"):
         mesh.client.blobs.get("0" * 64)
+
+
+def test_each_peer_removes_its_own_upload_of_the_same_bytes() -> None:
+    with LocalMesh(peers=2, agents=library, seed=5) as mesh:
+        one, two = (mesh.connect(peer).blobs for peer in mesh.peers)
+        ref = one.put(b"same")
+        two.put(b"same")
+        assert [one.rm(ref), one.rm(ref), two.get(ref), two.rm(ref)] == [True, False, b"same", True]
+        assert one.ls().blobs == two.ls().blobs == []

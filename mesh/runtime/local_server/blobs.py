@@ -468,6 +468,7 @@ class BlobService:
         """Answers ``blob.rm``: removes a blob from this peer's disk, and its lasting copies."""
         wanted = checked(arguments, _Blob)
         blob = _name(wanted.blob)
+        was_upload = bool(self._core.blobs.holders(blob))
         # The copies go first, so that a removal that fails can be repeated.
         had_copies = await self.copies.remove_elsewhere(blob, wanted.holder or self._own_holder)
         try:
@@ -478,7 +479,7 @@ class BlobService:
                 raise
         self._driver.flush()
         await self._disk(lambda: None)
-        return {"blob": wanted.blob, "removed": not self._core.blobs.has(blob)}
+        return {"blob": wanted.blob, "removed": is_removed(self._core, blob, was_upload)}
 
     # Inside.
 
@@ -511,6 +512,11 @@ def require_upload(core: PeerCore, blob: bytes, holder: str) -> None:
     if holder and holder not in core.blobs.holders(blob):
         text = "this token's principal has not put that blob at this peer, or it has been removed"
         raise Refused("UnknownBlob", text)
+
+
+def is_removed(core: PeerCore, blob: bytes, was_upload: bool) -> bool:
+    """Return whether a removal has succeeded. The file may stay for another peer's upload."""
+    return not (core.blobs.holders(blob) if was_upload else core.blobs.has(blob))
 
 
 def may_come(kind: str, asked: Collection[bytes], members: Iterable[MemberView]) -> bool:
