@@ -17,6 +17,7 @@ LOCK_ARGS ?=
 PICTURES_ARGS ?=
 TORTURE_ARGS ?=
 SWEEP_ARGS ?=
+QUICK_TESTS = $(BIN)/python -m pytest -n $(PYTEST_WORKERS) -m "not slow"
 COMPILE := env -u PIP_FIND_LINKS CUSTOM_COMPILE_COMMAND="make lock" $(BIN)/pip-compile --quiet \
 	--generate-hashes --allow-unsafe --strip-extras --no-emit-options
 
@@ -33,7 +34,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-8s %s\n", $$1, $$2 }' Makefile
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-9s %s\n", $$1, $$2 }' Makefile
 
 .PHONY: demo
 # Only the web UI and the language model need more than the demo's own packages.
@@ -42,12 +43,17 @@ demo: ## run agents that audit a source tree, and kill a peer half-way
 	$(BIN)/mesh demo $(DEMO_ARGS)
 
 .PHONY: test
-test: $(STAMP) ## lint, and run every test that is not slow
-	@$(MAKE) --no-print-directory -j 2 tests-that-are-not-slow lint
+test: $(STAMP) ## lint, and run the first tier of the tests, in under five minutes
+	@$(MAKE) --no-print-directory -j 2 first-tier lint
 
-.PHONY: tests-that-are-not-slow
-tests-that-are-not-slow: $(STAMP)
-	$(BIN)/python -m pytest -n $(PYTEST_WORKERS) -m "not slow" $(PYTEST_ARGS)
+.PHONY: first-tier
+# The tests of docs/examples are in the second tier, and out of the reach of tests/conftest.py.
+first-tier: $(STAMP)
+	$(QUICK_TESTS) --tier=1 -o testpaths=tests $(PYTEST_ARGS)
+
+.PHONY: test-more
+test-more: $(STAMP) ## run the second tier: all other tests that are not slow
+	$(QUICK_TESTS) --tier=2 $(PYTEST_ARGS)
 
 .PHONY: check
 check: lint ## lint, then run every test, including the slow ones

@@ -1,15 +1,13 @@
 """The run's seed, and what every test relies on.
 
-The seed is `MESH_SEED` where that is set (a number), otherwise the first eight
-hexadecimal digits of the commit, so that each commit tries something new and can
-be tried again.
+The seed is `MESH_SEED` where that is set (a number), and otherwise fixed, so that a test fails only
+because of a change. `make sweep` tries fresh seeds.
 """
 
 import gc
 import os
 import random
 import signal
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -17,8 +15,9 @@ from hypothesis import HealthCheck, settings
 from xdist.scheduler.loadscope import LoadScopeScheduling
 
 from tests.sweeps import sample_sweeps
+from tests.tiers import tier_of
 
-ROOT = Path(__file__).resolve().parent.parent
+DEFAULT_SEED = 1
 SEED_LIMIT = 2**32
 ONE_BY_ONE = ("tests/simulation/", "tests/properties/")
 """Their tests share nothing, and some are long: they fill the workers to the end."""
@@ -40,25 +39,20 @@ settings.register_profile(
 )
 settings.load_profile("mesh")
 
-
-def _commit() -> str:
-    try:
-        done = subprocess.run(
-            ["git", "rev-parse", "HEAD"], cwd=ROOT, capture_output=True, text=True, check=False
-        )
-    except FileNotFoundError:
-        return ""
-    return done.stdout.strip()
+RUN_SEED = int(os.environ.get("MESH_SEED") or DEFAULT_SEED) % SEED_LIMIT
+os.environ["MESH_SEED"] = str(RUN_SEED)  # A `LocalMesh` without a seed would draw a random one.
 
 
-def _seed() -> int:
-    given = os.environ.get("MESH_SEED", "")
-    if given:
-        return int(given) % SEED_LIMIT
-    return int(_commit()[:8] or "0", 16)
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--tier", type=int, choices=(1, 2), help="only this tier: see tests/tiers.py")
 
 
-RUN_SEED = _seed()
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Leave the other tier out before it is imported. A module that is named always runs."""
+    tier = config.getoption("tier", None)
+    if tier and collection_path.match("test_*.py") and tier_of(collection_path.resolve()) != tier:
+        return True
+    return None
 
 
 @pytest.hookimpl(tryfirst=True)

@@ -1,8 +1,7 @@
-"""Chooses the cases of a sweep that `make test` runs. `make check` runs all of them.
+"""Chooses the cases of a sweep that its tier runs. `make check` runs all of them.
 
 A sweep is one test over many seeds, scenarios or moments of a fault. It is marked with
-``@pytest.mark.sweep(N)``. The run's seed chooses N of its cases, and the others become slow tests,
-so that successive commits try different cases.
+``@pytest.mark.sweep(N)``. The run's seed chooses N of its cases, and the others become slow tests.
 """
 
 import random

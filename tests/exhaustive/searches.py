@@ -1,4 +1,4 @@
-"""The searches. `make test` runs the quick ones, and `python -m tests.exhaustive` runs all.
+"""The searches. CI runs the quick ones, and `python -m tests.exhaustive` runs all.
 
 Founders are interchangeable, so an opening always makes `a` the first leader, and a search
 often lets one follower campaign where another would give the mirror image.

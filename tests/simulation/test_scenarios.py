@@ -1,9 +1,8 @@
-"""Scenarios under faults: fresh seeds with each commit; every seed that ever failed is slow.
+"""Scenarios under faults: brief runs, and as slow tests, every seed that ever failed.
 
-Fresh seeds begin with the commit's first eight hexadecimal digits. To have many of
-them in little time their runs are brief: four seconds of load and faults, and fewer
-tasks; `mesh sim sweep` runs them at full length. `MESH_SIM_SEEDS` sets how many
-there are of everything-at-once.
+The seeds of the brief runs begin with the run's seed. They have four seconds of load and faults,
+and fewer tasks; `make sweep` runs fresh seeds at full length. `MESH_SIM_SEEDS` sets how many brief
+runs there are of everything-at-once.
 """
 
 import os
@@ -22,9 +21,9 @@ from simulations.run import Run
 from simulations.scenario import SCENARIOS, Scenario
 from tests.simulation.regressions import BRIEF_SEEDS, LOADS_THEN, SEEDS, SEEDS_WITHOUT_PAGING
 
-FRESH_SEEDS = int(os.environ.get("MESH_SIM_SEEDS", "144"))
+BRIEF_RUNS = int(os.environ.get("MESH_SIM_SEEDS", "144"))
 PARTS = 36
-"""Tests that the fresh seeds are dealt to. All but the first are slow ones."""
+"""Tests that the brief runs are dealt to. All but the first are slow ones."""
 BRIEF_S = 4
 BRIEF_SUBMISSIONS = 25
 BRIEF_VOTES = 12
@@ -57,17 +56,15 @@ def held(plan: Plan, folder: Path) -> int:
 
 @pytest.mark.sweep(16)
 @pytest.mark.parametrize("name", sorted(SCENARIOS))
-def test_a_scenario_holds_under_a_fresh_seed(name: str, run_seed: int, tmp_path: Path) -> None:
+def test_a_scenario_holds_in_a_brief_run(name: str, run_seed: int, tmp_path: Path) -> None:
     assert held(brief(name, run_seed), tmp_path) > 0
 
 
 @pytest.mark.parametrize(
     "part", [0, *(pytest.param(part, marks=pytest.mark.slow) for part in range(1, PARTS))]
 )
-def test_everything_at_once_holds_under_fresh_seeds(
-    part: int, run_seed: int, tmp_path: Path
-) -> None:
-    for seed in range(run_seed + 1 + part, run_seed + 1 + FRESH_SEEDS, PARTS):
+def test_everything_at_once_holds_in_brief_runs(part: int, run_seed: int, tmp_path: Path) -> None:
+    for seed in range(run_seed + 1 + part, run_seed + 1 + BRIEF_RUNS, PARTS):
         assert held(brief("everything-at-once", seed), tmp_path) > 0
 
 
