@@ -124,6 +124,6 @@ def test_retiring_workers_do_not_prevent_a_reload(tmp_path):
             others.append(call("buy").begun())
             call("in_thread").cancelled()
             call("in_thread").finish()
-        assert mesh.cli("reload").row["replaced"]
+        assert mesh.cli("reload", "--all").row["replaced"]
         for each in others:
             each.finish()
