@@ -411,7 +411,7 @@ class Worker:
                 runner.abandon(job)
         others = runners.keys() - set(message.jobs)
         in_threads = {job for job in others if isinstance(runners[job], ThreadRunner)}
-        if in_threads - set(self._need_loop) or self._loop.running_context().get(JOB) in others:
+        if in_threads - set(self._need_loop) or self._loop.running_context().get(JOB, 0) in others:
             self._outbox.send(Alive())
         if self._overdue is None:
             self._overdue = message
