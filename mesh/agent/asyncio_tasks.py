@@ -14,7 +14,7 @@ is not recognised counts as I/O, which only keeps the workflow from being suspen
 import asyncio
 import gc
 import inspect
-from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
 from contextvars import ContextVar, copy_context
 from functools import cached_property, partial, wraps
 from types import FrameType
@@ -39,13 +39,11 @@ FRAMEWORK_PACKAGES = frozenset(
 class BranchTask(asyncio.Task[Any]):
     """A task that runs as a branch of a workflow."""
 
-    def __init__(
-        self, tasks: "Tasks", branch: Branch, coroutine: Coroutine[Any, Any, Any], **options: Any
-    ) -> None:
+    def __init__(self, tasks: "Tasks", branch: Branch, coroutine: Any, **options: Any) -> None:
         self.tasks, self.branch = tasks, branch
         self._hash = crc32(f"{tasks.seed}/{branch.place}".encode())
         scheduler = tasks.journal.scheduler
-        watched = scheduler.watch(branch, coroutine)
+        watched: Any = scheduler.watch(branch, coroutine)
         watched.__qualname__ = coroutine.__qualname__
 
         def ended(_: object) -> None:
@@ -114,7 +112,7 @@ class Tasks:
         branch.opened_at = len(journal.causes.deeds)
         return BranchTask(self, branch, coroutine, loop=loop, **options)
 
-    def in_order(self, awaitables: Iterable[Awaitable[Any]]) -> list[asyncio.Future[Any]]:
+    def in_order(self, awaitables: Iterable[Awaitable[Any]]) -> Sequence[asyncio.Future[Any]]:
         """Start the arguments of `as_completed` in the order in which they were given."""
         futures = [asyncio.ensure_future(each) for each in dict.fromkeys(awaitables)]
         asking, branches = self.journal.asking, self._branches_of(futures)

@@ -625,6 +625,11 @@ class Scheduler:
             branches[-1].follower, parent.follower = parent.follower, None
         try:
             await self._host.run_all([partial(run, index) for index in range(len(branches))], stop)
+            if not all(branch.is_cancelled for branch in left):
+                raise self.error or Cancelled(
+                    "a branch was cancelled from outside, so the others were stopped too: catch "
+                    "CancelledError in a branch that awaits a task which may be cancelled"
+                )
             await self._host.parking.regain()
         finally:
             for branch in branches:

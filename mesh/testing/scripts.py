@@ -137,7 +137,9 @@ class Script:
             for coroutine in coroutines:
                 await coroutine.ended.wait()
         for error in errors:
-            raise error
+            # As in anyio's task groups, a branch that was cancelled by itself only ends the others.
+            if self.is_stopped or not isinstance(error, asyncio.CancelledError):
+                raise error
 
     def end(self, value: Any, error: BaseException | None) -> None:
         """Stores the value that the handler returned or the error that it raised, and reports it.

@@ -191,6 +191,15 @@ def test_a_task_that_is_left_running_is_reported(loop):
     assert "await the task" in warning
 
 
+def test_a_branch_that_awaits_a_cancelled_task_is_not_taken_to_have_returned(loop):
+    async def body(ctx):
+        task = asyncio.create_task(ctx.call("never"))
+        task.cancel()
+        return await ctx.gather(ctx.call("upper", text="a"), task)
+
+    assert "cancelled from outside" in strict(body).attempt_in_worker(loop).error_message
+
+
 def test_a_refusal_in_a_task_ends_a_handler_that_waits_for_a_queue(loop):
     async def body(ctx):
         async def work():

@@ -137,6 +137,30 @@ def test_a_function_that_a_failure_cut_short_is_reported_as_not_undone(agent, ru
         assert "0+step-1.1 had not ended" in str(ended(mesh, mesh.client.submit(trip))["warnings"])
 
 
+@each_way
+def test_a_refusal_in_a_task_is_followed_by_the_undo_steps(agent, run_all):
+    @agent.workflow(strict=True)
+    async def trip(ctx: Context) -> None:
+        ctx.compensate(do, "apologise")
+        await run_all(*(ctx.options(name="once").ask(each) for each in "ab"))
+
+    with local_mesh(agent) as mesh:
+        assert "KeyConflict" in ended(mesh, mesh.client.submit(trip))["error"]["message"]
+    assert effects() == ["apologise"]
+
+
+def test_a_branch_that_waits_for_tasks_can_lose_a_race(agent):
+    @agent.workflow(strict=True)
+    async def race(ctx: Context) -> int:
+        async def ask():
+            await asyncio.wait([asyncio.create_task(ctx.ask("Now?"))])
+
+        return (await ctx.first(ask(), ctx.sleep(60)))[0]
+
+    with local_mesh(agent) as mesh:
+        assert mesh.client.call(race) == 1
+
+
 def test_a_suspension_or_a_lost_race_is_no_result_of_a_task(agent):
     @agent.workflow(strict=True)
     async def race(ctx: Context) -> None:
