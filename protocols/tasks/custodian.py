@@ -186,7 +186,7 @@ class Custodian:
             me, parameters, ids, leaders, store, partitions, pools, gate, outcomes, promotion,
             timers, catalogue, outbox, may_submit, version,
         )  # fmt: skip
-        self.fork_groups = fork_groups = ForkGroups(partitions, outcomes, version)
+        self.fork_groups = fork_groups = ForkGroups(store, partitions, outcomes, version)
         self.redrives = Redrives(parameters, self)
         self.replies = replies = StepReplies(self.followers, promotion, outbox)
         self.open_steps = open_steps = OpenSteps(

@@ -30,7 +30,9 @@ from protocols.tasks.records import KeptStep
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.steps import Steps, is_undo, steps_of
+from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.stored.reading import peek
 from protocols.versions import ActiveVersion
 from protocols.wire import encode
 
@@ -46,6 +48,7 @@ UNGROUPED = (
     "the mesh has no record of what this fork shares with its original, as for forks made before "
     "`mesh upgrade finalize`, so the undo steps of either run also undo the shared work"
 )
+UNDONE_FROM_ABOVE = "its inherited work may be undone, or have been, by the undo steps of task "
 
 
 class Member(msgspec.Struct, frozen=True, array_like=True):
@@ -77,8 +80,13 @@ class ForkGroups:
     """The groups in the partitions of one custodian."""
 
     def __init__(
-        self, partitions: LedPartitions, outcomes: Outcomes, version: ActiveVersion
+        self,
+        store: TaskStore,
+        partitions: LedPartitions,
+        outcomes: Outcomes,
+        version: ActiveVersion,
     ) -> None:
+        self._tasks = store.tasks
         self._partitions = partitions
         self._outcomes = outcomes
         self._version = version
@@ -126,6 +134,8 @@ class ForkGroups:
     def add(self, group: Group | None, original: Task, fork: Task, now: Now) -> None:
         """Store the group that was planned in this step, now that the fork has its history."""
         steps, announced = steps_of(fork), steps_of(original).by_place.get(UNDO)
+        if steps.by_place:
+            self._outcomes.warn(fork, self._undoers_above(original), now)
         if group is None:
             if announced is not None and steps.by_place:
                 self._outcomes.warn(fork, (UNGROUPED,), now)
@@ -139,6 +149,18 @@ class ForkGroups:
         self._outcomes.update(fork, now, fork_group=(group.name, len(group.members) - 1))
         if original.state != DONE:
             self._outcomes.update(original, now, fork_group=(group.name, group.number))
+
+    def _undoers_above(self, original: Task) -> list[str]:
+        """Warn of the nearest caller with undo steps, which may be for any work below it."""
+        led, above = self._partitions.by_number[original.partition], original.envelope.parent
+        for _ in range(original.envelope.depth):
+            if self._has_step(original, above, UNDO):
+                return [f"{UNDONE_FROM_ABOVE}{above}, for which it was done: fork that run instead"]
+            peeked = None if above in self._tasks else peek(led, above)
+            if (caller := self._tasks.get(above) if peeked is None else peeked.task) is None:
+                break
+            above = caller.envelope.parent
+        return [it for it in steps_of(original).status.warnings if it.startswith(UNDONE_FROM_ABOVE)]
 
     # Stopping, and going on.
 
@@ -160,7 +182,9 @@ class ForkGroups:
             theirs = common.union(keyed) & _split(other.claimed)
             if other.holds:
                 unsure = [mark for mark in keyed if mark not in left]
-                theirs = common.union(m for m in unsure if self._has_step(task, other, keyed[m]))
+                theirs = common.union(
+                    m for m in unsure if self._has_step(task, other.task, keyed[m])
+                )
             shared |= common
             left |= theirs
             others += [other.task] * bool(theirs)
@@ -214,8 +238,8 @@ class ForkGroups:
                 if not any(partitions.has(each.task, number) for each in _members_in(value)):
                     partitions.change(number).rows.changes[key] = None
 
-    def _has_step(self, task: Task, other: Member, place: str) -> bool:
-        key = tables.step_key(tables.prefix_of(other.task), place, is_letter=False)
+    def _has_step(self, task: Task, other: str, place: str) -> bool:
+        key = tables.step_key(tables.prefix_of(other), place, is_letter=False)
         return self._partitions.by_number[task.partition].rows.get(key) is not None
 
     def _read(self, task: Task) -> Group | None:
