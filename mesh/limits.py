@@ -19,6 +19,8 @@ except ImportError:  # an agent's own environment needs msgspec and anyio alone
 
 RECEIPT_MESSAGE = "mesh.a2a.answer"
 """The name of messages that only claim their key. No handler gets them, and none is unread."""
+CLOSING_BYTES = 4 * 1024 * 1024
+"""A step that closes a mailbox takes messages until it has this size. Another takes the rest."""
 UNITS = {"tokens": 1, "usd": 10**9, "calls": 1, "seconds": 1000}
 """What budgets count, in the order in which it travels, and in how many parts of each."""
 AMOUNT_LIMIT = 2**53

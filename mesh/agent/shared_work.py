@@ -1,99 +1,191 @@
 """Finds the undo steps that a run must skip, because a fork or its original shares their work.
 
-The leader names the shared steps. `ctx.compensate` does not say which step it undoes, so that is
-inferred. An undo step belongs to the *work* that its branch last waited for, or to the branch's
-first work if there was none. Where that leaves a choice, because the work has several steps or
-several undo steps follow it, the results among the undo step's arguments decide.
+The leader names the shared steps. `ctx.compensate` does not say which step it undoes, so an undo
+step may belong to any step of its *stretch*: those that its branch has taken since its previous
+undo steps. Results that it is given narrow that down. It is skipped if any step that it may belong
+to is shared, because work that is left can be undone by hand, and a second refund cannot.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import suppress
-from typing import Any
+from dataclasses import dataclass, field
+from functools import partial
+from types import FunctionType, MethodType
+from typing import Any, NamedTuple
 
+import msgspec
+
+from mesh.agent.functions import name_of_function
 from mesh.agent.history import History
-from mesh.agent.notes import ASK, RECEIVE, SLEEP
+from mesh.agent.notes import ASK, CLOSE, RECEIVE, SLEEP
 from mesh.agent.places import UNDO, Branch
-from mesh.local.errors import Refused
+from mesh.limits import UNDECODABLE
 from mesh.local.values import KEPT, decode_value, encode_plain
 
-NAMED_LIMIT = 5
+NAMED_LIMIT = 3
 """How many undo steps, and how many other runs, a warning names."""
+ID_LETTERS = 12
+"""From this length on, a string of letters alone may be an id."""
+_EMPTY = frozenset(map(msgspec.msgpack.encode, (None, True, False, "", (), {})))
+"""Results that identify no step."""
 
 
-class _Work:
-    """Steps that a branch has waited for together.
+@dataclass(eq=False)
+class _Stretch:
+    """Steps of a branch and of those below it, and the number of undo steps that follow them.
 
     Attributes:
-        results: For each of their results, whether a shared step has returned it.
-        undos: How many undo steps were registered after them.
-        gathers_at: The count of the branch, while the steps of branches below it are added.
+        work: The places of the steps that may need undoing, in order.
+        waits: The places of the other ones, such as sleeps.
     """
 
-    def __init__(self) -> None:
-        self.is_shared = False
-        self.undos = 0
-        self.results: dict[bytes, bool] = {}
-        self.gathers_at: int | None = None
+    work: dict[str, None] = field(default_factory=dict)
+    waits: list[str] = field(default_factory=list)
+    undos: int = 0
+    following: "_Stretch | None" = None
+
+
+class _Undo(NamedTuple):
+    call: partial[Any]
+    stretch: _Stretch
 
 
 class SharedWork:
     """Follows the replay that registers the undo steps."""
 
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: History, inputs: Sequence[msgspec.Raw]) -> None:
+        """`inputs` are the values that all the runs have started with."""
         told: list[list[str]] = decode_value(history.steps[UNDO].value) or [[], []]
         places, self._others = told
         self.places = frozenset(places)
         self._history = history
-        shared = [history.steps[place] for place in places if place in history.steps]
-        # Results of one byte, such as None or True, identify no step.
-        self._results = {bytes(step.value) for step in shared if len(step.value) > 1}
-        self._latest: dict[Branch, _Work] = {}
-        self._registered: dict[object, tuple[_Work, str, Sequence[Any]]] = {}
+        self._inputs = inputs
+        self._latest: dict[Branch, _Stretch] = {}
+        self._covered: set[str] = set()
+        """The steps that an undo step has followed."""
+        self._registered: dict[object, _Undo] = {}
 
     def waited(self, places: Sequence[str], branch: Branch, above: Iterable[Branch]) -> None:
         """Note that a branch has waited for steps, and with it the branches above it."""
-        steps = self._history.steps
-        first = steps.get(places[0]) if places else None
-        is_idle = first is None or first.kind in (ASK, RECEIVE, SLEEP) or first.label == "now"
+        work = dict.fromkeys(filter(self._is_work, places))
         for each in dict.fromkeys((branch, *above)):
-            work = self._latest.get(each)
-            if is_idle and work is not None and not (work.results and work.undos):
-                continue  # Only waiting does not part a step from its undo step.
-            if work is None or (work.results and (each is branch or work.gathers_at != each.count)):
-                work = self._latest[each] = _Work()
-            work.gathers_at = None if each is branch else each.count
-            for place in places:
-                result = bytes(steps[place].value) if place in steps else b""
-                work.results[result] = work.results.get(result, False) or place in self.places
-                work.is_shared |= place in self.places
+            stretch = self._latest.setdefault(each, _Stretch())
+            # Mere waiting does not end a stretch that may still get further undo steps.
+            if stretch.undos and (work or stretch.undos >= len(stretch.work)):
+                stretch.following = _Stretch()
+                stretch = self._latest[each] = stretch.following
+            stretch.work |= work
+            stretch.waits += () if work else places
 
-    def register(self, undo: object, name: str, arguments: Sequence[Any], branch: Branch) -> None:
-        """Note that a branch has registered an undo step."""
-        work = self._latest.setdefault(branch, _Work())
-        work.gathers_at, work.undos = None, work.undos + 1
-        self._registered[undo] = (work, name, arguments)
+    def register(self, undo: object, call: partial[Any], branch: Branch) -> None:
+        """Note that a branch has registered an undo step, as this call."""
+        stretch = self._latest.setdefault(branch, _Stretch())
+        if not stretch.undos:
+            left = {place: None for place in stretch.work if place not in self._covered}
+            stretch.work = left or stretch.work
+            self._covered.update(left)
+        stretch.undos += 1
+        self._registered[undo] = _Undo(call, stretch)
 
     def skipped(self, undos: Sequence[object]) -> set[int]:
         """Return the indexes of the undo steps that must not run, and warn of them."""
-        found = [index for index, undo in enumerate(undos) if self._is_shared(undo)]
-        if found:
-            names = [f"{index + 1} ({self._registered[undos[index]][1]})" for index in found]
+        sources, named = self._sources(), set[bytes]()
+        shared: dict[int, str] = {}
+        doubtful: dict[int, str] = {}
+        for index, (call, stretch) in enumerate(map(self._registered.__getitem__, undos)):
+            given = set(_given_to(call, sources))
+            places = [sources[each] for each in given if sources[each] in stretch.work]
+            # The first undo step to be given an earlier result may be a late one for that step.
+            places = places or [*_around(stretch), *[sources[each] for each in given - named]]
+            named |= given
+            if not (places and self.places.isdisjoint(places)):
+                found = shared if places and self.places.issuperset(places) else doubtful
+                found[index] = f"{index + 1} ({name_of_function(call.func)})"
+        others = _first(self._others)
+        if doubtful:
             self._history.warn(
-                f"it skipped the undo step{'s' * (len(found) > 1)} {_first(names)}, because it "
-                f"shares that work with task {_first(self._others)} through a fork. Shared work is "
-                "undone once, and only when all runs that share it have failed or been cancelled"
+                f"it skipped {_in_words(doubtful)}, which may be for its own work or for work that "
+                f"it shares with task {others} through a fork. If the work is its own, undo it by "
+                "hand. To avoid this, pass each undo step the result of its step"
             )
-        return set(found)
+        if shared:
+            self._history.warn(
+                f"it skipped {_in_words(shared)}, because it shares that work with task {others} "
+                "through a fork. Shared work is undone once, and only when all runs that share it "
+                "have failed or been cancelled"
+            )
+        return {*shared, *doubtful}
 
-    def _is_shared(self, undo: object) -> bool:
-        work, _, arguments = self._registered[undo]
-        given: list[bytes] = []
-        for argument in arguments:
-            with suppress(TypeError, ValueError, Refused):  # Then no step has returned it.
-                given.append(bytes(encode_plain(argument, KEPT)))
-        if matches := [work.results[each] for each in given if each in work.results]:
-            return any(matches)
-        return work.is_shared or (work.undos > 1 and not self._results.isdisjoint(given))
+    def _is_work(self, place: str) -> bool:
+        step = self._history.steps.get(place)
+        return step is None or not (
+            step.kind in (ASK, CLOSE, RECEIVE, SLEEP) or step.label in ("now", "budget")
+        )
+
+    def _sources(self) -> dict[bytes, str]:
+        """Return which step each value stems from, or "" if no work has produced it."""
+        sources = dict.fromkeys(_EMPTY, "")
+        for value in self._inputs:
+            sources |= dict.fromkeys(_scalars(bytes(value)), "")
+        # A step that only repeats a known value, such as an order's id, is not its source.
+        steps = [step for step in self._history.steps.values() if not step.place.startswith(UNDO)]
+        for step in sorted(steps, key=lambda step: step.place not in self.places):
+            whole, place = bytes(step.value), step.place if self._is_work(step.place) else ""
+            for each in (whole, *filter(_may_be_an_id, _scalars(whole))):
+                sources.setdefault(each, place)
+        return sources
+
+
+def _around(stretch: _Stretch) -> list[str]:
+    """Return the steps of a stretch, and those that an undo step may be registered ahead of."""
+    after = stretch.following or _Stretch()
+    if not stretch.work:
+        return [*stretch.waits, *after.waits, *after.work]
+    # Of the steps that follow a run's own work, only calls with a key can be shared.
+    ahead = next(iter(after.work), "")
+    return [*stretch.work, *[ahead] * ahead.startswith("=")]
+
+
+def _given_to(call: partial[Any], sources: dict[bytes, str]) -> Iterator[bytes]:
+    """Yield the results of work, or their parts, that are in a call's arguments or closure."""
+    values, function = [*call.args, *call.keywords.values()], call.func
+    if isinstance(function, MethodType):
+        values.append(function.__self__)
+    elif isinstance(function, FunctionType):
+        values += function.__defaults__ or ()
+        for cell in function.__closure__ or ():
+            with suppress(ValueError):  # The replay has not come as far as its assignment.
+                values.append(cell.cell_contents)
+    for value in values:
+        whole = b""
+        with suppress(Exception):  # No step has returned what cannot be encoded.
+            whole = bytes(encode_plain(value, KEPT))
+        yield from filter(sources.get, [whole] if whole in sources else _scalars(whole))
+
+
+def _scalars(encoded: bytes) -> Iterator[bytes]:
+    """Yield the strings, numbers and other scalars in a value, each encoded."""
+    values: list[Any] = []
+    with suppress(*UNDECODABLE):
+        values.append(msgspec.msgpack.decode(encoded))
+    while values:
+        value = values.pop()
+        if isinstance(value, dict | list):
+            values += value.values() if isinstance(value, dict) else value
+        else:
+            yield msgspec.msgpack.encode(value)
+
+
+def _may_be_an_id(scalar: bytes) -> bool:
+    """A small number or a word, such as a currency, may be in two values by chance."""
+    value = msgspec.msgpack.decode(scalar)
+    return len(scalar) > 1 and not (
+        isinstance(value, str) and value.isalpha() and len(value) < ID_LETTERS
+    )
+
+
+def _in_words(undos: dict[int, str]) -> str:
+    return f"the undo step{'s' * (len(undos) > 1)} {_first(list(undos.values()))}"
 
 
 def _first(names: Sequence[str]) -> str:

@@ -54,6 +54,7 @@ from mesh.agent.signature import Signature, is_sensitive_type, note_received, re
 from mesh.agent.turn import ActorTerms, Turn, TurnSteps
 from mesh.agent.undo_functions import UNDOING, check_undo
 from mesh.agent.workflow_run import WorkflowRun
+from mesh.limits import CLOSING_BYTES
 from mesh.local.async_blobs import AsyncBlobs
 from mesh.local.board_requests import BoardAsked
 from mesh.local.codec import encode_value
@@ -235,9 +236,7 @@ class Steps(Shared):
             check_undo(function, [*args, *kwargs.values()], Steps)
             returned_by(function)
             undo = partial(self._without_label().step, function)
-        self._run.register(
-            partial(undo, *args, **kwargs), name_of_function(function), (*args, *kwargs.values())
-        )
+        self._run.register(partial(undo, *args, **kwargs), partial(function, *args, **kwargs))
 
     if TYPE_CHECKING:
 
@@ -278,19 +277,16 @@ class Steps(Shared):
 
         Args:
             types: The types to convert the values to, by the names of the messages.
-
-        Raises:
-            StepFailed: The messages are too large for one step. `receive` still returns them.
         """
         journal, types = self._workflow("close_mailbox"), dict(types or {})
         fingerprint = Fingerprint(is_sensitive=any(map(is_sensitive_type, types.values())))
         # A refusal is not recorded, so a replay could not follow a handler that has caught one.
         with journal.fatal(Refused):
             step = await self._kept(CLOSE, "mailbox", NIL, "soon", fingerprint)
-        if step.state != DONE:
-            error = StepFailed(step.label, step.error_kind, step.error_message)
-            raise journal.blame(error, step.place)
-        return messages_in(step.value, types)
+        messages = messages_in(step.value, types)
+        if len(step.value) >= CLOSING_BYTES:
+            messages += await self._without_label().close_mailbox(types)
+        return messages
 
     async def send(self, task: str, name: str, value: Any = None) -> None:
         """Sends a message to a workflow, which reads it with `receive`. It is delivered once.

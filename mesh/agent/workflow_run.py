@@ -7,7 +7,7 @@ The next attempt replays the history, which registers the undo steps again, and 
 order, each as a step below `UNDO`.
 """
 
-from collections.abc import Awaitable, Callable, Coroutine, Sequence
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
 from functools import partial
 from typing import Any, NamedTuple
@@ -151,13 +151,13 @@ class WorkflowRun:
 
     # Undo steps.
 
-    def register(self, undo: Undo, name: str, arguments: Sequence[Any]) -> None:
-        """The handler registers an undo step."""
+    def register(self, undo: Undo, call: partial[Any]) -> None:
+        """The handler registers an undo step, which makes this call."""
         self._journal.check_open("ctx.compensate")
         self._journal.needs_withdrawal("ctx.compensate")
         self._undos.append(undo)
         if self._journal.shared_work is not None:
-            self._journal.shared_work.register(undo, name, arguments, self._journal.branch)
+            self._journal.shared_work.register(undo, call, self._journal.branch)
         if self._journal.scheduler.starts_work:
             self._announce()
 
@@ -222,7 +222,7 @@ class WorkflowRun:
             assert journal.scheduler.error is not None, "it is suspended"
             await journal.host.checkpoint()
             raise journal.scheduler.error
-        shared = SharedWork(journal.history)
+        shared = SharedWork(journal.history, (journal.job.input, journal.job.state))
         journal.shared_work = shared if shared.places else None
         await self.replay(handler, is_patient=True)
         skipped = shared.skipped(self._undos) if shared.places else set()

@@ -43,8 +43,8 @@ REQUESTS_LIMIT = 131_072
 waiting for rate limits."""
 PAGE_BYTES = 1024 * 1024
 """Steps are sent in messages of about this size. A larger step is sent alone."""
-MAIL_BYTES = 8 * 1024 * 1024
-"""The size of a task's unread messages. All of them have to fit into the value of one step."""
+MAIL_BYTES = 64 * 1024 * 1024
+"""The size of a task's unread messages."""
 MAIL_LIMIT = 10_000
 """The maximum number of messages that are waiting for a task. The ids of as many received messages
 are remembered."""
@@ -52,6 +52,8 @@ CHILDREN_LIMIT = 256
 """How many children a `TaskView` shows."""
 LATE_NS = SECOND_NS
 """A timer that fires this late indicates that the process was paused."""
+UNDO_TIMEOUT_MS = 600_000
+"""The least timeout of an attempt at undo steps, if the workflow declares none."""
 WIND_DOWN_NS = 15 * SECOND_NS
 """How long an attempt has to suspend once its undo steps are due. A worker needs 10 s at most."""
 UNDO_RETRIES = 3

@@ -98,6 +98,16 @@ async def runs_away(ctx: Context) -> None:
     raise NoRetry("declined")
 
 
+@agent.workflow(strict=True)
+async def undoes_slowly(ctx: Context) -> None:
+    async def release() -> None:
+        await ctx.sleep(60)
+        do("released")
+
+    ctx.compensate(release)
+    raise NoRetry("declined")
+
+
 @pytest.fixture
 def mesh():
     diary.clear()
@@ -134,6 +144,11 @@ def test_a_caller_cannot_block_an_undo_step_with_a_small_limit(mesh, limit):
     caller = mesh.connect(token=mesh.client.tokens.create("ada").token)
     ended(mesh, caller.options(**limit).submit("book", by="nested", then="fail"))
     assert effects() == ["reserved", "released"]
+
+
+def test_a_caller_cannot_block_an_undo_step_with_a_short_timeout(mesh):
+    told = ended(mesh, mesh.client.options(timeout=1).submit("undoes_slowly"))
+    assert (told["undo_left"], effects()) == (False, ["released"])
 
 
 def test_an_overdraft_of_other_work_leaves_the_allowance_whole(mesh):

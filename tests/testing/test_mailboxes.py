@@ -11,7 +11,6 @@ from mesh.testing import replay
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.replication import tables
 from protocols.tasks.state import mailbox
-from protocols.tasks.workflows import open_steps
 from protocols.versions import Software
 from tests.testing.workflow_rig import (
     answer,
@@ -80,6 +79,11 @@ async def loses_the_race(ctx: Context) -> object:
     return await ctx.receive("item")
 
 
+@agent.workflow(strict=True)
+async def calls_by_key(ctx: Context) -> object:
+    return await ctx.options(key="child").call("ignores")
+
+
 @agent.skill
 async def plain(ctx: Context) -> None:
     await ctx.ask("End?")
@@ -146,7 +150,9 @@ def test_nobody_waits_for_ever_at_a_closed_mailbox(mesh):
     assert result(mesh, started(mesh, "waits_beside")) == ["nothing", [], "nothing"]
 
 
-def test_a_closing_that_loses_a_race_gives_its_messages_back(mesh):
+@pytest.mark.parametrize("portion", [1, 1000])
+def test_a_closing_that_loses_a_race_gives_its_messages_back(mesh, monkeypatch, portion):
+    monkeypatch.setattr(mailbox, "CLOSING_BYTES", portion)
     task = started(mesh, "loses_the_race", 1, 2, 3)
     send(mesh, task, "first")
     assert (result(mesh, task), unread(mesh, task)) == (1, [2, 3])
@@ -201,26 +207,41 @@ def test_a_token_sees_the_number_of_unread_messages_but_not_their_values(mesh):
     assert refused.value.kind == "Forbidden"
 
 
-def test_a_full_mailbox_takes_an_awaited_message_and_fits_into_one_step():
+def test_a_full_mailbox_takes_an_awaited_message_and_is_returned_whole(monkeypatch):
+    monkeypatch.setattr(mailbox, "MAIL_BYTES", 9 * 1024 * 1024)
     with local_mesh([agent], tasks=NO_MEMORY) as mesh:
-        task = started(mesh, "measures", *["x" * 1_048_400] * 8)
+        task = started(mesh, "measures", *["x" * 1_048_400] * 9)
         assert send(mesh, task, "item", "x" * 1000) == "Busy"
-        assert len(unread(mesh, task)) == 8
+        assert len(unread(mesh, task)) == 9
         assert send(mesh, task, "close", "x" * 1000) == ""
-        assert result(mesh, task) == [["item", 1_048_400, False]] * 8
+        assert result(mesh, task) == [["item", 1_048_400, False]] * 9
+
+
+def test_unread_messages_take_no_room_in_the_history():
+    with local_mesh([agent], tasks=TaskParameters(history_bytes=10_000)) as mesh:
+        repair()
+        task = started(mesh, "ignores", "a", "x" * 20_000, fails=True)
+        send(mesh, task, "end")
+        assert result(mesh, task) == "a"
+
+
+def test_a_task_that_takes_over_a_key_reports_the_messages_of_the_stopped_one(mesh):
+    first = started(mesh, "calls_by_key")
+    child = mesh.client.steps(first)[0]["task"]
+    assert send(mesh, child, "item", "a") == ""
+    mesh.client.cancel(first)
+    assert ended(mesh, child)["unread"] == 1
+    second = started(mesh, "calls_by_key")
+    restart_all(mesh)
+    assert mesh.client.steps(second)[0]["task"] == child
+    assert "did not get its 1 unread message" in mesh.client.task(child)["warnings"][0]
+    assert (unread(mesh, child), send(mesh, child, "end")) == ([], "")
+    assert result(mesh, second) is False
 
 
 def test_the_number_of_unread_messages_is_limited(mesh, monkeypatch):
     monkeypatch.setattr(mailbox, "MAIL_LIMIT", 3)
     assert send(mesh, started(mesh, "ignores", 1, 2, 3), "item") == "Busy"
-
-
-def test_messages_that_are_too_large_for_the_closing_step_stay(mesh, monkeypatch):
-    monkeypatch.setattr(open_steps, "MAIL_BYTES", 10)
-    task = started(mesh, "closes", "a")
-    send(mesh, task, "close")
-    assert "read them with ctx.receive" in ended(mesh, task)["error"]["message"]
-    assert unread(mesh, task) == ["a"]
 
 
 def test_sends_and_lookups_read_no_other_message_of_a_paged_out_task(monkeypatch):

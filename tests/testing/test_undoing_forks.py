@@ -83,6 +83,56 @@ async def shaped(ctx: Context, shape: str) -> None:
     await ctx.receive("end")
 
 
+def ticket(what: str, order: str) -> dict[str, str]:
+    return {"id": book(what), "order": order, "class": "a" if what == "b" else "z"}
+
+
+def unbook_for(order: str, booking: str) -> None:
+    unbook(booking)
+
+
+@agent.workflow(strict=True)
+async def registers(ctx: Context, how: str, order: str) -> None:
+    async def in_branch() -> None:
+        ctx.compensate(unbook, "a")
+
+    first = await ctx.step(ticket, "a", order)
+    if how == "at once":
+        ctx.compensate(unbook, "a")
+        await ctx.now()
+    second = await ctx.options(name="b").step(ticket, "b", order)
+    if how == "at once":
+        ctx.compensate(unbook, "b")
+    elif how == "late":
+        ctx.compensate(unbook_for, order, "a")
+    elif how == "in a branch":
+        await ctx.gather(in_branch())
+    elif how == "closures":
+        ctx.compensate(lambda: unbook(first["id"]))
+        ctx.compensate(lambda: unbook(second["id"]))
+    elif how == "before a key":
+        ctx.compensate(unbook, second["id"])
+        await ctx.step(do, "logged")
+        ctx.compensate(unbook, "k")
+        await ctx.options(key="k").call("books", what="k")
+    else:
+        ctx.compensate(unbook_for, order, second["id"])
+        await (ctx.sleep(1) if how == "after a pause" else ctx.step(do, "logged"))
+        ctx.compensate(unbook, "a" if how == "after a pause" else first["id"])
+    await ctx.receive("end")
+
+
+@agent.workflow(strict=True)
+async def delegates(ctx: Context) -> None:
+    ctx.compensate(unbook, "everything")
+    await ctx.call("passes_on")
+
+
+@agent.workflow(strict=True)
+async def passes_on(ctx: Context) -> None:
+    await ctx.call("trip")
+
+
 @pytest.fixture
 def mesh():
     with local_mesh([agent], 3, tasks=NO_MEMORY) as made:
@@ -154,6 +204,40 @@ def test_each_run_undoes_its_own_work_however_it_registers_the_undo_steps(mesh, 
     original = start(mesh, "shaped", shape=shape)
     assert cancel(mesh, fork(mesh, original, place)) == ["b1"]
     assert sorted(cancel(mesh, original)) == ["a0", "b0"]
+
+
+@pytest.mark.parametrize(
+    ("how", "by_fork", "by_original", "is_in_doubt"),
+    [
+        ("at once", ["b"], ["b", "a"], False),
+        ("closures", ["b1"], ["b0", "a0"], False),
+        ("late", [], ["a"], True),
+        ("in a branch", [], ["a"], True),
+        ("after a pause", ["b1"], ["a", "b0"], True),
+        ("out of order", ["b1"], ["a0", "b0"], True),
+        ("before a key", ["b1"], ["k", "b0"], True),
+    ],
+)
+def test_an_undo_step_that_may_be_for_shared_work_runs_once(
+    mesh, how, by_fork, by_original, is_in_doubt
+):
+    original = start(mesh, "registers", how=how, order="o-1")
+    forked = fork(mesh, original, ":b")
+    assert (cancel(mesh, forked), cancel(mesh, original)) == (by_fork, by_original)
+    assert ("undo it by hand" in ended(mesh, forked)["warnings"][0]) == is_in_doubt
+
+
+@pytest.mark.parametrize("skill", ["delegates", "passes_on"])
+def test_the_fork_of_a_child_is_warned_of_undo_steps_above_it(mesh, skill):
+    top = start(mesh, skill)
+    (child,) = [each["task"] for each in mesh.client.tasks() if "trip" in each["skill"]]
+    forked = fork(mesh, child, "3")
+    for task in (forked, fork(mesh, forked, "2")):
+        warnings = mesh.client.task(task)["warnings"]
+        assert [top in each for each in warnings] == [True] * (skill == "delegates")
+    cancel(mesh, top)
+    ended(mesh, child)
+    assert undone() == ["c0"] + ["everything"] * (skill == "delegates")
 
 
 def test_an_undo_step_at_the_start_of_a_branch_belongs_to_its_first_step(mesh):

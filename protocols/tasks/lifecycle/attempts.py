@@ -49,6 +49,7 @@ from protocols.tasks.parameters import (
     MESSAGE_BYTES,
     NEVER,
     TERM,
+    UNDO_TIMEOUT_MS,
     WIND_DOWN_NS,
     TaskParameters,
 )
@@ -712,14 +713,14 @@ class Attempts:
                     again.setdefault((task.pool, attempt.lot), []).append(job)
             elif task.envelope.timeout_ms:
                 # The worker's timeout starts with the job, which may be queued behind others.
-                patience = task.envelope.timeout_ms * MILLISECOND_NS * attempt.patience
+                patience = _timeout_ms(task) * MILLISECOND_NS * attempt.patience
                 began = max(attempt.started, attempt.queued_at)
                 if now.monotonic_ns - began >= patience + self._parameters.grace_ns:
                     self._dirty[task.pool] = None
                     self._cancel(task, attempt)
                     message = (
                         "the attempt did not answer within its timeout of "
-                        f"{task.envelope.timeout_ms} ms, or in the grace period after it"
+                        f"{_timeout_ms(task)} ms, or in the grace period after it"
                     )
                     self._outcomes.failed(task, "timeout", "Timeout", message, now)
         for (pool, lot), jobs in again.items():
@@ -750,6 +751,14 @@ def _delays_undo_steps(task: Task, attempt: Attempt) -> bool:
     return attempt.started_wall < steps[UNDO].ended_wall_ns and not any(map(is_undo, steps))
 
 
+def _timeout_ms(task: Task) -> int:
+    """Return the timeout of an attempt. A caller cannot shorten that of the undo steps."""
+    timeout_ms, known = task.envelope.timeout_ms, task.pool.known
+    if not timeout_ms or task.ending is None:
+        return timeout_ms
+    return max(timeout_ms, (0 if known is None else known.spec.timeout_ms) or UNDO_TIMEOUT_MS)
+
+
 def job_of(task: Task, attempt: Attempt, wall: int, term: int, memory: bytes = b"") -> Job:
     """Return the job for an attempt, with the time that remains until its deadline."""
     envelope = task.envelope
@@ -764,7 +773,7 @@ def job_of(task: Task, attempt: Attempt, wall: int, term: int, memory: bytes = b
         )
     return Job(
         task.id, term, attempt.number, task.input,
-        envelope.timeout_ms, deadline_ms,
+        _timeout_ms(task), deadline_ms,
         envelope.depth, envelope.traceparent, envelope.parent, envelope.space,
         envelope.principal, bool(task.suspicions), attempt.token,
         task.lease.ends_ms if task.lease is not None else 0, envelope.tracestate,

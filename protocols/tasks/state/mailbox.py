@@ -11,7 +11,7 @@ from collections.abc import Collection
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import RECEIPT_MESSAGE, NotAValue, check_value
+from mesh.limits import CLOSING_BYTES, RECEIPT_MESSAGE, NotAValue, check_value
 from protocols.errors import Refused
 from protocols.tasks.bounds import call_digest
 from protocols.tasks.messages import ANSWER_LIMIT, CLOSE, DONE, OPEN, RECEIVE
@@ -121,6 +121,17 @@ def require_version(version: ActiveVersion) -> None:
             "a mailbox can be closed or listed only once the upgrade of this mesh is complete: "
             "upgrade all hosts, and run `mesh upgrade finalize`",
         )
+
+
+def closing_portion(steps: Steps) -> list[KeptStep]:
+    """Return the oldest messages, for a `CLOSE` step. If more are left, it has `CLOSING_BYTES`."""
+    letters: list[KeptStep] = []
+    size = 0
+    for letter in steps.mail.values():
+        if size < CLOSING_BYTES:
+            letters.append(letter)
+            size += len(letter.value) + len(f"{letter.place}{letter.label}".encode())
+    return letters
 
 
 def closing_value(letters: Collection[KeptStep]) -> msgspec.Raw:

@@ -173,8 +173,8 @@ class Steps:
             self.mail[message.place] = message
             self.mail_size += mail_size_of(message)
             if before is not None and self.status.mailbox_closed_at is None:
-                # It was given back: it goes before all that came after it. A closed mailbox has
-                # none of those, and may get thousands back at once.
+                # It was given back: it goes before all that came after it. A closed mailbox may
+                # get thousands back at once, so `Withdrawals.withdraw` sorts that one.
                 others = [each for each in self.mail.values() if each is not message]
                 letters = sorted((message, *others), key=lambda each: each.begun_wall_ns)
                 self.mail = {each.place: each for each in letters}

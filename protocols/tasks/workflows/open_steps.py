@@ -18,7 +18,7 @@ from protocols.tasks.events import StepEnded
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.messages import ASK, CLOSE, DONE, NIL, OPEN, RECEIVE, SLEEP, Question, Step
-from protocols.tasks.parameters import CLOCK_LOOK_NS, MAIL_BYTES, NEVER, TaskParameters
+from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER, TaskParameters
 from protocols.tasks.records import KeptStep, StepsRecorded
 from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state import mailbox
@@ -99,27 +99,17 @@ class OpenSteps:
         return [kept]
 
     def close_mailbox(self, task: Task, step: Step, now: Now) -> None:
-        """Record a step that takes all unread messages, and after which new ones are refused."""
+        """Record a step that takes the unread messages, and after which new ones are refused."""
         steps = task.steps = steps_of(task)
         wall, before = now.wall_ns, steps.size
+        letters = mailbox.closing_portion(steps)
         kept = KeptStep(
-            step.place, CLOSE, step.label, DONE, begun_wall_ns=wall, ended_wall_ns=wall,
-            fingerprint=step.fingerprint,
+            step.place, CLOSE, step.label, DONE, mailbox.closing_value(letters), begun_wall_ns=wall,
+            ended_wall_ns=wall, fingerprint=step.fingerprint,
         )  # fmt: skip
         if steps.status.mailbox_closed_at is None:
             self._outcomes.update(task, now, mailbox_closed_at=step.place)
-        taken: list[KeptStep] = []
-        if steps.mail_size > MAIL_BYTES:  # An earlier release filled it, or some were given back.
-            text = (
-                f"the mailbox is closed, but its messages are over the {MAIL_BYTES} bytes that one "
-                "step can return: read them with ctx.receive"
-            )
-            kept = msgspec.structs.replace(
-                kept, state=FAILED, error_kind="TooLarge", error_message=text
-            )
-        else:
-            kept = msgspec.structs.replace(kept, value=mailbox.closing_value(steps.mail.values()))
-            taken = [taken_of(letter, task) for letter in steps.mail.values()]
+        taken = [taken_of(letter, task) for letter in letters]
         steps.put(kept)
         for letter in taken:
             steps.post(letter)

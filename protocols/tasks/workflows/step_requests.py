@@ -391,7 +391,8 @@ class StepRequests:
                 "an empty history by using `return ctx.go_on(state)`"
             )
             raise Refused("TooLong", text)
-        if steps.size + size > parameters.history_bytes * share:
+        # Unread messages have their own limit, so that a sender cannot fill the history.
+        if max(0, steps.size - steps.mail_size) + size > parameters.history_bytes * share:
             text = (
                 f"the workflow's history would be over {parameters.history_bytes} bytes; pass "
                 "references instead of large values, or continue with an empty history by using "

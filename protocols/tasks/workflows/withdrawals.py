@@ -61,6 +61,9 @@ class Withdrawals:
         if recorded:
             record = StepsRecorded(now.wall_ns, task.id, tuple(recorded))
             self._outbox.record(task, record)
+        if letters and steps_of(task).status.mailbox_closed_at is not None:
+            letters += steps_of(task).mail.values()
+            letters.sort(key=lambda each: each.begun_wall_ns)
         for letter in letters:
             self._open_steps.deliver(task, letter, now)
 
