@@ -28,6 +28,7 @@ INTRODUCED: dict[str, int] = {
     "any ended child apart": 9,
     "protocols.tasks.replication.index.PagedOut:without_caller": 9,
     "children stopped in portions": 9,
+    "protocols.tasks.records.WorkflowStatus:is_clearing": 9,
     "tasks.redriven:is_preparing": 9,
     "protocols.tasks.options.Envelope:mesh_version": 9,
     "protocols.tasks.messages.WorkflowProgress:mesh_version": 9,

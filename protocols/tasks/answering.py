@@ -48,6 +48,8 @@ class Answering:
         if type(message) is messages.MessageGiven and self._mail_paged_out(link, message, now):
             return
         found = partitions.locate(message.task, message.partition, now, can_wait=True)
+        if isinstance(found, Task) and found.is_clearing and type(message) is not messages.FindTask:
+            found = PENDING
         if not isinstance(found, Task):
             if found == NOT_HERE and message.partition in partitions.loading:
                 found = PENDING
@@ -93,10 +95,8 @@ class Answering:
             case messages.ExportWanted() | messages.DetailsWanted() | messages.MoveWanted():
                 custodian.run_requests.answer(link, message, task, now)
             case messages.ForkWanted():
-                if (below := custodian.loader.descendants_of(task, now)) is None:
-                    self._outbox.send(link, Redirect(message.request, PENDING), prompt=True)
-                else:
-                    custodian.run_requests.fork(link, message, task, below, now)
+                if not custodian.run_requests.fork(link, message, task, now):
+                    custodian.pager.pin(task, now)
             case messages.EraseWanted():
                 custodian.erasure.answer(link, message, task, now)
             case messages.AnswerGiven():

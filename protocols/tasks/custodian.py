@@ -231,7 +231,9 @@ class Custodian:
             store, pools, gate, outcomes, registers, self.budgets, firing, cache, self.versions,
             self.mailboxes, self.actor_calls, self.deliveries,
         )  # fmt: skip
-        forks = Forks(store, partitions, leaders, self.submissions, catalogue, fork_groups, outbox)
+        self._forks = forks = Forks(
+            parameters, store, partitions, leaders, self.submissions, catalogue, fork_groups, outbox
+        )
         self.run_requests = RunRequests(
             store, partitions, catalogue, self.versions, open_steps, forks, self.deliveries, outbox
         )
@@ -294,6 +296,8 @@ class Custodian:
                             self.questions.closed(task, step)
                 self.pools.touch(task.pool)
             self.store.leave(task)
+            if task.envelope.bounds is None and not task.attempts:
+                self.gate.forget(task)  # The gatekeeper has nothing to release.
             self.pager.forget(task)
 
     def restored(self, tasks: list[Task], now: Now) -> None:
@@ -397,6 +401,7 @@ class Custodian:
         self.pager.wake()
         self.loader.wake(now)
         self.redrives.wake(now)
+        self._forks.wake(mono)
         self.indexer.wake(mono)
         self.mailboxes.wake(mono)
         self.cleaning.wake(now)

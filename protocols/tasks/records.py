@@ -174,6 +174,8 @@ class WorkflowStatus(msgspec.Struct, frozen=True, array_like=True):
         mailbox_closed_at: the place of the step that closed its mailbox, "" if that was before a
             continue-as-new, or None while the mailbox is open.
         fork_group: the name of its group (`lifecycle/fork_groups.py`), and its number there.
+        is_clearing: its steps are left from before a continue-as-new or a retry, and are being
+            deleted in portions. No attempt starts until they are gone.
     """
 
     warnings: tuple[str, ...] = ()
@@ -186,6 +188,7 @@ class WorkflowStatus(msgspec.Struct, frozen=True, array_like=True):
     undo_attempt: int = 0
     mailbox_closed_at: str | None = None
     fork_group: tuple[str, int] | None = None
+    is_clearing: bool = False
 
 
 NO_STATUS = WorkflowStatus()

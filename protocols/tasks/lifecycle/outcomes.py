@@ -232,6 +232,8 @@ class Outcomes:
             trouble = f"its undo steps did not finish{advice}: {first_line}"
             self.compensated(task, trouble, now, attempt)
             return
+        if task.is_clearing:  # A redrive must not find half of the old history.
+            self._store.clear_further(task, tuple(steps_of(task).by_place), now.monotonic_ns)
         if strays := attach_strays(self._store, task, now.wall_ns):
             self._outbox.record(task, StepsRecorded(now.wall_ns, task.id, strays))
         if must_compensate(task) and _can_replay(task, kind, attempt):

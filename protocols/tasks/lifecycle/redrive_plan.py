@@ -328,8 +328,10 @@ def _unreported_causes(task: Task, steps: Steps) -> tuple[str, ...]:
     Raises:
         Objection: a failed step ended the run, and the handler went on after every one.
     """
-    order = {step.place: index for index, step in enumerate(steps.history(0))}
     failed = [place for place in steps.ended if steps.by_place[place].state not in (DONE, OPEN)]
+    if not failed:
+        return ()
+    order = {step.place: index for index, step in enumerate(steps.history(0))}
     newest: dict[str, int] = {}  # By branch: the highest number among its steps.
     last_loose = max((index for place, index in order.items() if not path_of(place)), default=-1)
     # A keyed step has no branch, so anything that came after it may have followed from it.

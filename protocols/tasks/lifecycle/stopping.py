@@ -147,6 +147,8 @@ class Stopping:
         for task in tasks:
             if task.current is not None and task.current.number > 1:
                 self._attempts.await_claims(task, now)
+            if task.is_clearing:
+                self._store.unwinding[task] = list(reversed(steps_of(task).by_place))
             if task.id not in self._store.children or task in self._store.unwinding:
                 continue
             if places := self._left_to_unwind(task):

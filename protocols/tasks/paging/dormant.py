@@ -151,5 +151,5 @@ def _can_be_dormant(stored: StoredTask) -> bool:
         is_numbered = stored.head.ends is not None or bool(kept.envelope.stands_for)
         has_open_calls = any(step.child and step.state == OPEN for step in kept.steps)
         return kept.end.state in SETTLED and is_numbered and not has_open_calls
-    is_ending = kept.status is not None and kept.status.ending is not None
-    return not is_ending and all(last.status and not last.token for last in kept.history[-1:])
+    is_unwinding = kept.status is not None and (kept.status.ending or kept.status.is_clearing)
+    return not is_unwinding and all(last.status and not last.token for last in kept.history[-1:])

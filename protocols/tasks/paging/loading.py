@@ -6,7 +6,7 @@ are led here have one id, then one of these leaderships has usually ended unnoti
 task is loaded only when the first leadership has ended, or has been confirmed.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 from contextlib import suppress
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -26,8 +26,6 @@ from protocols.tasks.replication.promotion import group_of
 from protocols.tasks.replication.snapshots import kept_of
 from protocols.tasks.replication.tables import StoredTask, prefix_of
 from protocols.tasks.state.steps import MAIL
-from protocols.tasks.state.task import Task
-from protocols.tasks.stored.descendants import Descendants
 
 if TYPE_CHECKING:
     from protocols.tasks.custodian import Custodian
@@ -57,8 +55,6 @@ class Loader:
         self._family_limit = min(parameters.portion_tasks, OTHERS_LIMIT)
         self._large: dict[int, LargeFamily] = {}
         """The family that each partition is loading in portions."""
-        self._descendants: dict[Task, tuple[Descendants, int]] = {}
-        """What has been read for forks, and when it was last asked for."""
         self._ticket = 0
         """Of the last such portion."""
         self._reading: dict[str, _Reading] = {}
@@ -145,20 +141,6 @@ class Loader:
                     return False
         return True
 
-    def descendants_of(self, top: Task, now: Now) -> Mapping[str, Task] | None:
-        """Return the descendants that a fork examines, or None if it has to ask for more."""
-        custodian = self._custodian
-        if (partition := custodian.partitions.by_number.get(top.partition)) is None:
-            return custodian.store.tasks
-        known = self._descendants.pop(top, None)
-        below = known[0] if known else Descendants(partition, custodian.store.tasks, top)
-        if below.read_on(4 * self._family_limit):
-            return below.tasks
-        if len(self._descendants) < READERS_LIMIT:
-            self._descendants[top] = (below, now.monotonic_ns)
-            custodian.pager.pin(top, now)
-        return None
-
     def deadline(self) -> int:
         """Return when to call `wake`."""
         return 0 if self._large and not self._custodian.outbox.is_held(self._ticket) else NEVER
@@ -168,9 +150,6 @@ class Loader:
         for task, reading in tuple(self._reading.items()):
             if reading.asked_at + READER_NS <= now.monotonic_ns:
                 del self._reading[task]
-        for top, (_, asked_at) in tuple(self._descendants.items()):
-            if asked_at + READER_NS <= now.monotonic_ns:
-                del self._descendants[top]
         if not self.deadline():
             number, family = next(iter(self._large.items()))
             if not self._load_portion(family, now):

@@ -208,12 +208,13 @@ class Steps:
                 return step
         return None
 
-    def clear(self, state: msgspec.Raw | None = None) -> None:
-        """Remove all steps.
+    def clear(self, state: msgspec.Raw | None = None, in_portions: bool = False) -> None:
+        """Remove all steps. `in_portions` leaves the calls and the ended steps to be dropped later.
 
         With a `state` the handler continues from that state, and received messages stay consumed.
         Without one they return to the mailbox.
         """
+        self.size -= self._other_size
         if state is not None:
             self.state = state
         elif self.taken:
@@ -223,12 +224,18 @@ class Steps:
             self.mail = {each.place: each for each in letters}
             self.mail_size = sum(map(mail_size_of, letters))
             self._moved(self.mail, is_letter=True)
-        self._moved(self.by_place)
-        self.by_place, self.ended, self.open = {}, [], {}
+        if in_portions:
+            self.drop([place for place in self.open if not self.by_place[place].child])
+            self.by_place = self.by_place.copy()  # Its identity tells one history from the next.
+        else:
+            self._moved(self.by_place)
+            self.by_place, self.ended, self.open, self.size = {}, [], {}, 0
         self.awaited, self.asked, self.parts = (), None, ()
         closed_at = None if self.status.mailbox_closed_at is None else ""
-        self.status = WorkflowStatus(self.status.warnings, mailbox_closed_at=closed_at)
-        self.size = self._other_size
+        self.status = WorkflowStatus(
+            self.status.warnings, mailbox_closed_at=closed_at, is_clearing=in_portions
+        )
+        self.size += self._other_size
 
     def only_unread(self) -> "Steps | None":
         """Return what a task retains whose history is dropped at its end, or None for nothing."""

@@ -27,7 +27,7 @@ from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import Frozen, KeptStep, Redriven, WorkflowStatus
 from protocols.tasks.state.adoption_window import AdoptionWindow
 from protocols.tasks.state.mailbox import UNREAD
-from protocols.tasks.state.steps import Steps, ended_call, is_stray, is_undo
+from protocols.tasks.state.steps import Steps, ended_call, is_stray, is_undo, steps_of
 from protocols.tasks.state.task import (
     ACCEPTED,
     DEAD,
@@ -133,9 +133,9 @@ class TaskStore:
         self.dormant: dict[Task, int] = {}
         """The tasks that are still to be woken (`paging/dormant.py`), and their last attempts."""
         self.unwinding: dict[Task, list[str]] = {}
-        """Ended or ending tasks, and the open calls whose children have yet to learn of that."""
+        """The steps, last first, that ended, ending or clearing tasks have yet to let go of."""
         self.allowance = parameters.portion_tasks
-        """How many more children may learn of it before the peer attends to its other work."""
+        """How many more of these may be let go before the peer attends to its other work."""
         self.frozen: dict[str, Frozen] = {}
         self.importing: dict[int, None] = {}
         self.reserved: dict[str, None] = {}
@@ -547,23 +547,48 @@ class TaskStore:
         """
         steps = task.steps
         assert steps is not None, "one-step-a-place: a task without steps has none to clear"
+        in_portions = (
+            len(steps) > self._parameters.portion_tasks
+            and task.partition != LOCAL
+            and task.state in UNDECIDED
+            and self.version.allows("protocols.tasks.records.WorkflowStatus:is_clearing")
+        )
+        cleared = () if in_portions else steps.by_place.values()
+        self.steps_bytes -= steps.size
+        steps.clear(state, in_portions)
+        self.steps_bytes += steps.size
+        if in_portions:
+            self.unwinding[task] = list(reversed(steps.by_place))
+        return self._unask_cleared(task, cleared, state is not None, now)
+
+    def clear_further(self, task: Task, places: Iterable[str], now: int) -> list[str]:
+        """Remove these steps of a task that `is_clearing`, and return what `clear_steps` does."""
+        steps = steps_of(task)
+        self.steps_bytes -= steps.size
+        cleared = steps.drop([place for place in places if place in steps.by_place])
+        self.steps_bytes += steps.size
+        if not steps.by_place:
+            steps.status = msgspec.structs.replace(steps.status, is_clearing=False)
+            self.unwinding.pop(task, None)
+        return self._unask_cleared(task, cleared, task.envelope.is_workflow, now)
+
+    def _unask_cleared(
+        self, task: Task, cleared: Iterable[KeptStep], is_anew: bool, now: int
+    ) -> list[str]:
         unasked: list[str] = []
         ended: list[Task] = []
-        for step in steps.by_place.values():
+        for step in cleared:
             child = self.tasks.get(step.child) if step.child else None
             if child is None:
                 continue
             is_open = child.state in UNDECIDED
-            goes_on = is_open and (state is not None or child.key != "")
+            goes_on = is_open and (is_anew or child.key != "")
             is_last = self.unask(child.id, (task.id, step.place), goes_on)
             if is_last and not is_open:
                 ended.append(child)
             elif is_open and child.id not in self.askers:
                 unasked.append(child.id)
-        self.steps_bytes -= steps.size
-        steps.clear(state)
         self.touch(task)
-        self.steps_bytes += steps.size
         self.reshelve(ended, now)
         return unasked
 

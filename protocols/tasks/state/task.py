@@ -354,6 +354,11 @@ class Task:
         return None if self.steps is None else self.steps.status.ending
 
     @property
+    def is_clearing(self) -> bool:
+        """Whether it waits for the steps of its last attempt to be deleted."""
+        return self.steps is not None and self.steps.status.is_clearing and self.state in UNDECIDED
+
+    @property
     def is_resuming(self) -> bool:
         """Whether it has had an attempt since it was accepted, redriven or continued as new."""
         last = self.history[-1] if self.history else None

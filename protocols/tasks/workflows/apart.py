@@ -28,7 +28,7 @@ from protocols.tasks.stored.reading import paged_out_children
 from protocols.tasks.workflows.fork_plan import unrepeatable
 
 ANY_CHILD_APART = "any ended child apart"
-EXAMINED_LIMIT = 4096
+EXAMINED_LIMIT = 16_384
 """A child with more to examine below it counts as not repeatable, so a fork has to confirm it."""
 
 
@@ -70,7 +70,7 @@ def _separate(
 ) -> None:
     is_repeatable, version = True, child.envelope.version
     if child.steps is not None:
-        below = Descendants(partition, store.tasks, child)
+        below = Descendants(partition, store.tasks, (step,))
         is_repeatable = below.read_on(EXAMINED_LIMIT) and not any(unrepeatable([step], below.tasks))
     own = replace(step, is_own=True, child_version=version, is_repeatable=is_repeatable)
     steps_of(caller).change(own)

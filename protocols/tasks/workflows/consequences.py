@@ -49,6 +49,7 @@ from protocols.wire import encode
 
 STOPS_LIMIT = 10_000
 """How many descendants are stopped in one step of the machine. The rest follow at once."""
+RETRIED = "its parent's attempt failed"
 SUPERSEDED = "an earlier attempt of its parent gave the result"
 
 
@@ -101,7 +102,7 @@ class Consequences:
         return 0 if self._store.unwinding else NEVER
 
     def _unwind(self, now: Now) -> None:
-        """Let a portion of one task's children know that it has ended, or is ending."""
+        """Let go of a portion of the steps of a task that has ended, is ending or is clearing."""
         store = self._store
         task = next(iter(store.unwinding))
         places, steps = store.unwinding.pop(task), steps_of(task)
@@ -109,6 +110,10 @@ class Consequences:
         store.allowance -= max(1, len(portion))
         if places:
             store.unwinding[task] = places
+        if task.is_clearing:
+            unasked = store.clear_further(task, portion, now.monotonic_ns)
+            self._stopping.queue += [(child, RETRIED) for child in unasked]
+            return
         calls = [steps.by_place[place] for place in portion if place in steps.open]
         if task.state in UNDECIDED:
             self._withdrawals.stop_children(task, calls, now)
@@ -217,4 +222,4 @@ class Consequences:
         assert steps is not None, "one-step-a-place: a task without steps makes them anew"
         self._close(task, steps)
         for child in self._store.clear_steps(task, state, now.monotonic_ns):
-            self._stopping.queue.append((child, "its parent's attempt failed"))
+            self._stopping.queue.append((child, RETRIED))

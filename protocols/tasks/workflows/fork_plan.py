@@ -11,79 +11,133 @@ Invariants:
 
 import re
 from collections.abc import Iterator, Mapping
-from itertools import takewhile
 
 from protocols.errors import Refused
 from protocols.tasks.lifecycle.redrive_plan import may_have_undone, path_of
 from protocols.tasks.messages import BEGIN, CALL, DONE, NOTE, OPEN, UNDO
 from protocols.tasks.records import KeptStep
-from protocols.tasks.state.steps import Steps, is_fresh, is_stray, is_undo, steps_of
+from protocols.tasks.state.steps import is_fresh, is_stray, is_undo, steps_of
 from protocols.tasks.state.task import Task
 
 _PART_OF_A_STEP = re.compile(r"(.*)#[rtp]\d+")
 """The place of a pause before a retry, of a retry, or of parts that were read from a call."""
 
 
-def split_history(task: Task, place: str) -> tuple[list[KeptStep], list[KeptStep]]:
-    """Return the steps that a fork from a place inherits, in their order, and the other ones.
+class HistorySplit:
+    """Divides a history, as it is now, for a fork from a place. A long one takes several portions.
 
     The place may also be that of a `gather`, a `map` or a framework's run, which has steps below.
 
-    Raises:
-        Refused: UnknownStep, or NotForkable.
+    Attributes:
+        inherited: The steps that the fork inherits, in their order.
+        others: The steps that it takes again.
     """
-    steps = steps_of(task)
-    history = [step for step in steps.history(0) if _is_forward(step.place)]
-    if not any(_is_at(step.place, place) for step in history):
-        raise Refused(
-            "UnknownStep",
-            f"it has no step at place {place!r} to start from: `mesh steps {task.id}` lists them",
-        )
-    chosen = steps.by_place.get(place)
-    if chosen is not None and chosen.is_withdrawn and UNDO not in steps.ended:
-        raise Refused(
-            "NotForkable",
-            f"it stopped waiting for the step at place {place}, and a fork would do the same: fork "
-            "from the race, the timeout or the failure that made it stop",
-        )
-    inherited = {step.place: step for step in _past(task, steps, place)}
-    kept = [step for step in inherited.values() if _can_stand(step, inherited)]
-    if kept and (any(map(is_undo, steps.by_place)) or may_have_undone(task, steps)):
-        raise Refused(
-            "NotForkable",
-            "its undo steps have run, so a fork would count undone work as done: fork it from its "
-            "first step, or submit it as a new task",
-        )
-    places = {step.place for step in kept}
-    others = [step for step in history if step.place not in places]
-    _check_calls(kept, others)
-    return kept, others
 
+    def __init__(self, task: Task, place: str) -> None:
+        steps = steps_of(task)
+        self._task, self._place, self._path = task, place, dict(path_of(place))
+        self._source, self._redriven_wall = steps.by_place, task.redriven_wall
+        self._by_place, self._order = steps.by_place.copy(), [*steps.ended, *steps.open]
+        self._pass = self._at = 0
+        self._is_known = False
+        self._cut: KeptStep | None = None
+        """The first ended step that may depend on the chosen one."""
+        self._past: dict[str, KeptStep] = {}
+        self._reached: dict[str, int] = {}
+        """The highest number of an inherited step in each branch."""
+        self._replaced: KeptStep | None = None
+        self.inherited: list[KeptStep] = []
+        self.others: list[KeptStep] = []
 
-def _past(task: Task, steps: Steps, place: str) -> Iterator[KeptStep]:
-    """Yield the ended steps that cannot depend on the step at a place."""
-    path = dict(path_of(place))
+    @property
+    def is_current(self) -> bool:
+        """Whether the run has neither continued as new nor been redriven since this began."""
+        is_same = steps_of(self._task).by_place is self._source
+        return is_same and self._task.redriven_wall == self._redriven_wall
 
-    def is_later(step: KeptStep) -> bool:
-        theirs = path_of(step.place)
-        return _is_at(step.place, place) or any(n > path.get(branch, n) for branch, n in theirs)
+    def go_on(self, most: int) -> bool:
+        """Look at this many further steps, and return whether the history is divided."""
+        passes = (self._find_past, self._divide, self._find_replaced_call)
+        while self._pass < len(passes) and most > 0:
+            places = self._order[self._at : self._at + most]
+            for place in places:
+                passes[self._pass](self._by_place[place])
+            self._at, most = self._at + len(places), most - len(places)
+            if self._at == len(self._order):
+                self._pass, self._at = self._pass + 1, 0
+        return self._pass == len(passes)
 
-    def is_earlier(step: KeptStep) -> bool:
-        return any(number < path.get(branch, 0) for branch, number in path_of(step.place))
+    def _find_past(self, step: KeptStep) -> None:
+        """Note a step if it has ended and cannot depend on the chosen one."""
+        is_forward, is_chosen = _is_forward(step.place), _is_at(step.place, self._place)
+        self._is_known |= is_forward and is_chosen
+        if step.state == OPEN:
+            return
+        path, theirs = self._path, path_of(step.place)
+        is_later = is_chosen or any(n > path.get(branch, n) for branch, n in theirs)
+        if self._cut is None:
+            was_stopped = step.state != DONE and 0 < self._task.settled_wall <= step.ended_wall_ns
+            if is_forward and not (was_stopped or is_later):
+                self._past[step.place] = step
+                return
+            self._cut = step
+        if is_forward and step.state == DONE and not (step.is_withdrawn or is_later):
+            is_beside = step.begun_wall_ns < self._cut.ended_wall_ns
+            if is_beside or any(number < path.get(branch, 0) for branch, number in theirs):
+                self._past[step.place] = step
 
-    def is_before_cut(step: KeptStep) -> bool:
-        was_stopped = step.state != DONE and 0 < task.settled_wall <= step.ended_wall_ns
-        return _is_forward(step.place) and not (was_stopped or is_later(step))
+    def _is_inherited(self, step: KeptStep) -> bool:
+        return step.place in self._past and _can_stand(step, self._past)
 
-    ended = [steps.by_place[each] for each in steps.ended]
-    before = list(takewhile(is_before_cut, ended))
-    yield from before
-    rest = ended[len(before) :]
-    for step in rest:
-        is_good = step.state == DONE and not step.is_withdrawn and _is_forward(step.place)
-        is_beside = step.begun_wall_ns < rest[0].ended_wall_ns
-        if is_good and not is_later(step) and (is_beside or is_earlier(step)):
-            yield step
+    def _divide(self, step: KeptStep) -> None:
+        if self._is_inherited(step):
+            self.inherited.append(step)
+            for branch, number in path_of(step.place):
+                self._reached[branch] = max(number, self._reached.get(branch, 0))
+        elif _is_forward(step.place):
+            self.others.append(step)
+
+    def _find_replaced_call(self, step: KeptStep) -> None:
+        """Note a child with which the handler went on, and whose id it may therefore have used."""
+        is_call = step.kind == CALL and not (step.is_withdrawn or is_fresh(step.place))
+        if self._replaced or not is_call or self._is_inherited(step):
+            return
+        if any(n < self._reached.get(branch, 0) for branch, n in path_of(step.place)):
+            self._replaced = step
+
+    def check(self) -> None:
+        """Make sure that the run can be forked in this way now.
+
+        Raises:
+            Refused: UnknownStep, or NotForkable.
+        """
+        task, place, steps = self._task, self._place, steps_of(self._task)
+        if not self._is_known:
+            raise Refused(
+                "UnknownStep",
+                f"it has no step at place {place!r} to start from: `mesh steps {task.id}` lists "
+                "them",
+            )
+        chosen = steps.by_place.get(place)
+        if chosen is not None and chosen.is_withdrawn and UNDO not in steps.ended:
+            raise Refused(
+                "NotForkable",
+                f"it stopped waiting for the step at place {place}, and a fork would do the same: "
+                "fork from the race, the timeout or the failure that made it stop",
+            )
+        if self.inherited and (any(map(is_undo, steps.by_place)) or may_have_undone(task, steps)):
+            raise Refused(
+                "NotForkable",
+                "its undo steps have run, so a fork would count undone work as done: fork it from "
+                "its first step, or submit it as a new task",
+            )
+        if (step := self._replaced) is not None:
+            how = "has not ended" if step.state == OPEN else "did not succeed"
+            raise Refused(
+                "NotForkable",
+                f"the earlier call of {step.label} at place {step.place} {how}, so a fork cannot "
+                f"inherit the steps that follow it: fork from place {step.place}",
+            )
 
 
 def _can_stand(step: KeptStep, inherited: Mapping[str, KeptStep]) -> bool:
@@ -93,23 +147,6 @@ def _can_stand(step: KeptStep, inherited: Mapping[str, KeptStep]) -> bool:
     return owner in inherited and not is_fresh(owner)
 
 
-def _check_calls(inherited: list[KeptStep], others: list[KeptStep]) -> None:
-    """Refuse to replace a child with which the handler went on, because it may have used its id."""
-    reached: dict[str, int] = {}
-    for step in inherited:
-        for branch, number in path_of(step.place):
-            reached[branch] = max(number, reached.get(branch, 0))
-    for step in others:
-        is_called_again = step.kind == CALL and not (step.is_withdrawn or is_fresh(step.place))
-        if is_called_again and any(n < reached.get(branch, 0) for branch, n in path_of(step.place)):
-            how = "has not ended" if step.state == OPEN else "did not succeed"
-            raise Refused(
-                "NotForkable",
-                f"the earlier call of {step.label} at place {step.place} {how}, so a fork cannot "
-                f"inherit the steps that follow it: fork from place {step.place}",
-            )
-
-
 def unrepeatable(steps: list[KeptStep], tasks: Mapping[str, Task]) -> Iterator[str]:
     """Describe the functions that must not run twice, among these steps and in their children."""
     waiting = [("", steps)]
@@ -117,7 +154,7 @@ def unrepeatable(steps: list[KeptStep], tasks: Mapping[str, Task]) -> Iterator[s
     for where, its_steps in waiting:
         for step in its_steps:
             is_apart = step.child_version is not None
-            if (is_apart or _is_forward(step.place)) and not is_repeatable(step):
+            if not is_repeatable(step) and (is_apart or _is_forward(step.place)):
                 yield f"{'a step of ' * is_apart}{step.label} at place {step.place}{where}"
             is_tied = step.kind == CALL and not is_apart
             child = tasks.get(step.child or step.source) if is_tied else None

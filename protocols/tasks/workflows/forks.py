@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from mesh.limits import TAGS_LIMIT, merged_tags
 from protocols.errors import Refused
-from protocols.machine import MILLISECOND_NS, Now
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import UNBOUND, Terms
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import SubmitTasks, TaskSpec
@@ -32,6 +32,7 @@ from protocols.tasks.messages import (
     ForkWanted,
 )
 from protocols.tasks.options import converter
+from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import Envelope, KeptStep
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -39,7 +40,12 @@ from protocols.tasks.state.mailbox import taken_by
 from protocols.tasks.state.steps import Steps, busy, size_of, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
-from protocols.tasks.workflows.fork_plan import is_repeatable, split_history, unrepeatable
+from protocols.tasks.stored.descendants import Descendants
+from protocols.tasks.workflows.fork_plan import (
+    HistorySplit,
+    is_repeatable,
+    unrepeatable,
+)
 from protocols.wire import encode
 
 FORKED_FROM = "forked_from"
@@ -51,8 +57,19 @@ LOCAL_USER = "operator"
 INHERITED_LIMIT = 10_000
 INHERITED_BYTES = 16 * 1024 * 1024
 """The most steps, and the most bytes in them, that one commit copies."""
+STEPS_PER_TASK = 4
+"""A portion of a plan has this many steps for each of the `portion_tasks`."""
+PLANS_LIMIT = 8
+PLAN_NS = 2 * SECOND_NS
+"""This many unfinished plans are kept, each for this long after its last portion."""
 _spec_of = converter(Envelope, TaskSpec)
 _state_decoder = msgspec.msgpack.Decoder(list[msgspec.Raw] | None)
+
+
+class _Plan(msgspec.Struct):
+    split: HistorySplit
+    below: Descendants | None = None
+    asked_at: int = 0
 
 
 class Forks:
@@ -60,6 +77,7 @@ class Forks:
 
     def __init__(
         self,
+        parameters: TaskParameters,
         store: TaskStore,
         partitions: LedPartitions,
         leaders: Leaders,
@@ -68,6 +86,9 @@ class Forks:
         fork_groups: ForkGroups,
         outbox: CustodianOutbox,
     ) -> None:
+        self._portion = STEPS_PER_TASK * parameters.portion_tasks
+        self._plans: dict[tuple[Task, str, str], _Plan] = {}
+        """The plans that take several portions, by original, place and key."""
         self._store = store
         self._partitions = partitions
         self._leaders = leaders
@@ -81,7 +102,6 @@ class Forks:
         link: bytes,
         wanted: ForkWanted,
         original: Task,
-        below: Mapping[str, Task],
         envelope_for: Callable[[], Envelope],
         now: Now,
     ) -> ForkTold | None:
@@ -114,7 +134,9 @@ class Forks:
                 "hours after that; use another key for a new fork",
             )
         envelope = envelope_for()
-        inherited, others = split_history(original, wanted.place)
+        if (planned := self._plan(original, wanted, now.monotonic_ns)) is None:
+            return None
+        inherited, others, below = planned
         kin = self._fork_groups.plan(original, task_id, inherited, now)
         told = self._told(original, envelope, inherited, others, below)
         if told.unrepeatable and not (wanted.is_dry_run or wanted.may_repeat):
@@ -143,6 +165,29 @@ class Forks:
         self._store.steps_bytes += steps.size
         self._outbox.touch(task)
         return replace(told, task=task_id)
+
+    def _plan(
+        self, original: Task, wanted: ForkWanted, now: int
+    ) -> tuple[list[KeptStep], list[KeptStep], Mapping[str, Task]] | None:
+        """Plan a portion. The last returns the inherited steps, the rest, and their children."""
+        key = (original, wanted.place, wanted.key)
+        plan = self._plans.pop(key, None)
+        if plan is None or not plan.split.is_current:
+            plan = _Plan(HistorySplit(original, wanted.place))
+        if plan.split.go_on(self._portion):
+            partition = self._partitions.by_number[original.partition]
+            plan.below = plan.below or Descendants(partition, self._store.tasks, plan.split.others)
+            if plan.below.read_on(self._portion):
+                plan.split.check()
+                return plan.split.inherited, plan.split.others, plan.below.tasks
+        if len(self._plans) < PLANS_LIMIT:
+            plan.asked_at, self._plans[key] = now, plan
+        return None
+
+    def wake(self, now: int) -> None:
+        """Drop the plans that nobody asks for any more."""
+        for key in [key for key, plan in self._plans.items() if plan.asked_at + PLAN_NS <= now]:
+            del self._plans[key]
 
     def _told(
         self,

@@ -9,7 +9,6 @@ Invariants:
         only if its history is still the one that was replayed.
 """
 
-from collections.abc import Mapping
 from functools import partial
 
 import msgspec
@@ -96,25 +95,24 @@ class RunRequests:
         peeked = None if task or led is None else peek(led, child, with_input=True)
         return task if peeked is None else peeked.task
 
-    def fork(
-        self, link: bytes, wanted: ForkWanted, task: Task, below: Mapping[str, Task], now: Now
-    ) -> None:
-        """Answer a member's request to fork a task. `below` has its descendants with steps."""
+    def fork(self, link: bytes, wanted: ForkWanted, task: Task, now: Now) -> bool:
+        """Answer a member's request to fork a task. Return False if it has to ask again."""
         version = wanted.version or task.envelope.version
         if version == LATEST:
             version = self._catalogue.newest(task.envelope.skill) or task.envelope.version
         try:
             check_history(task)
             envelope_for = partial(self._envelope_for, task, version, task.input)
-            told = self._forks.fork(link, wanted, task, below, envelope_for, now)
+            told = self._forks.fork(link, wanted, task, envelope_for, now)
         except Refused as error:
             refusal = RunAnswer(wanted.request, error.kind, error.message[:MESSAGE_LIMIT])
             self._outbox.send(link, refusal)
-            return
+            return True
         if told is None:
             self._outbox.send(link, Redirect(wanted.request, PENDING), prompt=True)
         else:
             self._outbox.send(link, RunAnswer(wanted.request, fork=told))
+        return told is not None
 
     def _move(self, task: Task, wanted: MoveWanted, now: Now) -> None:
         check_workflow(task)

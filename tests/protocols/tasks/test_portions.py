@@ -4,7 +4,7 @@ import pytest
 
 from protocols.machine import SECOND_NS
 from protocols.tasks import commands
-from protocols.tasks.messages import BEGIN, NIL, UNDO, ExportWanted, RedriveWanted, Step
+from protocols.tasks.messages import ANEW, BEGIN, NIL, UNDO, ExportWanted, RedriveWanted, Step
 from protocols.tasks.workflows.consequences import Consequences
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.fan_outs import FAILS, SUCCEEDS, FanOut, never_open_breakers
@@ -122,3 +122,27 @@ def test_an_erasure_gets_past_many_shared_children_and_spares_them(version):
     fan.fail()
     fan.erase()
     assert known(fan.made) == {second.task, *fan.children}
+
+
+def test_a_run_continues_as_new_only_once_a_new_leader_has_cleared_the_rest(monkeypatch):
+    fan = FanOut(CHILDREN)
+    unwind_only(monkeypatch, 2)
+    fan.flow.end(ANEW, "state")
+    fan.made.run(SECOND_NS)
+    assert fan.made.starts(fan.task) == 1
+    fan.made.crash("a")
+    monkeypatch.undo()
+    assert Attempt(fan.made, fan.task).history() == {}
+    assert fan.ask(ExportWanted(0, fan.task)).page.values[1] == bytes(raw("state"))
+    assert fan.states() == {"running", "accepted"}
+
+
+def test_the_children_of_a_failed_attempt_are_stopped_before_it_is_retried():
+    fan = FanOut(0)
+    plain = Attempt(fan.made, *fan.made.submit("w", spec("plain")))
+    fan.count = CHILDREN
+    fan.children = fan.call_from(plain)
+    before = starts(fan)
+    plain.end("failed")
+    assert Attempt(fan.made, plain.task).history() == {}
+    assert (fan.states(), starts(fan)) == ({"cancelled"}, before)

@@ -7,12 +7,13 @@ import pytest
 from protocols.machine import SECOND_NS
 from protocols.partitions.leader_rows import LeaderRows
 from protocols.partitions.partitions import Partitions
-from protocols.tasks.messages import BEGIN, NIL, UNDO, ExportWanted, ForkWanted, Step
+from protocols.tasks.messages import ANEW, BEGIN, NIL, UNDO, ExportWanted, ForkWanted, Step
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.tasks import Tasks
+from protocols.tasks.workflows import fork_plan
 from protocols.wire import encode
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.fan_outs import (
@@ -26,12 +27,19 @@ from tests.protocols.tasks.mesh import spec
 from tests.protocols.tasks.test_erasure import known
 
 CHILDREN = 160
-LIMITS = {"rows read": 140, "rows written": 100, "tasks built": 30, "tasks encoded": 30}
+LIMITS = {
+    "rows read": 140,
+    "rows written": 100,
+    "tasks built": 30,
+    "tasks encoded": 30,
+    "steps planned": 30,
+}
 """Each is below the number of children, so nothing can be done once for each of them."""
 COUNTED = (
     (LeaderRows, "get", "rows read", lambda given, result: 1),
     (LeaderRows, "scan", "rows read", lambda given, result: len(result)),
     (CustodianOutbox, "commit", "rows written", lambda given, result: len(given[2])),
+    (fork_plan, "path_of", "steps planned", lambda given, result: 1),
     (TaskStore, "add", "tasks built", lambda given, result: 1),
     (Partition, "write_task", "tasks encoded", lambda given, result: 1),
 )
@@ -198,3 +206,11 @@ def test_a_new_leader_applies_or_discards_a_large_staged_change(most, is_complet
     assert_bounded(most)
     found = {key for key in made.rows() if key.startswith((b"~/", tables.STAGED))}
     assert found == {key for key, _ in rows if is_complete}
+
+
+@pytest.mark.parametrize("run", [None, SUCCEEDS])
+def test_a_fan_out_continues_as_new(most, run):
+    fan = FanOut(CHILDREN, run)
+    fan.flow.end(ANEW, "state")
+    assert Attempt(fan.made, fan.task).history() == {}
+    assert_bounded(most)
