@@ -176,6 +176,7 @@ class Children:
                 weights_us=template.weights_us[start:end],
                 places=template.places[start:end],
                 fingerprints=template.fingerprints[start:end],
+                spans=template.spans[start:end],
             )
             children += await self._submit_chunk(chunk, start)
             start = end

@@ -749,6 +749,9 @@ class Context(Publishing):
             template = msgspec.structs.replace(template, weights_us=[weight_us] * len(inputs))
         raw = [encode_inputs(each) for each in inputs]
         refuse_secrets(f"the input for {name}", options.key, raw)
+        values = self._sensitive
+        if values and values.masks and any(spans := [values.spans_in(each) for each in raw]):
+            template = msgspec.structs.replace(template, spans=spans)
         children, read = await self._port.children.submit(template, raw), reader_of(skill)
         for child in children:
             child.read = read

@@ -129,7 +129,7 @@ class CoroutineRunner:
         context: Context | None = None
         self._started.add(job.job)
         JOB.set(job.job)
-        SENSITIVE.set(SensitiveValues())
+        SENSITIVE.set(SensitiveValues(job))
         CURRENT.set(partial(self._context, job))
         try:
             inputs = skill.signature.read_input(job.input)

@@ -8,6 +8,7 @@ Some members of the context also call `refuse_secrets` earlier, before a workflo
 place in the history, or before the first part of a large `map` is sent.
 """
 
+import re
 from collections import deque
 from typing import Any, TypeVar
 
@@ -29,9 +30,9 @@ FROM_THE_MESH = frozenset({
     "task", "parent", "principal", "space", "kind", "verb", "status", "state", "strategy",
 })  # fmt: skip
 """The text fields that no handler chooses."""
-NAMES = frozenset({"skill", "label", "requires", "fingerprint", "fingerprints"})
-NAME_LEAST = 16
-"""A shorter secret may be a part of a name by chance, as "postgres" is of `query_postgres`."""
+NAMES = frozenset({"skill", "label", "requires", "fingerprint", "fingerprints", "spans"})
+WORD = re.compile(rb"[A-Za-z_-]{1,15}|[0-9a-f]{1,11}")
+"""Such a secret may be in a name or a hash by chance, as "postgres" is in `query_postgres`."""
 UPLOADS_LIMIT = 256
 """The pieces of blobs whose ends are remembered, to find a secret that spans two pieces."""
 
@@ -101,8 +102,7 @@ def _screened(message: S) -> S:
         return message
     changes: dict[str, Any] = {}
     for field, value in asdict(message).items():
-        least = NAME_LEAST if field in NAMES else 0
-        found = redactor.secret_in(_encode(value), least)
+        found = redactor.secret_in(_encode(value), WORD if field in NAMES else None)
         if not found or (field in FROM_THE_MESH and isinstance(value, str)):
             continue
         if isinstance(value, msgspec.Struct):

@@ -4,6 +4,7 @@ A caller chooses how many sensitive values its input has, and all handlers of a 
 interpreter. So a search takes time in proportion to the text, however many values there are.
 """
 
+import re
 from collections.abc import Iterable, Iterator
 from itertools import takewhile
 from operator import eq
@@ -18,6 +19,8 @@ FEW = 256
 HEAD_BYTES = 6
 EFFORT_LEAST, EFFORT_PER_BYTE, LOOKUP_EFFORT = 16 * 1024 * 1024, 1024, 128
 """Bound the bytes that one search hashes. Whatever is left of the text then counts as a match."""
+NEEDLE_BYTES = 400
+"""About how much memory a needle takes besides its text."""
 WORD_BYTES = 3
 """A text up to this length is masked only where it is a whole word or number."""
 LONG_BYTES, EDGE_BYTES = 256, 32
@@ -68,9 +71,10 @@ class Needles(Generic[T]):
 
 
 class Masks:
-    """Confidential texts, each with the mask that stands for it."""
+    """Confidential texts, each with the mask that stands for it. `size` estimates their memory."""
 
     def __init__(self) -> None:
+        self.size = 0
         self._masked = Needles[str]()
         self._guarded = Needles[str]()
         self._edges = Needles[tuple[bytes, str]]()
@@ -80,6 +84,7 @@ class Masks:
         # A mask stands for itself, so masking twice does not find "password" in its own mask.
         self._masked.add(encoded(mask), mask)
         for data in map(encoded, texts):
+            self.size += len(data) + NEEDLE_BYTES
             self._masked.add(data, mask)
             if is_guarded:
                 self._guarded.add(data, mask)
@@ -87,10 +92,17 @@ class Masks:
                 self._edges.add(data[:EDGE_BYTES], (data, mask))
                 self._edges.add(data[-EDGE_BYTES:], (data, mask))
 
-    def found_in(self, data: bytes, least: int = 0) -> str:
-        """Returns the mask of a guarded text of at least so many bytes in the data, or ""."""
+    def has(self, text: str) -> bool:
+        """Returns whether this text is masked."""
+        return encoded(text) in self._masked.labels
+
+    def found_in(self, data: bytes, but: re.Pattern[bytes] | None = None) -> str:
+        """Returns the mask of a guarded text in the data that does not match `but`, or ""."""
         for start, end, mask in self._guarded.find(data):
-            if end - start >= least:
+            # A masked text is harmless, even if the secret "postgres" has the name "postgres".
+            own = encoded(mask)
+            is_masked = own in data[max(0, end - len(own)) : start + len(own)]
+            if not is_masked and not (but and but.fullmatch(data, start, end)):
                 return mask
         return ""
 

@@ -16,7 +16,7 @@ from mesh.agent.history import Request
 from mesh.agent.memory_values import Value
 from mesh.agent.notes import LABEL_LIMIT, MEMORY
 from mesh.agent.outcome import StepFailed
-from mesh.agent.signature import is_sensitive_type
+from mesh.agent.signature import is_sensitive_type, note_received
 from mesh.agent.turn import TurnSteps, split_list
 from mesh.limits import VALUE_LIMIT, NotAValue, check_value
 from mesh.local.conversion import read_sent
@@ -24,6 +24,7 @@ from mesh.local.errors import Refused
 from mesh.local.options import Options, typed
 from mesh.local.sensitive import Marks, holds_any, is_marked
 from mesh.local.values import decode_value
+from mesh.sensitive_spans import bytes_of, leaves_of, values_at
 
 NAME_BYTES = 256
 OPERATIONS_LIMIT = 1024
@@ -236,6 +237,8 @@ async def _apply(
 def _body_of(steps: TurnSteps, operations: list[_Operation]) -> msgspec.Raw:
     schema, journal = steps.signature.input_schema, steps.journal
     marked = Marks(schema).texts(decode_value(journal.job.input)) if is_marked(schema) else []
+    inherited = [value for _, value in values_at(journal.job.sensitive, journal.job.input)]
+    marked += [str(each) for each in leaves_of(inherited) if bytes_of(each)]
 
     def stored(verb: str, value: Value) -> msgspec.Raw:
         is_sensitive = journal.has_sensitive_values or (
@@ -275,6 +278,8 @@ def _result_of(steps: TurnSteps, operation: _Operation, result: msgspec.Raw) -> 
         return decode_value(result)
     values = [Value.of_stored(each) for each in split_list(result)]
     steps.journal.has_sensitive_values |= any(each.is_sensitive for each in values)
+    for each in values if is_sensitive_type(operation.type) else ():
+        note_received(msgspec.Raw(each.encoded), operation.type)
     try:
         items = [read_sent(msgspec.Raw(each.encoded), operation.type) for each in values]
     except msgspec.ValidationError as error:

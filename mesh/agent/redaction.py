@@ -1,7 +1,8 @@
 """Knows which values a worker must not reveal, and masks them in texts.
 
 A secret belongs to the machine. A handler may keep one for later tasks, so it is known to the whole
-process. A sensitive value belongs to the attempt that received it, and has no effect on another.
+process. A sensitive value belongs to its run, and has no effect on another. Each attempt collects
+the values that it receives, and tells its children where they are in their inputs.
 
 A value is recognised as it is, as JSON, Python and a URL write it, and in base64. What a handler
 derives from it in another way, such as its hash or a half of it, is not.
@@ -12,16 +13,30 @@ import contextlib
 import json
 import re
 import threading
-from collections import deque
+from bisect import bisect_right
 from collections.abc import Iterator
 from contextvars import ContextVar
 from datetime import date, datetime
+from itertools import accumulate
 from typing import Any, TextIO
 from urllib.parse import quote, quote_plus
 from weakref import WeakValueDictionary
 
+import msgspec
+
 from mesh.agent.masks import Masks, encoded, masked
+from mesh.limits import UNDECODABLE
+from mesh.local.messages import LocalJob
 from mesh.local.sensitive import Marks
+from mesh.sensitive_spans import (
+    SPANS_BYTES,
+    WHOLE,
+    Span,
+    bytes_of,
+    is_field_name,
+    leaves_of,
+    values_at,
+)
 
 VALUE_LEAST = 6
 """A shorter value may be in a result by chance, so it is no reason to refuse one."""
@@ -29,14 +44,16 @@ LINE_LEAST = 16
 """Of a value of several lines, lines from this length on are known by themselves."""
 SPELT_LIMIT = 10_000
 """An attempt's further sensitive texts are recognised only as they are, and not when escaped."""
-RECENT_LIMIT = 32
-"""The attempts whose values `clean_shared` still masks after they have ended."""
+RECENT_LIMIT, RECENT_BYTES = 128, 8 * 1024 * 1024
+"""The tasks whose values a worker remembers after their attempts, and the memory for them."""
 NAME_LIMIT = 64
-_FIELD_NAME = re.compile(r"[A-Za-z_]+[0-9]?")
+_MASK_START = "[sensitive "
 _DATE = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 
 _in_use: WeakValueDictionary[int, Masks] = WeakValueDictionary()
-_recent: deque[Masks] = deque(maxlen=RECENT_LIMIT)
+_recent: dict[tuple[str, str], "SensitiveValues"] = {}
+"""By principal and task, oldest first."""
+_recent_lock = threading.Lock()
 
 
 class SensitiveValues:
@@ -44,26 +61,85 @@ class SensitiveValues:
 
     masks: Masks | None = None
     _count = 0
+    _names: set[bytes]
+    """The fields of sensitive objects. They are masked here, but are not worth passing on."""
+
+    def __init__(self, job: LocalJob | None = None) -> None:
+        """Begins with the values that a job inherits from its parent, and through `go_on`."""
+        self._key = ("", "") if job is None else (job.principal, job.task)
+        if job is None:
+            return
+        if len(job.state) > 1:
+            with contextlib.suppress(*UNDECODABLE, ValueError):
+                _, state, *rest = msgspec.msgpack.decode(job.state, type=list[msgspec.Raw])
+                spans = msgspec.msgpack.decode(rest[1], type=str) if rest[1:] else ""
+                self._inherit(state, bytes.fromhex(spans), _recent.get(self._key))
+        if job.sensitive or job.parent:
+            self._inherit(job.input, job.sensitive, _recent.get((job.principal, job.parent)))
+
+    def _inherit(self, raw: msgspec.Raw, spans: bytes, sender: "SensitiveValues | None") -> None:
+        # Before mesh version 9 no spans arrive, and only the sender's own worker can find them.
+        if not spans and sender is not None:
+            spans = sender.spans_in(raw)
+        for name, value in values_at(spans, raw):
+            self.add(value, name, is_usable=True)
 
     def add(self, value: Any, name: str, *, is_usable: bool) -> None:
         """Adds all parts of a plain value. Only one that `is_usable` may be in any result."""
         if self.masks is None:
-            self.masks = Masks()
+            self._names, self.masks = set(), Masks()
             _in_use[id(self.masks)] = self.masks
-            _recent.append(self.masks)
-        mask = f"[sensitive {name[:NAME_LIMIT]}]"
+        mask, size = f"{_MASK_START}{name[:NAME_LIMIT]}]", self.masks.size
         if isinstance(value, bool):
             self.masks.add([str(value), json.dumps(value)], mask, is_guarded=False)
-        for text, is_field_name in dict.fromkeys(_parts(value)):
+        for text, is_name in dict.fromkeys(_parts(value)):
             is_long = len(text) >= VALUE_LEAST
-            if not text.strip() or (is_field_name and not is_long):
+            if not text.strip() or (is_name and (not is_long or self.masks.has(text))):
                 continue
+            (self._names.add if is_name else self._names.discard)(encoded(text))
             self._count += 1
             is_spelt = self._count <= SPELT_LIMIT
-            is_guarded = is_long and not (is_usable or is_field_name)
+            is_guarded = is_long and not (is_usable or is_name)
             self.masks.add(_spellings(text) if is_spelt else [text], mask, is_guarded=is_guarded)
             if is_spelt:
                 self.masks.add(_converted(text), mask, is_guarded=False)
+        if self.masks.size.bit_length() > size.bit_length():
+            _remember(self._key, self)
+
+    def spans_in(self, raw: msgspec.Raw) -> bytes:
+        """Returns the encoded spans of these values in an encoded value, or b"" if it has none."""
+        if self.masks is None:
+            return b""
+        try:
+            leaves = [bytes_of(each) for each in leaves_of(msgspec.msgpack.decode(raw))]
+        except (*UNDECODABLE, TypeError, ValueError):
+            return WHOLE
+        starts = [0, *accumulate(len(each) + 1 for each in leaves)]
+        data = b"\0".join(leaves)
+        found: dict[bytes, Span] = {}
+        for start, end, mask in self.masks.spans(data):
+            if (text := data[start:end]) in self._names or text == encoded(mask):
+                continue
+            index = bisect_right(starts, start) - 1
+            if end >= starts[index + 1] or len(found) > SPANS_BYTES:
+                return WHOLE
+            name = mask.removeprefix(_MASK_START)[:-1]
+            found.setdefault(text, (index, start - starts[index], end - starts[index], name))
+        spans = msgspec.msgpack.encode(sorted(found.values())) if found else b""
+        return spans if len(spans) <= SPANS_BYTES else WHOLE
+
+
+def _remember(key: tuple[str, str], values: SensitiveValues) -> None:
+    """Keeps a task's values, whenever they have doubled. The largest or the oldest make room."""
+    with _recent_lock:
+        _recent.pop(key, None)
+        _recent[key] = values
+        if len(_recent) > RECENT_LIMIT:
+            del _recent[next(iter(_recent))]
+        sizes = {name: each.masks.size for name, each in _recent.items() if each.masks}
+        while sum(sizes.values()) > RECENT_BYTES:
+            largest = max(sizes, key=sizes.__getitem__)
+            del _recent[largest], sizes[largest]
 
 
 SENSITIVE: ContextVar[SensitiveValues | None] = ContextVar("mesh_sensitive", default=None)
@@ -156,9 +232,9 @@ class Redactor:
 
         return walk(value) if masks else value
 
-    def secret_in(self, data: bytes | memoryview, least: int = 0) -> str:
-        """Returns the mask of a secret of at least so many bytes in encoded data, or ""."""
-        return self._masks.found_in(bytes(data), least) if self.has_secrets else ""
+    def secret_in(self, data: bytes | memoryview, but: re.Pattern[bytes] | None = None) -> str:
+        """Returns the mask of a secret in encoded data, or "". Those like `but` are ignored."""
+        return self._masks.found_in(bytes(data), but) if self.has_secrets else ""
 
     def found_in(self, data: bytes | memoryview, *, but_inputs: bool = False) -> str:
         """Returns the mask of a secret, or of this attempt's sensitive input, in encoded data."""
@@ -172,7 +248,7 @@ def _parts(value: Any) -> Iterator[tuple[str, bool]]:
     """Yields the texts and numbers of a value, and whether each looks like a field's name."""
     if isinstance(value, dict):
         for key, each in value.items():
-            yield str(key), _FIELD_NAME.fullmatch(str(key)) is not None
+            yield str(key), is_field_name(str(key))
             yield from _parts(each)
     elif isinstance(value, list):
         for each in value:

@@ -93,7 +93,7 @@ async def replay_history(
         state=history.go_on_state.raw, budget=history.budget, scheduled_ms=history.scheduled_ms,
         workflow=progress, event=history.event,
     )  # fmt: skip
-    with using(SensitiveValues()):
+    with using(SensitiveValues(job)):
         context = _Replaying(job, ReplayPort(steps, read_blob, secret))
         seen = _Watched(history.task, is_strict=False, is_redriven=history.is_redriven)
         end = None

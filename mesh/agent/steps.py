@@ -47,7 +47,7 @@ from mesh.agent.parts import Yielded
 from mesh.agent.passing_refusals import NO_HOST, NOT_FOUND, NOT_FOUND_TRIES, PAUSES, TIMEOUT, Retry
 from mesh.agent.places import LANE, STEP, first_try
 from mesh.agent.questions import NOTHING, body_of, check_default, question_of
-from mesh.agent.redaction import redactor
+from mesh.agent.redaction import SENSITIVE, redactor
 from mesh.agent.scheduler import After, Function, Host, Leave, Patience, Wait
 from mesh.agent.shared import Asking, Shared
 from mesh.agent.signature import Signature, is_sensitive_type, note_received, returned_by
@@ -65,6 +65,7 @@ from mesh.local.options import Options, milliseconds, seconds_left, timeout_ms, 
 from mesh.local.sensitive import is_marked
 from mesh.local.strong_requests import Grant
 from mesh.local.values import KEPT, decode_value, encode_plain
+from mesh.sensitive_spans import SPANS_SINCE
 
 if TYPE_CHECKING:
     from mesh.agent.children import Event
@@ -620,6 +621,13 @@ class Steps(Shared):
             TypeError, Refused: The state cannot be serialised, or is too large.
         """
         raw = encode_plain([_gone_on(self._job)[0] + 1, state], KEPT)
+        values, progress = SENSITIVE.get(), self._job.workflow
+        if values and values.masks and progress and progress.mesh_version >= SPANS_SINCE:
+            times, kept = msgspec.msgpack.decode(raw, type=list[msgspec.Raw])
+            if spans := values.spans_in(kept):
+                raw = msgspec.Raw(
+                    msgspec.msgpack.encode([times, kept, self._job.task, spans.hex()])
+                )
         size = memoryview(raw).nbytes
         if size > INPUT_LIMIT:
             raise Refused(
@@ -898,5 +906,5 @@ def _as_it_is(answer: Any) -> Any:
 
 
 def _gone_on(job: LocalJob) -> list[Any]:
-    """How often a workflow has continued as new, its state, and for a fork the id of its seed."""
+    """How often a workflow has continued as new, its state, and perhaps its seed and its spans."""
     return decode_value(job.state) or [0, None]

@@ -168,7 +168,7 @@ class ThreadRunner:
         started_ns = clock_ns()
         context: Context | None = None
         JOB.set(job.job)
-        SENSITIVE.set(SensitiveValues())
+        SENSITIVE.set(SensitiveValues(job))
         CURRENT.set(partial(self._context, job))
         try:
             inputs = self._skill.signature.read_input(job.input)

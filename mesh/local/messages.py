@@ -160,6 +160,8 @@ class Submit(LocalMessage, frozen=True, tag="submit"):
     """Do not follow these tasks or report their ends, until the client sends `Attach` for them."""
     is_one_way: bool = False
     """The handler goes on without waiting for these, so they begin a new chain of actors' calls."""
+    spans: list[bytes] = []
+    """Each task's `LocalJob.sensitive`: empty, or one per input."""
 
 
 class Accepted(LocalMessage, frozen=True, tag="accepted"):
@@ -421,6 +423,8 @@ class LocalJob(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     event: TopicEvent | None = None
     keyed_ms: int = 0
     """When it was accepted, since 1970, if it has a caller's idempotency key."""
+    sensitive: bytes = b""
+    """The spans of its run's sensitive values in the input; see `mesh.sensitive_spans`."""
 
 
 class Run(LocalMessage, frozen=True, tag="run"):

@@ -155,7 +155,7 @@ class RunHistory(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
         if len({step.place for step in self.steps}) != len(self.steps):
             raise ValueError("two steps of the history have the same place")
         match self.go_on_state.plain:
-            case None | [int(), _] | [int(), _, str()]:
+            case None | [int(), _] | [int(), _, str()] | [int(), _, str(), str()]:
                 pass
             case _:
                 raise ValueError("go_on_state must be null, or a list of a count and a state")

@@ -67,7 +67,7 @@ class Job:
         self.port: JobPort | None = None
         self.script: Script | None = None
         self.context: Context | None = None
-        self.sensitive = SensitiveValues()
+        self.sensitive = SensitiveValues(local_job(number, run))
         self.has_slot = False
         self.has_begun = False
         self.begun = 0.0

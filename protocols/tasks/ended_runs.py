@@ -19,7 +19,7 @@ from protocols.tasks.commands import ReadEnds
 from protocols.tasks.custodian import Custodian
 from protocols.tasks.events import EndedRun, EndsRead
 from protocols.tasks.leaders import Leaders
-from protocols.tasks.marks import marked_schemas, question_schemas
+from protocols.tasks.marks import ALL_MARKED, marked_schemas, question_schemas
 from protocols.tasks.messages import DONE, NIL, DetailsPage, EndsTold, EndsWanted
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.records import KeptTask
@@ -129,6 +129,8 @@ def _run_of(number: int, kept: KeptTask, of_input: bytes, of_result: bytes) -> E
     assert end is not None, "a feed has only ended tasks"
     if envelope.skill == PEOPLE and given != NIL:
         of_input, of_result = question_schemas(given)
+    if envelope.sensitive:
+        of_input = of_result = ALL_MARKED
     attempts = max([kept.attempts_before, *[each.number for each in kept.history]])
     return EndedRun(
         number=number,

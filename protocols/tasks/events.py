@@ -418,6 +418,8 @@ class TaskView(msgspec.Struct, frozen=True):
     """How many messages it has accepted and not received."""
     is_mailbox_closed: bool = False
     undo_spent: Amounts = NOTHING
+    sensitive: bytes = b""
+    """The spans of its run's sensitive values in the input; see `mesh.sensitive_spans`."""
 
 
 class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):
@@ -707,6 +709,7 @@ class RunJob(msgspec.Struct, frozen=True):
     keyed_ms: int = 0
     group: tuple[str, ...] | None = None
     """The labels of the remote workers that are to run it, or None for the peer's own agents."""
+    sensitive: bytes = b""
 
 
 class RunJobs(msgspec.Struct, frozen=True, tag="tasks.run-jobs"):

@@ -7,6 +7,7 @@ import re
 
 import msgspec
 
+from mesh.sensitive_spans import values_at
 from protocols.tasks.catalogue import Catalogue
 
 SENSITIVE = re.compile(rb'"sensitive"\s*:\s*true')
@@ -28,3 +29,8 @@ def marked_schemas(catalogue: Catalogue, skill: str, version: str) -> list[bytes
 def question_schemas(question: msgspec.Raw) -> list[bytes]:
     """Return the same for a task that asks people, whose input has the schema of its result."""
     return [b"", ALL_MARKED if SENSITIVE.search(question) else b""]
+
+
+def inherited_values(spans: bytes, given: msgspec.Raw) -> msgspec.Raw:
+    """Return the encoded list of the sensitive values that a task's parent put into its input."""
+    return msgspec.Raw(msgspec.msgpack.encode([value for _, value in values_at(spans, given)]))

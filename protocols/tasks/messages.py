@@ -10,6 +10,7 @@ from typing import Annotated
 import msgspec
 
 from mesh.limits import DEFERRED_BYTES, TAG_NAME_LIMIT, TAG_VALUE_LIMIT, TAGS_LIMIT, VALUE_LIMIT
+from mesh.sensitive_spans import SPANS_BYTES
 from mesh.topic_format import TopicEvent
 from protocols.signals import LabelsField
 from protocols.tasks.bounds import Amount, Amounts, Duration
@@ -35,6 +36,7 @@ VersionField = Annotated[str, msgspec.Meta(max_length=32)]
 PlaceField = Annotated[str, msgspec.Meta(max_length=128)]
 """The position of a step in its handler; see docs/protocols/runs.md."""
 DigestField = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
+SpansField = Annotated[bytes, msgspec.Meta(max_length=SPANS_BYTES)]
 KeyField = Annotated[str, msgspec.Meta(max_length=256)]
 TagField = tuple[
     Annotated[str, msgspec.Meta(max_length=TAG_NAME_LIMIT)],
@@ -147,6 +149,7 @@ class Job(msgspec.Struct, frozen=True, array_like=True):
     event: TopicEvent | None = None
     keyed_ms: CountField = 0
     """When it was accepted, if it has a caller's key. A later task can have its key and its id."""
+    sensitive: SpansField = b""
 
 
 class Assign(Message, frozen=True, array_like=True, tag="tasks.assign"):

@@ -16,8 +16,9 @@ from typing import Annotated, Any, TypeVar
 import msgspec
 
 from mesh.limits import DURATION_LIMIT_MS, Tags, fault_of_tags
+from mesh.sensitive_spans import SPANS_BYTES
 from protocols.tasks.bounds import Bounds, Budget, Terms
-from protocols.tasks.messages import KeyField, TagsField, VersionField
+from protocols.tasks.messages import KeyField, SpansField, TagsField, VersionField
 from protocols.tasks.parameters import EXCLUSIVE_LIMIT
 from protocols.tasks.skills import LABEL_LIMIT, REQUIRES_LIMIT, fault_of_backoff
 from protocols.trace_context import TRACESTATE_LIMIT
@@ -87,6 +88,7 @@ class TaskSpec(msgspec.Struct, frozen=True):
     """Set only by peers; see `Envelope`."""
     token_budget: Budget | None = None
     """The principal's budget, from a token. With a token, the budget in `terms` is the run's."""
+    sensitive: bytes = b""
 
 
 class Call(msgspec.Struct, frozen=True, array_like=True):
@@ -114,6 +116,7 @@ class Call(msgspec.Struct, frozen=True, array_like=True):
     tags: TagsField = ()
     """The child's own tags, which are merged over those of its parent."""
     is_one_way: bool = False
+    sensitive: SpansField = b""
 
 
 class Envelope(msgspec.Struct, frozen=True, array_like=True):
@@ -157,11 +160,18 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     """The person and the token that started its run, or "" if no token did."""
     mesh_version: int = 0
     """The mesh version in which a workflow's history began, or 0 if that was before version 9."""
+    sensitive: bytes = b""
+    """The spans of its run's sensitive values in the input; see `mesh.sensitive_spans`."""
 
 
 def version_of_new_history(version: ActiveVersion) -> int:
     """Return the `Envelope.mesh_version` of a task that begins now."""
     return version.number if version.allows("protocols.tasks.options.Envelope:mesh_version") else 0
+
+
+def spans_of(spec: TaskSpec, version: ActiveVersion) -> bytes:
+    """Return the `Envelope.sensitive` that may be sent and stored for a task."""
+    return spec.sensitive if version.allows("protocols.tasks.options.Envelope:sensitive") else b""
 
 
 def converter(source: type[msgspec.Struct], target: type[Target]) -> Callable[..., Target]:
@@ -192,7 +202,7 @@ def likeness_of(spec: TaskSpec) -> tuple[object, ...]:
         spec.retries, spec.priority, spec.budget, spec.parent, spec.depth,
         spec.space, spec.principal, spec.requires, spec.submitter, spec.exclusive, spec.tracestate,
         spec.backoff, spec.terms, spec.stands_for, spec.tags, spec.is_one_way, spec.submitted_by,
-        spec.token_budget,
+        spec.token_budget, spec.sensitive,
     )  # fmt: skip
 
 
@@ -222,6 +232,8 @@ def fault_of_options(spec: TaskSpec) -> tuple[str, str] | None:
             "TooLarge",
             f"the key of an exclusive task is over the limit of {EXCLUSIVE_LIMIT} bytes",
         )
+    if len(spec.sensitive) > SPANS_BYTES:
+        return "TooLarge", f"the spans of an input are over the limit of {SPANS_BYTES} bytes"
     if spec.backoff and (fault := fault_of_backoff(spec.backoff)):
         return "InvalidInput", fault
     if spec.tags and (bad_tags := fault_of_tags(spec.tags)):

@@ -136,6 +136,13 @@ def answers_of(data: bytes, peer: bytes) -> tuple[SignedAnswer, ...]:
     return answered[peer].answers if peer in answered else ()
 
 
+def request_in(data: bytes) -> Request | None:
+    """What was asked in a file that is already known to be good."""
+    file = _decode(_file_decoder, data, "the file")
+    found = _decode(_certificate_decoder, file.certificate, "the certificate")
+    return requests.decode_request(found.request)
+
+
 def verify(data: bytes, mesh: bytes, keyring: Keyring) -> Decision:
     """What a file proves.
 

@@ -29,7 +29,7 @@ NEVER = {
 }  # fmt: skip
 HANDLERS_FIELDS = {
     "parent": "t", "depth": 1, "space": "s", "attempt": 1, "places": ["1"], "fresh": True,
-    "fingerprints": ["f"], "is_one_way": True,
+    "fingerprints": ["f"], "is_one_way": True, "spans": [b"\xc3"],
 }  # fmt: skip
 
 
@@ -82,9 +82,10 @@ def test_what_is_not_allowed_is_forbidden(connect, alice, talk):
     changes = "redrive send answer publish blob.put blob.rm fork actors.delete"
     assert {kind(viewer.ask, verb) for verb in changes.split()} == {"Forbidden"}
     assert {kind(alice.ask, verb) for verb in verbs.OPERATORS_VIEWS} == {"Forbidden"}
+    assert kind(alice.ask, "certificates") == "Forbidden"
     assert kind(alice.ask, "questions", {"audience": None}) == "Forbidden"
     said = [submit(**{name: value}) for name, value in HANDLERS_FIELDS.items()]
-    assert kinds(talk(*said, Watch(request=2))) == ["Forbidden"] * 9
+    assert kinds(talk(*said, Watch(request=2))) == ["Forbidden"] * 10
     for message in (Hello(role="client"), messages.Register(agent="a", skills=[])):
         assert kinds(talk(message, Ping(request=1))) == ["Forbidden"]
     for keys in ([], ["k"]):

@@ -42,6 +42,31 @@ async def issue_many(ctx: Context) -> AsyncIterator[Word]:
         await ctx.sleep(5)
 
 
+@agent.skill
+def check(pin: Annotated[int, Sensitive]) -> dict:
+    return {"pin": pin, "tries": 2}
+
+
+@agent.skill
+def draw() -> Word:
+    return KEY
+
+
+@agent.skill
+def toss() -> str:
+    return "heads"
+
+
+@agent.skill
+async def spell(text: str) -> AsyncIterator[str]:
+    yield text
+
+
+@agent.workflow
+async def forward(ctx: Context, key: Word) -> None:
+    await ctx.call(spell, text=f"it is {key}")
+
+
 @pytest.fixture
 def mesh():
     with LocalMesh(agents=[agent], peers=3) as started:
@@ -85,3 +110,27 @@ def test_all_is_masked_where_the_skill_is_not_known(alice, operator, monkeypatch
     run.result()
     monkeypatch.setattr(Catalogue, "spec", lambda *_: None)
     assert operator.handle(run.id).result() == operator.task(run.id)["result"] == MASK
+
+
+def test_a_short_input_is_masked_in_a_result_without_a_mark(alice, operator):
+    run = alice.submit("check", pin=815)
+    assert run.result() == {"pin": 815, "tries": 2}
+    assert operator.handle(run.id).result() == {"pin": MASK, "tries": 2}
+
+
+def test_a_child_without_a_mark_does_not_reveal_its_runs_value(alice, operator):
+    alice.call("forward", key=KEY)
+    (child,) = (row["task"] for row in operator.tasks() if row["parent"])
+    assert operator.why(child)["input"] == {"text": f"it is {MASK}"}
+    assert operator.handle(child).result() == [f"it is {MASK}"]
+    assert KEY not in repr(list(operator.handle(child).parts()))
+    assert not list(operator.tasks(text=KEY))
+    assert alice.handle(child).result() == [f"it is {KEY}"]
+
+
+def test_the_certificate_of_a_sensitive_vote_is_withheld(mesh, operator):
+    for skill in ("draw", "toss"):
+        mesh.client.decide(skill, {})
+    mesh.run(5)
+    (shown,) = operator.ask("certificates", {})
+    assert b"heads" in shown["certificate"]

@@ -13,6 +13,7 @@ from mesh.agent import egress, masks, redaction
 from mesh.agent.redaction import CleanStream, Redactor, SensitiveValues, using
 from mesh.local.messages import NIL, Keep, LocalJob, LocalMessage, Log
 from mesh.local.values import decode_value
+from mesh.sensitive_spans import values_at
 
 
 @pytest.fixture
@@ -85,3 +86,30 @@ def test_a_search_that_is_too_much_work_masks_the_rest():
     for length in range(1000):
         needles.add(b"a" * length + b"b", "mask")
     assert [end for _, end, _ in needles.find(b"a" * 5000)] == [5000]
+
+
+def test_a_mask_that_spells_its_secret_is_not_taken_for_it(secret):
+    egress.redactor.keep_out(secret, secret)
+    egress.refuse_secrets("the error", egress.redactor.clean(f"no role {secret}"))
+    with pytest.raises(Refused):
+        egress.refuse_secrets("the error", f"[secret {secret}]{secret}")
+
+
+def test_a_short_secret_that_is_no_word_is_refused_in_a_name(secret):
+    egress.redactor.keep_out("x7!Kq2", "pin")
+    with pytest.raises(Refused):
+        egress.check_step("1", "reply-x7!Kq2")
+
+
+def test_a_worker_remembers_few_values_and_a_large_one_displaces_no_other(monkeypatch):
+    recent = {}
+    monkeypatch.setattr(redaction, "_recent", recent)
+    for task, value in enumerate(["pin"] * 200 + ["x" * redaction.RECENT_BYTES]):
+        job = LocalJob(job=1, task=str(task), attempt=1, skill="s", version="1", input=NIL)
+        SensitiveValues(job).add(value, "pin", is_usable=True)
+    assert [int(task) for _, task in recent] == list(range(201 - redaction.RECENT_LIMIT, 200))
+
+
+@pytest.mark.parametrize("spans", [b"\xc1", b"\x91\x94\x09\x00\x01\xa0"])
+def test_spans_that_do_not_fit_mark_the_whole_value(spans):
+    assert values_at(spans, b"\x91\x07") == [("value", [7])]

@@ -12,7 +12,7 @@ from mesh.local import codec
 from mesh.local.codec import encode_value
 from mesh.local.messages import NIL, Answer, Ask, JobEnd, Log, Ping, Pong, Refused
 from mesh.runtime.local_server import tasks
-from mesh.runtime.local_server.views import decoded
+from mesh.runtime.local_server.step_masks import decoded
 from mesh.runtime.workers.attempts import RunningJob, log_event, outcome_of
 from protocols.tasks.events import RunJob
 from protocols.tasks.messages import Outcome

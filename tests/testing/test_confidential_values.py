@@ -1,4 +1,4 @@
-"""Sensitive values belong to their attempt, and no secret leaves a handler."""
+"""Sensitive values belong to their run, and no secret leaves a handler."""
 
 from datetime import UTC, date, datetime
 from typing import Annotated, Any

@@ -135,8 +135,8 @@ PER_TASK = {"input", "key", "weight_us", "place", "fingerprint", "id", "attempt"
         (
             messages.Submit,
             "request again homes awaited detached local wait_ms inputs keys weights_us places "
-            "fingerprints",
-            "input key weight_us place fingerprint submitter id stands_for",
+            "fingerprints spans",
+            "input key weight_us place fingerprint submitter id stands_for sensitive",
         ),
         (
             Call,
@@ -145,14 +145,14 @@ PER_TASK = {"input", "key", "weight_us", "place", "fingerprint", "id", "attempt"
         ),
         (
             Envelope,
-            "deadline_wall_ns bounds is_workflow is_version_open retention_ms",
+            "deadline_wall_ns bounds is_workflow is_version_open retention_ms mesh_version",
             "deadline_ms terms is_one_way " + " ".join(sorted(PER_TASK)),
         ),
         (
             Schedule,
             "name cron zone missed overlap replaces",
             "key strategy to weight_us budget traceparent tracestate parent depth space submitter "
-            "attempt place fingerprint fresh id stands_for is_one_way",
+            "attempt place fingerprint fresh id stands_for is_one_way sensitive",
         ),
     ],
     ids=["Submit", "Call", "Envelope", "Schedule"],

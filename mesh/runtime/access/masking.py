@@ -4,15 +4,13 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.codec import encode_value
-from mesh.local.messages import SettledTask
 from mesh.local.sensitive import MASK
-from mesh.runtime.access.requests import Access
-from mesh.runtime.local_server.views import decoded, masked
+from mesh.runtime.access.requests import Access, KnownTask, Request
+from mesh.runtime.local_server.step_masks import masked
 from protocols.tasks.marks import ALL_MARKED, SENSITIVE
-from protocols.tasks.messages import DONE
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.schedule import SCHEDULE
+from protocols.voting.certificate import request_in
 
 
 def marks_of(access: Access, skill: str) -> bytes:
@@ -28,12 +26,23 @@ def marks_of(access: Access, skill: str) -> bytes:
     return schema if SENSITIVE.search(schema) else b""
 
 
-def masked_outcome(answer: msgspec.Raw, schema: bytes) -> SettledTask:
-    """Return the answer to ``outcome`` with its result masked."""
-    end = msgspec.msgpack.decode(answer, type=SettledTask)
-    if end.state != DONE:
-        return end
-    return msgspec.structs.replace(end, value=encode_value(masked(decoded(end.value), schema)))
+def marks_of_task(access: Access, task: KnownTask) -> bytes:
+    """Return `marks_of` a task. It may repeat anywhere what it has inherited."""
+    if task.foreign_skill and task.inherits_sensitive:
+        return ALL_MARKED
+    return marks_of(access, task.foreign_skill)
+
+
+async def certificates(request: Request) -> Any:
+    """Answer ``certificates``, without those of marked skills: a mask would void the signatures."""
+
+    def is_open(certificate: bytes) -> bool:
+        if (asked := request_in(certificate)) is None:
+            return False
+        spec = request.access.core.tasks.spec(asked.skill, asked.version)
+        return spec is not None and not SENSITIVE.search(spec.input_schema + spec.output_schema)
+
+    return [row for row in await request.pass_on() if is_open(row["certificate"])]
 
 
 def masked_parts(answer: msgspec.Raw, schema: bytes) -> Any:

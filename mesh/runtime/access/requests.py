@@ -76,6 +76,7 @@ class KnownTask(NamedTuple):
     is_shared: bool = False
     foreign_skill: str = ""
     """Its skill as ``name@version``, only if the task belongs to another principal."""
+    inherits_sensitive: bool = False
 
 
 class Upload(msgspec.Struct, eq=False):

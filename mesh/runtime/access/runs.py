@@ -4,17 +4,16 @@ A request about a task begins with a lookup. Another caller's task is then treat
 that the lookup has not found.
 """
 
-from contextlib import suppress
 from typing import Any
 
 import msgspec
 
 from mesh.local.codec import encode_value
 from mesh.local.grants import Grant
-from mesh.local.messages import Answer, Attach, Attached, Cancel
+from mesh.local.messages import Answer, Attach, Attached, Cancel, SettledTask
 from mesh.local.sensitive import MASK
 from mesh.runtime.access.blobs import hand_over
-from mesh.runtime.access.masking import marks_of, masked_outcome, masked_parts
+from mesh.runtime.access.masking import marks_of, marks_of_task, masked_parts
 from mesh.runtime.access.requests import KnownTask, Request, forbidden
 from mesh.runtime.access.scopes import prefix_of, scoped
 from mesh.runtime.access.submissions import require_few, require_skill, require_writer
@@ -24,7 +23,7 @@ from protocols.errors import Refused
 from protocols.tasks.ids import drawn_hint
 from protocols.tasks.lifecycle.submission import KEY_LIMIT
 from protocols.tasks.marks import ALL_MARKED, SENSITIVE_VALUE
-from protocols.tasks.messages import Selection
+from protocols.tasks.messages import DONE, Selection
 from protocols.tasks.requests.lookups import UNKNOWN_KEEPER
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.wire import NAME_LIMIT
@@ -68,7 +67,11 @@ def _known(request: Request, row: Row) -> KnownTask:
     is_child = bool(row["parent"] or row["called_by"])
     is_shared = is_child and bool(key or (row["stands_for"] and not row["actor"]))
     known = KnownTask(
-        row["skill"].rpartition("@")[0], is_child, is_shared, _foreign_skill(request.grant, row)
+        row["skill"].rpartition("@")[0],
+        is_child,
+        is_shared,
+        _foreign_skill(request.grant, row),
+        "inherits_sensitive" in row,
     )
     if is_private:  # Another principal may use any other key once this task is forgotten.
         request.access.remember(request.grant.id, row["task"], known)
@@ -154,14 +157,30 @@ async def results(request: Request) -> Any:
         request.arguments["principal"] = request.grant.principal
     value = await request.ask_raw(request.verb, request.arguments)
     if known.foreign_skill and request.verb == "outcome":
-        # The run may have moved to another version, with other marks, while this waited.
-        request.access.known.pop((request.grant.id, request.argument("task", str)), None)
-        with suppress(Refused):
-            known = await _named_task(request)
-    if schema := marks_of(request.access, known.foreign_skill):
-        return (masked_outcome if request.verb == "outcome" else masked_parts)(value, schema)
+        end = msgspec.msgpack.decode(value, type=SettledTask)
+        if end.state == DONE:
+            return await _foreign_outcome(request, end)
+    elif schema := marks_of_task(request.access, known):
+        return masked_parts(value, schema)
     await hand_over(request.caller, value)
     return value
+
+
+async def _foreign_outcome(request: Request, end: SettledTask) -> SettledTask:
+    """Return the end of another principal's task with the result that ``task`` shows of it."""
+    row: Row = {}
+    while not row:
+        try:
+            row = await request.ask("task", {"task": request.argument("task", str)})
+        except Refused as refused:
+            if refused.retry_after_ns is None:
+                raise
+            await request.access.waits.sleep(RETRY_S)
+    if row["state"] != DONE:  # It was forgotten meanwhile, and a new task has its key.
+        raise unknown_task(end.task)
+    end = msgspec.structs.replace(end, value=encode_value(_shown(request, row)["result"]))
+    await hand_over(request.caller, end.value)
+    return end
 
 
 def _patience_s(request: Request, refused: Refused) -> float:
@@ -179,7 +198,7 @@ async def attach(request: Request, message: Attach) -> Attached:
     for task in message.tasks:
         if (known := await _find(request, task)) is not None:
             _require_use(request.grant, known)
-            if marks_of(request.access, known.foreign_skill):
+            if marks_of_task(request.access, known):
                 what = "attach to another principal's task with a sensitive result"
                 raise forbidden(what, "ask for its `outcome`, which is masked")
             own.append(task)
@@ -229,9 +248,9 @@ async def export(request: Request) -> Any:
         raise refusal
     page = await request.pass_on()
     # The leader refuses only for the marks of the skills that it knows.
-    skill = (await _named_task(request)).foreign_skill
+    known = await _named_task(request)
     marked = (each["fingerprint"].encode().startswith(SENSITIVE_VALUE) for each in page["steps"])
-    if skill and (marks_of(request.access, skill) or any(marked)):
+    if known.foreign_skill and (marks_of_task(request.access, known) or any(marked)):
         raise refusal
     return page
 

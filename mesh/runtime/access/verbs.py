@@ -8,7 +8,7 @@ import msgspec
 from mesh.limits import NotAValue, check_value
 from mesh.local.codec import ARGUMENTS_DEPTH, encode_value
 from mesh.local.messages import Answer, Ask
-from mesh.runtime.access import blobs, questions, runs
+from mesh.runtime.access import blobs, masking, questions, runs
 from mesh.runtime.access.requests import Request, forbidden
 from mesh.runtime.access.scopes import scoped
 from mesh.runtime.access.submissions import require_writer
@@ -118,7 +118,7 @@ class Rule(NamedTuple):
 
 
 OPERATORS_VIEWS = (
-    "status", "peers", "partitions", "replication", "topics", "electorate", "certificates",
+    "status", "peers", "partitions", "replication", "topics", "electorate",
     "board.get", "board.scan", "board.changes", "board.search", "board.sql", "board.events",
     "workers",
 )  # fmt: skip
@@ -152,6 +152,7 @@ RULES = {
     # An actor's memory may hold what its caller owes.
     "actors.delete": Rule(_unchanged, "actor key space", writes=True, needs_all_runs=True),
     "export": Rule(runs.export, "task after sensitive version", needs_all_runs=True),
+    "certificates": Rule(masking.certificates, None, needs_all_runs=True),
     **dict.fromkeys(OPERATORS_VIEWS, Rule(_unchanged, None, needs_all_runs=True)),
 }
 

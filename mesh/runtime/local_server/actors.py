@@ -11,7 +11,8 @@ import msgspec
 from mesh.local.sensitive import MASK
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LeaderClient
-from mesh.runtime.local_server.views import decoded, seconds
+from mesh.runtime.local_server.step_masks import decoded
+from mesh.runtime.local_server.views import seconds
 from protocols.tasks.actors.administration import (
     PAGE_ACTORS,
     ActorDeleted,

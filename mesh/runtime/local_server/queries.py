@@ -27,8 +27,9 @@ from mesh.runtime.local_server.all_tasks import AllTasks
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.board import spellings
 from mesh.runtime.local_server.sql import NotYetAnswered, Question, Rows, SideDatabase, too_late
+from mesh.runtime.local_server.step_masks import decoded
 from mesh.runtime.local_server.vectors import Hit, VectorIndex, load_numpy
-from mesh.runtime.local_server.views import Views, decoded
+from mesh.runtime.local_server.views import Views
 from mesh.storage.event_reader import Cursor, CursorRefused, EventReader
 from protocols.blackboard.crdts import Entry
 from protocols.blackboard.events import EntriesChanged

@@ -15,7 +15,8 @@ from mesh.local.codec import encode_value
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.refusals import unavailable, unknown_question
-from mesh.runtime.local_server.views import Views, decoded, seconds
+from mesh.runtime.local_server.step_masks import decoded
+from mesh.runtime.local_server.views import Views, seconds
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
 from protocols.errors import Malformed, Refused
 from protocols.identity import text_id

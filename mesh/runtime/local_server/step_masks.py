@@ -1,4 +1,4 @@
-"""Masks the sensitive values of a task wherever they appear in its steps.
+"""Masks the sensitive values of a task wherever they appear in its steps and its result.
 
 A step's own value has no schema, and may repeat a sensitive input or an earlier step's sensitive
 result. So the marked parts of those are searched for in everything that is shown. As in a worker's
@@ -11,8 +11,9 @@ from typing import Any
 import msgspec
 
 from mesh.local.json_values import json_bytes
-from mesh.local.sensitive import MASK
-from mesh.runtime.local_server.views import decoded, masked
+from mesh.local.sensitive import MASK, Marks, is_marked
+from protocols.tasks.events import TaskView
+from protocols.tasks.marks import ALL_MARKED, SENSITIVE, inherited_values
 from protocols.tasks.messages import MarkedValue
 
 SECRETS_LIMIT = 64
@@ -25,6 +26,27 @@ PREFIX_LENGTH = 8
 """Recorded arguments may be cut off within a secret, so they are searched for its beginning."""
 CUT = "…"
 Secret = str | bytes | int | float
+
+
+def decoded(value: msgspec.Raw) -> Any:
+    """An encoded value; None where it is empty.
+
+    A worker, or another peer, may call any bytes a value: those that are none are
+    shown as how many they are.
+    """
+    size = memoryview(value).nbytes
+    try:
+        return msgspec.msgpack.decode(value) if size else None
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        return {"malformed": True, "bytes": size}
+
+
+def masked(value: Any, schema: bytes | None) -> Any:
+    """A value without what its schema marks as sensitive; all of it may be where that is None."""
+    if schema is None:
+        return MASK
+    text = schema.decode()
+    return Marks(text).masked(value) if is_marked(text) else value
 
 
 class StepMasks:
@@ -117,6 +139,25 @@ class StepMasks:
         if isinstance(value, bytes) and any(secret in value for secret in self._encoded):
             return MASK
         return self.text(value) if isinstance(value, str) else value
+
+
+def without_inputs(value: Any, view: TaskView, schema: bytes | None = None) -> Any:
+    """Masks in a value what a task has inherited, and what the `schema` of its input marks."""
+    if value is None:
+        return None
+    given = msgspec.Raw(view.input)
+    if schema and SENSITIVE.search(schema):
+        # With too many to search for, the result is shown: its worker has found no long one in it.
+        masks = StepMasks([MarkedValue(schema, given)])
+        value = value if masks.hides_all else masks.value(_encoded(value))
+    if view.sensitive:
+        inherited = MarkedValue(ALL_MARKED, inherited_values(view.sensitive, given))
+        value = StepMasks([inherited] if view.input else None).value(_encoded(value))
+    return value
+
+
+def _encoded(value: Any) -> msgspec.Raw:
+    return msgspec.Raw(msgspec.msgpack.encode(value))
 
 
 def _secrets_in(value: Any, shown: Any) -> Iterator[Secret]:

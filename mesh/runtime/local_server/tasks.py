@@ -588,11 +588,17 @@ class TaskService:
         tracestate = carried(message.tracestate) if traceparent else ""
         traceparent = traceparent or self._new_trace()
         count = len(message.inputs)
-        each = (message.keys, message.weights_us, message.places, message.fingerprints)
+        each = (
+            message.keys,
+            message.weights_us,
+            message.places,
+            message.fingerprints,
+            message.spans,
+        )
         if any(len(given) not in (0, count) for given in each):
             text = (
-                "keys, weights, places and fingerprints must each be empty or have one item per "
-                "input"
+                "keys, weights, places, fingerprints and spans must each be empty or have one "
+                "item per input"
             )
             raise Refused("InvalidSubmission", text)
         if not count:
@@ -618,7 +624,7 @@ class TaskService:
             alike = replace(alike, submitted_by=link.user, token_budget=link.budget)
         prints = [each.encode() for each in message.fingerprints] or [b""] * count
         each_task = zip(message.inputs, keys, weights, places, prints, strict=True)
-        return tuple(
+        specs = tuple(
             [
                 replace(
                     alike, input=input, key=key, weight_us=weight, place=place, fingerprint=mark
@@ -626,6 +632,10 @@ class TaskService:
                 for input, key, weight, place, mark in each_task
             ]
         )
+        if message.spans:
+            marked = zip(specs, message.spans, strict=True)
+            return tuple(replace(spec, sensitive=spans) for spec, spans in marked)
+        return specs
 
     def _peer_id(self, text: str) -> bytes:
         found = self._find_peer(text)

@@ -16,9 +16,9 @@ import msgspec
 from mesh.core.peer import PeerCore
 from mesh.local.amounts import by_unit
 from mesh.local.replication import kept
-from mesh.local.sensitive import MASK, Marks, is_marked
 from mesh.runtime.installed import installed_version
 from mesh.runtime.local_server.partition_rows import rough_row
+from mesh.runtime.local_server.step_masks import decoded, masked, without_inputs
 from protocols.auction.events import LotCleared
 from protocols.credentials import decode_chain
 from protocols.errors import Malformed
@@ -49,27 +49,6 @@ ADDED_STEPS = {
 """The roles of the steps that the mesh adds, by kind, mark in the place, and first word of the
 label. A key may end like such a mark, so the place alone does not tell."""
 _MARK = re.compile(r"#([a-z]+)\d+$")
-
-
-def decoded(value: msgspec.Raw) -> Any:
-    """An encoded value; None where it is empty.
-
-    A worker, or another peer, may call any bytes a value: those that are none are
-    shown as how many they are.
-    """
-    size = memoryview(value).nbytes
-    try:
-        return msgspec.msgpack.decode(value) if size else None
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        return {"malformed": True, "bytes": size}
-
-
-def masked(value: Any, schema: bytes | None) -> Any:
-    """A value without what its schema marks as sensitive; all of it may be where that is None."""
-    if schema is None:
-        return MASK
-    text = schema.decode()
-    return Marks(text).masked(value) if is_marked(text) else value
 
 
 def seconds(wall_ns: int) -> float | None:
@@ -379,6 +358,7 @@ class Views:
             "stands_for": view.stands_for or None,
             "inside": view.inside and {"type": view.inside[0], "key": view.inside[1]},
             "called_by": view.called_by or None,
+            **({"inherits_sensitive": True} if view.sensitive else {}),
         }
 
     def _submitter(self, view: TaskView) -> str | None:
@@ -393,7 +373,10 @@ class Views:
 
     def _shown(self, view: TaskView) -> Any:
         """A result, what is sensitive in it masked: whoever submitted it is told it all."""
-        return masked(decoded(view.value), self._core.tasks.output_schema(view.skill, view.version))
+        tasks = self._core.tasks
+        shown = masked(decoded(view.value), tasks.output_schema(view.skill, view.version))
+        schema = tasks.input_schema(view.skill, view.version) if view.input else None
+        return without_inputs(shown, view, schema)
 
     def breakers(self, skill: str = "") -> list[dict[str, Any]]:
         """This peer's circuit breakers for others, of a skill or of all that were in use lately."""
@@ -429,7 +412,7 @@ class Views:
         schema = self._core.tasks.input_schema(view.skill, view.version) if view.input else b"{}"
         return {
             **self.task(view),
-            "input": masked(decoded(msgspec.Raw(view.input)), schema),
+            "input": without_inputs(masked(decoded(msgspec.Raw(view.input)), schema), view),
             "requires": list(view.requires),
             "history": [self._attempt(attempt) for attempt in view.history],
             "lots": list(lots.values()),

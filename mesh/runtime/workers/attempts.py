@@ -150,6 +150,7 @@ def local_job(number: int, run: RunJob) -> LocalJob:
         scheduled_ms=run.scheduled_ms,
         keyed_ms=run.keyed_ms,
         event=run.event,
+        sensitive=run.sensitive,
     )
 
 

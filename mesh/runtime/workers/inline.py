@@ -249,7 +249,7 @@ class InlineHost:
         started_ns = clock_ns()
         context: Context | None = None
         JOB.set(job.job)
-        SENSITIVE.set(SensitiveValues())
+        SENSITIVE.set(SensitiveValues(job))
         CURRENT.set(partial(self._context, job))
         try:
             signature = skill.signature
@@ -280,7 +280,7 @@ class InlineHost:
 
         end: JobEnd | None = None
         JOB.set(job.job)
-        SENSITIVE.set(SensitiveValues())
+        SENSITIVE.set(SensitiveValues(job))
         CURRENT.set(partial(self._context, job))
         with trio.CancelScope() as scope:
             context: Context | None = None

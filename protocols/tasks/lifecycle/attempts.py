@@ -179,7 +179,7 @@ class Attempts:
             keys.append(JobKey(task.id, number))
             job_size = task.size + JOB_BYTES + len(task.envelope.tracestate)
             memory = b"" if task.envelope.bounds is None else self._turn_steps.snapshot(task)
-            job_size += len(memory)
+            job_size += len(memory) + len(task.envelope.sensitive)
             if number > 1:
                 job_size += self._begin_again(task, now)
             if jobs and size + job_size > MESSAGE_BYTES:
@@ -781,6 +781,7 @@ def job_of(task: Task, attempt: Attempt, wall: int, term: int, memory: bytes = b
         None if envelope.bounds is None else envelope.bounds.limits, progress,
         scheduled_wall_ns(task) // MILLISECOND_NS if task.key else 0, task.bounds.event,
         task.accepted_wall // MILLISECOND_NS if task.key and not drawn_hint(task.key) else 0,
+        envelope.sensitive,
     )  # fmt: skip
 
 

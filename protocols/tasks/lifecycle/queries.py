@@ -224,6 +224,7 @@ def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool =
         holds_key=task.lease is not None and task.lease.is_suspended,
         has_undo_left=has_undo_left(task),
         tags=envelope.tags,
+        sensitive=envelope.sensitive,
         actor=actor_of(task),
         submitted_by=envelope.submitted_by,
         inside=actor_around(task),

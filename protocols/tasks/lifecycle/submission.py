@@ -57,6 +57,7 @@ from protocols.tasks.options import (
     envelope_of,
     fault_of_options,
     likeness_of,
+    spans_of,
     version_of_new_history,
 )
 from protocols.tasks.parameters import TaskParameters
@@ -698,7 +699,7 @@ class Checks:
             return Envelope(
                 spec.skill, version, STRATEGIES[0], b"", 0, 0, 0, 0, 0, spec.traceparent,
                 spec.parent, spec.depth, spec.space, spec.principal, stands_for=spec.stands_for,
-                tags=spec.tags,
+                tags=spec.tags, sensitive=spans_of(spec, self._version),
             )  # fmt: skip
         deadline = now.wall_ns + spec.deadline_ms * MILLISECOND_NS if spec.deadline_ms else 0
         return envelope_of(
@@ -715,6 +716,7 @@ class Checks:
             retention_ms=known.retention_ms,
             bounds=self._bounds(spec, known, now),
             mesh_version=version_of_new_history(self._version),
+            sensitive=spans_of(spec, self._version),
         )
 
     def _bounds(self, spec: TaskSpec, known: KnownSkill, now: Now) -> Bounds | None:

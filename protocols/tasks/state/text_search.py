@@ -44,7 +44,8 @@ class TextSearch:
         self._left -= TASK_BYTES + len(task.progress) + len(task.error_message)
         if self.forms[0] in _words_of(task):
             return True
-        is_open = self.may_read(task.envelope.skill, task.envelope.version)
+        envelope = task.envelope
+        is_open = not envelope.sensitive and self.may_read(envelope.skill, envelope.version)
         return is_open and (self._is_in(task.input) or self._is_in(task.value))
 
     def may_read(self, skill: str, version: str) -> bool:
@@ -66,7 +67,7 @@ def has_open_values(catalogue: Catalogue, skill: str, version: str) -> bool:
 
 def searched_text(task: Task, with_values: bool) -> str:
     """Return everything in which a `TextSearch` looks for its `forms`."""
-    values = (task.input, task.value) if with_values else ()
+    values = (task.input, task.value) if with_values and not task.envelope.sensitive else ()
     return "\n".join((_words_of(task), *map(_written, values)))
 
 

@@ -64,7 +64,7 @@ from protocols.tasks.messages import (
     StepTold,
     Withdrawal,
 )
-from protocols.tasks.options import Call, call_of
+from protocols.tasks.options import Call, call_of, spans_of
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.state.mailbox import require_version
@@ -197,7 +197,7 @@ class StepClient:
                 "TooLarge",
                 f"{len(specs)} calls are too many for one submission; submit at most {BATCH_LIMIT}",
             )
-        size = sum([len(spec.input) for spec in specs])
+        size = sum([len(spec.input) + len(spec.sensitive) for spec in specs])
         if size > SUBMITTED_BYTES:
             raise Refused(
                 "TooLarge",
@@ -210,7 +210,7 @@ class StepClient:
                 "this peer is waiting for too many tasks: try again when some have ended",
                 BUSY_RETRY_NS,
             )
-        calls = [_call_of(index, spec) for index, spec in enumerate(specs)]
+        calls = [_call_of(index, spec, self._version) for index, spec in enumerate(specs)]
         attempt = self._attempt_of(job)
         steps: list[Step] = []
         counted: list[tuple[str, int]] = []
@@ -510,7 +510,7 @@ class StepClient:
         )
 
 
-def _call_of(index: int, spec: TaskSpec) -> Call:
+def _call_of(index: int, spec: TaskSpec, version: ActiveVersion) -> Call:
     """Convert a child's spec to the call that is sent to the leader.
 
     Raises:
@@ -522,7 +522,7 @@ def _call_of(index: int, spec: TaskSpec) -> Call:
             "the reference of a blob"
         )
         raise InputRefused(index, "TooLarge", f"{text} instead")
-    call = call_of(spec, input=NIL)
+    call = call_of(spec, input=NIL, sensitive=spans_of(spec, version))
     try:
         check_value(spec.input)
         _step.decode(encode(Step(spec.place, CALL, spec.skill, NIL, spec.fingerprint)))

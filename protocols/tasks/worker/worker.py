@@ -701,7 +701,7 @@ def run_of(held: HeldJob, now: int) -> RunJob:
         held.origin, job.task, job.term, job.attempt, spec.name, spec.version, job.input,
         job.timeout_ms, deadline_ms, job.depth, job.traceparent, job.parent, job.space,
         job.principal, job.fencing_token, job.tracestate, job.steps, job.state, job.budget,
-        job.workflow, job.scheduled_ms, job.event, job.keyed_ms, held.hosted.group,
+        job.workflow, job.scheduled_ms, job.event, job.keyed_ms, held.hosted.group, job.sensitive,
     )  # fmt: skip
 
 

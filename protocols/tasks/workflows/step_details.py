@@ -14,7 +14,13 @@ import msgspec
 
 from protocols.errors import Refused
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.marks import ALL_MARKED, SENSITIVE_VALUE, marked_schemas, question_schemas
+from protocols.tasks.marks import (
+    ALL_MARKED,
+    SENSITIVE_VALUE,
+    inherited_values,
+    marked_schemas,
+    question_schemas,
+)
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     CALL,
@@ -158,6 +164,8 @@ def _values(
     if task.envelope.skill == PEOPLE:
         of_input, of_result = question_schemas(task.input)
     yield of_input, _input_of(task)
+    if spans := task.envelope.sensitive:
+        yield ALL_MARKED, _input_of(task) and inherited_values(spans, task.input)
     # The result is made from the values of the steps, and nobody knows from which.
     yield of_result, None
     for step in by_place.values():
