@@ -67,7 +67,8 @@ def anthropic(end, words):
 def gemini(end, words):
     def chunk(text, **more):
         content = {"role": "model", "parts": [{"text": text}]}
-        return {"candidates": [{"content": content, **more}], "modelVersion": "m"}
+        usage = {"promptTokenCount": 5, "candidatesTokenCount": 3, "totalTokenCount": 8}
+        return {"candidates": [{"content": content, **more}], "usageMetadata": usage}
 
     events = [*map(chunk, words)]
     if code := {"busy": 503, "invalid": 400}.get(end):
