@@ -8,14 +8,13 @@ import inspect
 import sys
 import typing
 from collections.abc import Callable
+from importlib import import_module
 from types import SimpleNamespace
 from typing import Any
 
 _LAZY: dict[str, Any] = {}
 if sys.version_info >= (3, 14):
-    from annotationlib import Format
-
-    _LAZY["format"] = Format.FORWARDREF
+    _LAZY["format"] = import_module("annotationlib").Format.FORWARDREF
 
 
 def annotations_of(function: Callable[..., Any]) -> dict[str, Any]:
