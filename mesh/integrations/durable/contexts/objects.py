@@ -12,12 +12,13 @@ import sys
 import sysconfig
 import zlib
 from collections import ChainMap, UserDict, UserList, deque
+from collections.abc import Hashable
 from contextlib import suppress
 from enum import Enum
 from functools import cached_property, lru_cache
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
@@ -70,7 +71,7 @@ class Objects:
 
     def content_of(self, value: Any) -> Content | None:
         """Returns a shallow copy of an object's items or attributes, or None if it is opaque."""
-        kind: type = type(value)
+        kind = type(value)
         if issubclass(kind, dict):
             return dict(value)
         if issubclass(kind, list | tuple | deque):
@@ -80,7 +81,7 @@ class Objects:
         if not self.is_data(kind):
             return None
         has_caches = not (self._is_own(kind.__module__) or kind in _HOLDERS)
-        left_out = _unrecorded(kind)
+        left_out = _unrecorded(cast(Hashable, kind))
         return {
             name: each
             for name, each in attributes_of(value)
