@@ -158,6 +158,13 @@ class MessageSent(msgspec.Struct, frozen=True):
     value: bytes
 
 
+class MailboxClosed(msgspec.Struct, frozen=True):
+    """A workflow's handler has closed its mailbox, and was given these values."""
+
+    task: str
+    values: tuple[bytes, ...]
+
+
 class HandlerRaised(msgspec.Struct, frozen=True):
     """A real handler ended with an error; `kind` is the name of its class."""
 

@@ -5,6 +5,8 @@ Invariants:
         workflow; no other answer to the question counts.
     nobodys-answer: a workflow is given no answer and no message that nobody gave it.
     one-message-one-step: a message is received by one step of its workflow.
+    no-message-vanishes: a workflow that succeeds has seen each acknowledged message, or counts it
+        as unread and has a warning. One that has closed its mailbox has seen them all.
 """
 
 import random
@@ -16,7 +18,8 @@ import msgspec
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.commands import AnswerQuestion, ListQuestions, SendToTask
 from protocols.tasks.events import GivenAnswered, QuestionsListed
-from simulations.observations import AttemptBegan, MessageSent, StepSeen
+from protocols.tasks.messages import DONE
+from simulations.observations import AttemptBegan, MailboxClosed, MessageSent, StepSeen
 from simulations.peer import SimulatedPeer
 from simulations.programs import ANSWER, MESSAGE, MESSAGES, encoded
 from simulations.schedule import Share
@@ -57,7 +60,7 @@ class Given(NamedTuple):
 class People:
     """Look for questions at any peer, answer some, and send messages."""
 
-    hears = (QuestionsListed, GivenAnswered, AttemptBegan, MessageSent, StepSeen)
+    hears = (QuestionsListed, GivenAnswered, AttemptBegan, MailboxClosed, MessageSent, StepSeen)
 
     def __init__(self, load: PeopleLoad, rng: random.Random) -> None:
         self._load = load
@@ -74,6 +77,8 @@ class People:
         self._seen: dict[tuple[str, str], bytes] = {}
         """What workflows were told, by task and path."""
         self._received: dict[tuple[str, bytes], str] = {}
+        self._acknowledged: dict[str, set[bytes]] = {}
+        self._closed: set[str] = set()
 
     def begin(self, world: World, duration_ns: int) -> None:
         """Plans when they look, and when they write."""
@@ -143,7 +148,12 @@ class People:
                 given = Given(MESSAGE, event.task, event.name, event.value, "")
                 self._values[event.task, event.value] = given
             case StepSeen() if event.value:
-                self._told(world, event)
+                self._told(world, event.task, event.path, event.value)
+            case MailboxClosed():
+                self._closed.add(event.task)
+                for value in event.values:
+                    world.coverage["a closing returns a message"] += 1
+                    self._told(world, event.task, "closing", value)
 
     def _listed(self, world: World, event: QuestionsListed) -> None:
         rng = self._rng
@@ -165,28 +175,30 @@ class People:
             world.may_have_expired() or world.promises.may_be_denied(world, given.task)
         ):
             raise Violation(f"no-accepted-task-lost: the {given.kind} finds no task {given.task}")
+        if not event.refusal and given.kind == MESSAGE:
+            self._acknowledged.setdefault(given.task, set()).add(given.value)
         if event.refusal or given.kind != ANSWER or world.promises.may_repeat(given.task):
             return
         name = (given.task, given.place)
         if self._counts.setdefault(name, given.value) != given.value:
             raise Violation(f"first-answer-counts: two answers count at {given.place} of {name[0]}")
 
-    def _told(self, world: World, event: StepSeen) -> None:
-        value = _read(event.value)
-        if value is None or world.promises.may_repeat(event.task):
+    def _told(self, world: World, task: str, path: str, told: bytes) -> None:
+        value = _read(told)
+        if value is None or world.promises.may_repeat(task):
             return
-        given = self._values.get((event.task, event.value))
-        if given is None or (given.kind == ANSWER and given.place != event.path):
-            raise Violation(f"nobodys-answer: {event.task} is told {value} at {event.path}")
+        given = self._values.get((task, told))
+        if given is None or (given.kind == ANSWER and given.place != path):
+            raise Violation(f"nobodys-answer: {task} is told {value} at {path}")
         if given.kind == MESSAGE:
             world.coverage["a message is received"] += 1
             if not given.key:
                 world.coverage["a workflow's message is received"] += 1
-            if self._received.setdefault((event.task, event.value), event.path) != event.path:
-                raise Violation(f"one-message-one-step: {event.task} receives {value} twice")
+            if self._received.setdefault((task, told), path) != path:
+                raise Violation(f"one-message-one-step: {task} receives {value} twice")
         else:
             world.coverage["an answer is seen"] += 1
-            self._seen[event.task, event.path] = event.value
+            self._seen[task, path] = told
 
     def finish(self, world: World) -> None:
         """What was said to count is what the workflow was told."""
@@ -194,6 +206,22 @@ class People:
             is_other = self._counts.get((task, place), value) != value
             if is_other and not world.promises.may_repeat(task):
                 raise Violation(f"first-answer-counts: another answer is at {place} of {task}")
+        for task, values in self._acknowledged.items():
+            if not world.promises.may_repeat(task):
+                self._check_unseen(
+                    world, task, sum((task, each) not in self._received for each in values)
+                )
+
+    def _check_unseen(self, world: World, task: str, unseen: int) -> None:
+        for _, view in world.views(task) if unseen else ():
+            if view.state == DONE:
+                world.coverage["a workflow ends with unread messages"] += 1
+                is_warned = any("unread" in each for each in view.warnings)
+                if task in self._closed or view.unread < unseen or not is_warned:
+                    raise Violation(
+                        f"no-message-vanishes: {task} has not seen {unseen} acknowledged messages, "
+                        f"and shows {view.unread} as unread"
+                    )
 
 
 def _read(value: bytes) -> list[Any] | None:

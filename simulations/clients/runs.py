@@ -47,6 +47,8 @@ class RunLoad(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fi
     """Of the workflows: those that are strict and have undo steps."""
     exclusive: Share = 0.0
     """Of the workflows: those that run under one of a few exclusive keys."""
+    closing: Share = 0.0
+    """Of the workflows: those that close their mailboxes a little before they return."""
 
     @property
     def is_any(self) -> bool:

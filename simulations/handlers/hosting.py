@@ -77,6 +77,7 @@ class Handlers:
         away_s = self._load.patience_ms / 1000 or scheduler.AWAY_S
         with (
             patch.object(scheduler, "AWAY_S", away_s),
+            patch.object(workflows, "CLOSING", self._load.closing),
             patch.object(mailboxes, "DEADLOCK_NS", self._deadlock_ns),
             closing(self._agents(world)),
         ):

@@ -16,6 +16,7 @@ from mesh.local.options import Backoff
 from simulations.handlers.attempt import ATTEMPT
 from simulations.observations import (
     AttemptBegan,
+    MailboxClosed,
     MessageSent,
     StepRan,
     StepSeen,
@@ -48,6 +49,8 @@ FAILURES = (ConnectionError, LookupError, PermissionError, ValueError)
 """What functions raise: several kinds, so that one failure can be told from another."""
 BACKOFF = Backoff(0.3)
 UNDO_FAILING = 0.1
+CLOSING = 0.0
+"""The share of workflows that close their mailboxes, which a scenario sets."""
 
 
 async def flow(ctx: Context, index: int, depth: int, raced: int = 0) -> Any:
@@ -107,6 +110,10 @@ class _Interpreter:
         if generation < rounds:
             attempt.cover("a workflow begins anew")
             return ctx.go_on(after)
+        if index % 100 < 100 * CLOSING:
+            left = [bytes(encoded(each.value)) for each in await ctx.close_mailbox()]
+            attempt.observe(MailboxClosed(ctx.task, tuple(left)))
+            await ctx.sleep(3)
         return {"index": index, "state": after}
 
     async def _branch(self, program: Program, prefix: str) -> str:

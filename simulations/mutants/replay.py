@@ -13,6 +13,7 @@ from protocols.tasks.lifecycle import redrive_plan
 from protocols.tasks.messages import DONE, OPEN
 from protocols.tasks.placement import exclusive
 from protocols.tasks.records import KeptStep
+from protocols.tasks.state import mailbox
 from protocols.tasks.state.steps import Steps
 from protocols.tasks.state.task import Task
 from simulations.mutants.patches import Mutant, Patch
@@ -82,6 +83,11 @@ REPLAY_MUTANTS = (
     ),
     Mutant(
         "only the last undo step runs", lambda: _undos_changed(lambda undos: undos[-1:]), _FLOWS
+    ),
+    Mutant(
+        "a closed mailbox takes messages",
+        lambda: patch.object(mailbox, "summary_of", lambda _: mailbox.Summary(0, 0, False)),
+        ("mailboxes",),
     ),
     Mutant("a redrive retries failures that were caught", _all_failures_retried, _REDRIVES),
     Mutant(
