@@ -24,7 +24,7 @@ from tests.testing.workflow_rig import (
 )
 
 agent = Agent("mail")
-NO_MEMORY = TaskParameters(resident_bytes=1)
+NO_MEMORY = TaskParameters(resident_bytes=1, family_tasks=1, portion_tasks=2)
 
 
 @agent.workflow(strict=True, retries=0)

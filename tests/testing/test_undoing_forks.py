@@ -23,7 +23,7 @@ from tests.testing.workflow_rig import (
 )
 
 agent = Agent("sagas")
-NO_MEMORY = TaskParameters(resident_bytes=1)
+NO_MEMORY = TaskParameters(resident_bytes=1, family_tasks=1, portion_tasks=2)
 
 
 def book(what: str) -> str:
