@@ -120,11 +120,15 @@ class Lists:
         ids, seen = [top], {top}
         for each in ids:
             yield each
+            if len(ids) > 2 * LISTED_EVERYWHERE_LIMIT:
+                continue  # No page gets that far.
             if len(ids) <= enough + 1:
                 below = self._children(each, partition, LISTED_EVERYWHERE_LIMIT + 1)
-                below += self._store.children.get(each, ())
+            elif each in self._store.children:
+                below = []
             else:
-                below = list(self._store.children.get(each, ()))
+                continue
+            below += islice(self._store.children.get(each, ()), LISTED_EVERYWHERE_LIMIT + 1)
             new = [child for child in dict.fromkeys(below) if child not in seen]
             seen.update(new)
             ids += new

@@ -112,7 +112,6 @@ class KeyClaims:
     def claim(self, partition: int, task: str, call: Call, moment: Now) -> Claim | None:
         """Return None if a partition may accept an id as it is, and otherwise its claim on it."""
         now = moment.monotonic_ns
-        self._partitions.page_in(task, partition, moment)
         claim = self._claims.get((partition, task))
         due = 0 if claim is None else now + SOON_NS  # A claim that is made again must not spin.
         if claim is not None:
@@ -125,6 +124,7 @@ class KeyClaims:
                 claim.ends = now + KEPT_NS
                 return claim
             self.used(partition, task)
+        self._partitions.page_in(task, partition, moment)
         there, own = self._store.tasks.get(task), self._leaders.partition_of(task)
         if there is not None:
             if there.partition == partition:
