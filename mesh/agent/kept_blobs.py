@@ -46,13 +46,13 @@ class KeptBlobs(AsyncBlobs):
         self._recorded = recorded
         self._journal = journal
 
-    async def put(self, content: Content) -> BlobRef:
+    async def put(self, content: Content, *, min_copies: int = 1) -> BlobRef:
         """Stores bytes or a file as a blob, as a recorded step. See `AsyncBlobs.put`."""
         known_by = content
         if isinstance(content, bytes | bytearray | memoryview):
             known_by = hashlib.blake2b(content).hexdigest()
-        put = await self._recorded("blobs.put", known_by, partial(super().put, content), NEVER)
-        return msgspec.convert(put, BlobRef)
+        put = partial(super().put, content, min_copies=min_copies)
+        return msgspec.convert(await self._recorded("blobs.put", known_by, put, NEVER), BlobRef)
 
     async def get(self, ref: RefLike, *, wait: float | None = None) -> bytes:
         """Returns the bytes of a blob. See `AsyncBlobs.get`.

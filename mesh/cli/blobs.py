@@ -132,7 +132,7 @@ def ls(peer: PeerOption = "", at: DirOption = None, as_json: JsonOption = False)
         for told in rows:
             print_json(told)
         return
-    shown = [{**told, "kept": "put here" if told["kept"] else "a copy"} for told in rows]
+    shown = [{**told, "kept": "until removed" if told["kept"] else "cached"} for told in rows]
     print_table(shown, ["peer", "blob", "size", "kept"])
     for line in uses:
         say(line)
@@ -143,7 +143,7 @@ def rm(
 ) -> None:
     """Remove a blob from the disks of all local peers, or of the one given by --peer.
 
-    Exits with status 1 if none of them has the blob, or only as a copy for another live peer.
+    Exits with status 1 if none of them has the blob, or only as a copy for another member.
     """
     from mesh.client import Refused
 

@@ -100,7 +100,7 @@ def make_machines(
         Ballots(keyring, root, boot),
         Log(keyring, credential, root, boot),
         Invitations(root, keyring),
-        Blobs(keyring.peer, settings.blobs, gossip.may_hold_replicas, version),
+        Blobs(keyring.peer, settings.blobs, gossip.may_hold_replicas, partitions.majority, version),
         partitions,
         Reloads(),
         Backups(),

@@ -177,7 +177,7 @@ TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
     MemberDown: (AUCTION, TASKS, BLOBS, BOARD, VOTING, LOG, PARTITIONS),
     MembersRemembered: (TASKS, BLOBS),
     DepartureLearned: (BOARD, TASKS),
-    DrainsKnown: (TASKS,),
+    DrainsKnown: (TASKS, BLOBS),
     MemberForgotten: (AUCTION, TASKS, BLOBS, BOARD, VOTING, LOG),
     LoadChanged: (AUCTION, TASKS),
     CredentialRenewed: (BOARD, PARTITIONS),

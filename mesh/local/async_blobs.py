@@ -38,7 +38,7 @@ class AsyncBlobs:
         """Takes the function that sends a request and returns its reply."""
         self._ask = ask
 
-    async def put(self, content: Content) -> BlobRef:
+    async def put(self, content: Content, *, min_copies: int = 1) -> BlobRef:
         """Stores bytes or a file as a blob, and returns its reference once it is on disk.
 
         It is on a second disk too, if another peer is reachable and has room.
@@ -46,9 +46,10 @@ class AsyncBlobs:
 
         Raises:
             Refused: The kind is ``TooLarge`` (over 64 MiB), ``QuotaExceeded`` or ``DiskFault``.
+                It is ``TooFewCopies`` if the blob is stored on fewer than `min_copies` disks.
             OSError: The file cannot be read.
         """
-        ref: BlobRef = await self._follow(put_steps(content))
+        ref: BlobRef = await self._follow(put_steps(content, min_copies))
         return ref
 
     async def get(self, ref: RefLike, *, wait: float = PATIENCE_S) -> bytes:

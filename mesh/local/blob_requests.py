@@ -96,20 +96,26 @@ def ref_of(given: RefLike) -> BlobRef:
         raise TypeError(f"not a reference to a blob: {error}") from None
 
 
-def put_steps(content: Content) -> Steps:
+def put_steps(content: Content, min_copies: int = 1) -> Steps:
     """Puts bytes, or the file at a path; ends with the reference.
 
     Raises:
-        Refused: TooLarge, before anything is sent where the size is known.
+        Refused: TooLarge, before anything is sent where the size is known. TooFewCopies.
     """
     if isinstance(content, bytes | bytearray | memoryview):
         view = memoryview(content).cast("B")
         starts = range(0, len(view), PIECE)
-        ref = yield from _put(lambda: (bytes(view[at : at + PIECE]) for at in starts), len(view))
-        return ref
-    with Path(content).open("rb") as file:
-        ref = yield from _put(lambda: _read(file), os.fstat(file.fileno()).st_size)
-        return ref
+        answer = yield from _put(lambda: (bytes(view[at : at + PIECE]) for at in starts), len(view))
+    else:
+        with Path(content).open("rb") as file:
+            answer = yield from _put(lambda: _read(file), os.fstat(file.fileno()).st_size)
+    if (copies := answer.get("copies", 1)) < min_copies:
+        raise Refused(
+            "TooFewCopies",
+            f"the blob {answer['blob']} is stored, but on {copies} of the {min_copies} disks that "
+            "were asked for: put it again when more peers are reachable and have room",
+        )
+    return ref_of(answer)
 
 
 def _put(pieces: Callable[[], Iterator[bytes]], size: int) -> Steps:
@@ -135,7 +141,7 @@ def _put_once(pieces: Iterator[bytes], size: int) -> Steps:
             answer = yield _piece(upload, offset, piece, size, is_last=False)
             upload, offset = answer["upload"], answer["offset"]
         piece = following
-    return ref_of((yield _piece(upload, offset, piece, size, is_last=True)))
+    return (yield _piece(upload, offset, piece, size, is_last=True))
 
 
 def _piece(upload: int, offset: int, data: bytes, size: int, *, is_last: bool) -> BoardAsked:

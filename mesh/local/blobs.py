@@ -39,7 +39,7 @@ class Blobs:
         """Takes the function that sends a request and returns its reply."""
         self._ask = ask
 
-    def put(self, content: Content) -> BlobRef:
+    def put(self, content: Content, *, min_copies: int = 1) -> BlobRef:
         """Stores bytes or a file as a blob, and returns its reference once it is on disk.
 
         It is on a second disk too, if another peer is reachable and has room.
@@ -47,9 +47,10 @@ class Blobs:
 
         Raises:
             Refused: The kind is ``TooLarge`` (over 64 MiB), ``QuotaExceeded`` or ``DiskFault``.
+                It is ``TooFewCopies`` if the blob is stored on fewer than `min_copies` disks.
             OSError: The file cannot be read.
         """
-        ref: BlobRef = self._follow(put_steps(content))
+        ref: BlobRef = self._follow(put_steps(content, min_copies))
         return ref
 
     def get(self, ref: RefLike, *, wait: float = PATIENCE_S) -> bytes:

@@ -74,7 +74,7 @@ class BlobCopies:
         """When a request last succeeded, or failed for a reason that may pass."""
 
     async def secure_upload(self, blob: bytes, holder: str) -> int:
-        """Return on how many lasting disks an upload is, once it is on two or cannot be.
+        """Return on how many lasting disks an upload is, once no more are needed or found.
 
         Raises:
             Refused: Unavailable, if this disk does not last and no peer has taken a copy in time.

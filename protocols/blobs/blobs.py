@@ -7,7 +7,7 @@
 
 Invariants:
     blobs-verified: nothing is kept, served or told of that does not hash to its name.
-    blobs-in-quota: what is kept and what is on its way fits the quota.
+    blobs-in-quota: what is kept and what is on its way fits the quota and the room for copies.
     blobs-needed-stay: what somebody needs is not collected.
     blobs-bounded-work: reads for others, fetches, and chunks under way have limits.
     blobs-local-uploads-stay: a member that may not hold replicas cannot remove what was put at
@@ -20,7 +20,7 @@ so no honest peer is ever blamed. There is no order among chunks and no session:
 comes late, twice or from somebody else is good where its hash is.
 """
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 
 import msgspec
 
@@ -59,7 +59,14 @@ from protocols.effects import Effect
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.signals import REVOKED, MemberDown, MemberForgotten, MembersRemembered, MemberUp
+from protocols.signals import (
+    REVOKED,
+    DrainsKnown,
+    MemberDown,
+    MemberForgotten,
+    MembersRemembered,
+    MemberUp,
+)
 from protocols.versions import ActiveVersion
 
 BUSY_RETRY_NS = SECOND_NS
@@ -147,17 +154,18 @@ class Blobs:
         peer: bytes,
         parameters: BlobParameters,
         may_hold_replicas: MayHold,
+        majority: Callable[[], int],
         version: ActiveVersion,
     ) -> None:
         self._version = version
         self._peer = peer
         self._parameters = parameters
-        self._inventory = Inventory(parameters)
+        self._placement = Placement(peer, may_hold_replicas, majority, parameters.is_temporary)
+        self._inventory = Inventory(parameters, self._placement)
         self._fetches: dict[bytes, Fetch] = {}
         self._outbox = Outbox()
         self._server = BlobServer(parameters, self._inventory, self._outbox)
         self._holds = Holds(self._inventory, self._outbox)
-        self._placement = Placement(peer, may_hold_replicas, parameters.is_temporary)
         shared = self._inventory, self._holds, self._placement
         self._intake = Intake(*shared, self._outbox, self._fetch_copy)
         self._replication = Replication(parameters, *shared, version, self._outbox, self._discard)
@@ -199,6 +207,8 @@ class Blobs:
                     self._rot(command.blob)
             case MemberUp() | MemberDown() | MemberForgotten():
                 self._member_changed(command, now)
+            case DrainsKnown():
+                self._placement.drained = dict(command.boots)
             case MembersRemembered():
                 absent = [peer for peer, _ in command.peers if peer not in self._placement.boots]
                 until = instant + self._parameters.replace_ns
@@ -354,13 +364,14 @@ class Blobs:
         return self._holds.of(blob)
 
     def count_lacking_copies(self) -> int:
-        """Return for how many of this peer's uploads no second lasting disk was found.
+        """Return how many blobs have fewer copies than the live members could keep."""
+        excused = self._placement.copies - self._placement.possible_copies
+        held = (kept for kept in self._inventory.blobs.values() if kept.holders)
+        return sum(kept.missing_copies > excused for kept in held)
 
-        It is 0 while no other live member may hold replicas.
-        """
-        if not self._placement.has_others:
-            return 0
-        return sum(kept.lacks_copy for kept in self._inventory.blobs.values() if kept.holders)
+    def is_copy(self, blob: bytes) -> bool:
+        """Return whether a blob is held only for uploads at other peers."""
+        return blob in self._inventory.copies
 
     @property
     def is_leaving(self) -> bool:
@@ -368,11 +379,11 @@ class Blobs:
         return self._placement.is_leaving
 
     def _removable_holds(self, blob: bytes) -> list[str]:
-        """A copy belongs to the peer at which it was put, while that is a live, lasting peer."""
+        """A copy belongs to the peer at which it was put, while that is a lasting member."""
         return [
             hold
             for hold in self._holds.of(blob)
-            if (upload := upload_of(hold)) is None or not self._placement.is_origin_up(upload)
+            if (upload := upload_of(hold)) is None or not self._placement.has_origin(upload)
         ]
 
     def _own_holds(self, blob: bytes, holder: str) -> list[str]:
@@ -399,8 +410,8 @@ class Blobs:
 
     @property
     def kept_bytes(self) -> int:
-        """Of all blobs that are kept."""
-        return self._inventory.bytes
+        """The bytes that count towards the quota."""
+        return self._inventory.used[0]
 
     # Wishes.
 
@@ -467,15 +478,16 @@ class Blobs:
         if not index.names(message.blob):
             self._lied(link, message.blob, WRONG_INDEX, now)
             return
+        is_copy = list(fetch.numbers) == [FOR_A_COPY] and self._version.allows(REPLICATED)
         try:
-            self._make_room(index.size)
+            self._make_room(index.size, is_copy)
         except Refused as refused:
             self._give_up(message.blob, refused.kind, refused.message)
             return
         for source in fetch.sources.values():
             source.due = None
         fetch.index, fetch.stage = index, PLACE_WANTED
-        self._inventory.reserved += index.size
+        self._inventory.reserve(message.blob, index.size, is_copy)
         self._outbox.perform(jobs.OpenBlob(message.blob, index.size, index.hashes))
 
     def _opened(self, command: commands.BlobOpened, now: Instant) -> None:
@@ -538,8 +550,7 @@ class Blobs:
 
     def _give_up(self, blob: bytes, kind: str, reason: str) -> None:
         fetch = self._fetches.pop(blob)
-        if fetch.index is not None:
-            self._inventory.reserved -= fetch.index.size
+        self._inventory.end_reservation(blob)
         if kind == "DiskFault":
             self._outbox.perform(jobs.DropBlob(blob))
         for number in fetch.numbers:
@@ -552,8 +563,7 @@ class Blobs:
         """All of a blob is here: by its fetch, or put here by somebody, perhaps meanwhile."""
         assert index.names(blob), "blobs-verified"
         fetch = self._fetches.pop(blob, None)
-        if fetch is not None and fetch.index is not None:
-            self._inventory.reserved -= fetch.index.size
+        self._inventory.end_reservation(blob)
         self._inventory.put(blob, index, now)
         self._outbox.persist(ShelvedBlob(blob, index.size, index.hashes))
         for number in fetch.numbers if fetch is not None else ():
@@ -562,8 +572,8 @@ class Blobs:
                 self._inventory.touch(blob, now)
         self._intake.arrived(blob, now)
 
-    def _make_room(self, size: int) -> None:
-        for blob in self._inventory.to_evict(size):
+    def _make_room(self, size: int, is_copy: bool = False) -> None:
+        for blob in self._inventory.to_evict(size, is_copy):
             self._collect(blob)
 
     def _release(self, number: int, blob: bytes, holds: list[str], now: Now) -> None:
@@ -586,7 +596,7 @@ class Blobs:
             for hold in self._removable_holds(blob)
             if holder_of(hold) == holder or (not holder and holder_of(hold).split("/")[0] == PUT)
         ]
-        # Removing this peer's own upload spares that of a peer which merely is down.
+        # Removing this peer's own upload spares that of a peer which is gone.
         nearest = [
             hold
             for hold in holds

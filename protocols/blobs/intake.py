@@ -30,7 +30,7 @@ MEMBER_TRANSFERS_LIMIT = 2
 MEMBER_REQUESTS_LIMIT = 32
 """The unfinished requests of one member, including those that wait for their turn."""
 GUEST_SHARE = 1 / 2
-"""How far members that may not hold replicas, such as a gateway's peer, can fill a peer's quota."""
+"""How far members that may not hold replicas, such as a gateway's peer, can fill a peer's room."""
 WAITING, CHECKING, FETCHING = "waiting", "checking", "fetching"
 
 
@@ -136,8 +136,9 @@ class Intake:
         error = self._objection(request, now)  # That may have changed during the transfer.
         if not error:
             try:
-                if is_passed_on or not self._placement.may_hold_replicas(request.peer):
-                    self._inventory.require_share(message.blob, GUEST_SHARE)
+                is_guest = is_passed_on or not self._placement.may_hold_replicas(request.peer)
+                share = GUEST_SHARE if is_guest else 1
+                self._inventory.require_share(message.blob, message.holder, share)
                 self._holds.add(message.blob, message.holder, now)
                 self._inventory.blobs[message.blob].vouched += 1
             except Refused as refused:

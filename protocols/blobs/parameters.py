@@ -11,7 +11,7 @@ class BlobParameters(msgspec.Struct, frozen=True, kw_only=True):
     """Limits of one peer.
 
     Attributes:
-        quota_bytes: of all blobs on its disk, those under way included.
+        quota_bytes: of its blobs, including those under way, but not its copies (`inventory`).
         shelved: how many blobs it keeps.
         holders: how many may need one blob.
         fetches: how many are fetched at once.

@@ -2,18 +2,17 @@
 
 A lasting peer may hold replicas, and its disk is neither temporary nor about to leave the mesh. For
 each upload, all peers rank the lasting ones alike: the origin first, and the others by rendezvous
-hashing (Thaler and Ravishankar, 1998), with those in the zone or on the host of the first one last.
-The first two that have room keep it.
+hashing (Thaler and Ravishankar, 1998), with those in the zone or on the host of an earlier one
+last. The first ones that have room keep it.
 """
 
 import hashlib
 from collections.abc import Callable
-from operator import eq
+from functools import partial
 
-from protocols.blobs.uploads import Upload, origin_of
+from protocols.blobs.uploads import Upload, origin_of, upload_of
 from protocols.machine import Instant
 
-COPIES = 2
 UNKNOWN = ("", "")
 MayHold = Callable[[bytes], bool | None]
 
@@ -24,17 +23,33 @@ class Placement:
     Attributes:
         boots: The boot number of each live member.
         awaited: The members that are down, each with the time until which it may just restart.
+        last_boots: The latest boot of the live and the awaited members, where it is known.
+        drained: The peers that were drained, each with the boot in which that was.
         sites: The zone and the host of this peer, and of the live and the awaited members.
         is_leaving: This peer's disk is temporary, or its blobs are being handed over.
     """
 
-    def __init__(self, peer: bytes, may_hold_replicas: MayHold, is_temporary: bool) -> None:
+    def __init__(
+        self,
+        peer: bytes,
+        may_hold_replicas: MayHold,
+        majority: Callable[[], int],
+        is_temporary: bool,
+    ) -> None:
+        self._majority = majority
         self.peer = peer
         self.may_hold_replicas = may_hold_replicas
         self.is_leaving = is_temporary
         self.boots: dict[bytes, int] = {}
         self.awaited: dict[bytes, Instant] = {}
+        self.last_boots: dict[bytes, int] = {}
+        self.drained: dict[bytes, int] = {}
         self.sites: dict[bytes, tuple[str, str]] = {}
+
+    @property
+    def copies(self) -> int:
+        """How many peers should keep an upload: as many as a partition needs for a commit."""
+        return max(2, self._majority())
 
     @property
     def lasts(self) -> bool:
@@ -42,13 +57,18 @@ class Placement:
         return not self.is_leaving and bool(self.may_hold_replicas(self.peer))
 
     @property
-    def has_others(self) -> bool:
-        """Whether another live member may hold replicas."""
-        return any(map(self.may_hold_replicas, self.boots))
+    def possible_copies(self) -> int:
+        """How many of those copies the live members could keep if they all had room."""
+        return min(self.copies, self.lasts + len(list(filter(self.may_hold_replicas, self.boots))))
+
+    def _absent(self) -> list[bytes]:
+        """Return the members that are down, and have not handed their blobs over."""
+        drained, boots = self.drained, self.last_boots
+        return [peer for peer in self.awaited if drained.get(peer, -1) < boots.get(peer, 0)]
 
     def restarting(self, now: Instant) -> list[bytes]:
         """Return the peers that may keep copies, and have not been away for long."""
-        awaited = (peer for peer, until in self.awaited.items() if until > now)
+        awaited = (peer for peer in self._absent() if self.awaited[peer] > now)
         return [peer for peer in awaited if self.may_hold_replicas(peer) is not False]
 
     def ranking(self, blob: bytes, upload: Upload | None, now: Instant) -> list[bytes]:
@@ -60,12 +80,21 @@ class Placement:
         peers.sort(
             key=lambda peer: (origin_of(peer) != first, hashlib.sha256(blob + peer).digest())
         )
-        return peers[:1] + sorted(peers[1:], key=lambda peer: self._shares(peer, peers[0]))
+        for chosen in range(1, self.copies):
+            peers[chosen:] = sorted(peers[chosen:], key=partial(self._shares, peers[:chosen]))
+        return peers
 
-    def _shares(self, peer: bytes, other: bytes) -> list[bool]:
-        """Return whether two peers are in one zone, and whether they are on one host."""
-        return list(map(eq, self.sites.get(peer, UNKNOWN), self.sites.get(other, UNKNOWN)))
+    def _shares(self, others: list[bytes], peer: bytes) -> tuple[bool, bool]:
+        """Return whether a peer is in the zone of any of the others, and whether on its host."""
+        zone, host = self.sites.get(peer, UNKNOWN)
+        zones, hosts = zip(*(self.sites.get(each, UNKNOWN) for each in others), strict=True)
+        return zone in zones, host in hosts
 
-    def is_origin_up(self, upload: Upload) -> bool:
-        """Return whether an upload was put at another lasting peer, which is alive."""
-        return upload.origin in map(origin_of, self.boots)
+    def has_origin(self, upload: Upload) -> bool:
+        """Return whether an upload was put at another lasting peer, which is up or may return."""
+        return upload.origin in map(origin_of, (*self.boots, *self._absent()))
+
+    def is_copy(self, hold: str) -> bool:
+        """Return whether a hold stands for an upload at another peer."""
+        upload = upload_of(hold)
+        return upload is not None and not upload.is_from(self.peer)

@@ -1,14 +1,14 @@
-"""Keeps each upload on two lasting disks, and removes it from all of them.
+"""Keeps each upload on several lasting disks, and removes it from all of them.
 
 One procedure serves a put, a hand-over and a repair. A *walk* offers an upload to one peer after
-another in the order of its ranking (`placement`), until two have confirmed it. This peer counts
+another in the order of its ranking (`placement`), until enough confirm it. This peer counts
 where it stands in that order. A *pass* walks all uploads that this peer keeps, a few at a time,
 after the members have changed and at intervals. Nobody records where the copies are, so no record
 can be out of date after a disk was lost, wiped or put back.
 
 Invariants:
-    blobs-surplus-goes-last: A peer drops a surplus copy only after two others have verified
-        theirs, and not if it has vouched for its own meanwhile. So the two that the latest such
+    blobs-surplus-goes-last: A peer drops a surplus copy only after enough others have verified
+        theirs, and not if it has vouched for its own meanwhile. So those that the latest such
         walk has found keep their copies, even if the peers disagree on the ranking.
     blobs-walks-bounded: The walks and the removals under way have limits.
 """
@@ -31,7 +31,7 @@ from protocols.blobs.messages import (
     TakeCopy,
 )
 from protocols.blobs.parameters import BlobParameters
-from protocols.blobs.placement import COPIES, Placement
+from protocols.blobs.placement import Placement
 from protocols.blobs.uploads import GUEST, Holds, Upload, origin_of, upload_of
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Instant, Now
@@ -156,7 +156,7 @@ class Replication:
             if walk.number:
                 self._outbox.emit(CopiesCounted(walk.number, 0, REMOVED))
             return
-        wanted = COPIES if upload_of(walk.hold) else 1
+        wanted = placement.copies if upload_of(walk.hold) else 1
         while walk.ahead and len(walk.keepers) < wanted:
             peer = walk.ahead.pop(0)
             if peer == placement.peer:
@@ -165,29 +165,29 @@ class Replication:
                 request = TakeCopy(self._next_id(now), blob, walk.hold, walk.is_routine)
                 self._ask(request, [peer], walk, now, delay_ns)
                 return
-            elif not (walk.number or self._inventory.blobs[blob].lacks_copy):
+            elif not (walk.number or self._inventory.blobs[blob].missing_copies):
                 self.pass_by(placement.awaited.get(peer, now.monotonic_ns))
                 return
         if len(walk.keepers) < wanted and walk.busy and now.monotonic_ns < walk.insists_until:
             walk.ahead, walk.busy = walk.busy, []
             self._go_on(walk, now, REPEAT_NS)
         else:
-            self._end(walk, len(walk.keepers) < wanted, now)
+            self._end(walk, wanted - len(walk.keepers), now)
 
-    def _end(self, walk: _Walk, is_short: bool, now: Now) -> None:
+    def _end(self, walk: _Walk, missing: int, now: Now) -> None:
         kept = self._inventory.blobs[walk.blob]
-        kept.lacks_copy = is_short
+        kept.missing_copies = missing
         if walk.busy:
             self.pass_by(now.monotonic_ns + self._parameters.replace_ns)
         if walk.number:
             may_pass = bool(walk.busy) or walk.why == NOBODY
-            why = walk.why if is_short else ""
+            why = walk.why if missing else ""
             self._outbox.emit(CopiesCounted(walk.number, len(walk.keepers), why, may_pass))
         elif self._placement.peer in walk.ahead:
             if walk.is_routine:
                 self._begin(_Walk(0, walk.blob, walk.hold, False, vouched=kept.vouched), now)
             elif walk.vouched == kept.vouched:
-                assert len(walk.keepers) == COPIES, "blobs-surplus-goes-last"
+                assert not missing, "blobs-surplus-goes-last"
                 self._holds.release(walk.blob, walk.hold, now.monotonic_ns)
                 self._discard(walk.blob)
 
@@ -258,7 +258,7 @@ class Replication:
             return
         if placement.boots.get(peer) != boot:
             self.pass_by(now + SOON_NS)
-        placement.boots[peer] = boot
+        placement.boots[peer] = placement.last_boots[peer] = boot
         placement.awaited.pop(peer, None)
 
     def member_down(self, peer: bytes, may_return: bool, now: Now) -> None:
@@ -267,6 +267,7 @@ class Replication:
         was_up = placement.boots.pop(peer, None) is not None
         if not may_return:
             placement.sites.pop(peer, None)
+            placement.last_boots.pop(peer, None)
             placement.awaited.pop(peer, None)
             self.pass_by(now.monotonic_ns)
         elif was_up:

@@ -111,6 +111,10 @@ class Partitions:
         """How many voters a partition has if there are enough peers, or 0 if that is unknown."""
         return 0 if self._replicas is None else self._replicas.founding.replication
 
+    def majority(self) -> int:
+        """Return how many replicas a commit needs if there are enough peers, or 1 if unknown."""
+        return self.replication // 2 + 1
+
     @property
     def members_up(self) -> AbstractSet[bytes]:
         """The peers that gossip reports as up, this one included."""

@@ -1,4 +1,4 @@
-"""64 MiB put, got at its peer, and fetched by another one, on real peers over loopback."""
+"""64 MiB put, got at its peer, and fetched by one without a copy, on real peers over loopback."""
 
 import json
 import os
@@ -6,6 +6,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 
 import psutil
@@ -23,10 +24,11 @@ def run() -> list[Figure]:
     """Megabytes a second by the clock, and in a second of processor time of all peers."""
     walls: dict[str, list[float]] = {"put": [], "got at its peer": [], "fetched by another": []}
     costs: dict[str, list[float]] = {name: [] for name in walls}
-    with local_mesh(2) as (folder, _):
+    with local_mesh(3) as (folder, _):
         peers = _processes(folder)
         addresses = [str(path) for _, path in sockets(folder)]
-        with Client(address=addresses[0]) as near, Client(address=addresses[1]) as far:
+        with ExitStack() as stack:
+            near, *others = (stack.enter_context(Client(address=each)) for each in addresses)
             for _ in range(RUNS):
                 content = os.urandom(SIZE)
                 refs: list[str] = []
@@ -37,12 +39,15 @@ def run() -> list[Figure]:
                 def get(client: Client, refs: list[str] = refs) -> None:
                     client.blobs.get(refs[0])
 
-                steps: tuple[Callable[[], None], ...] = (put, lambda: get(near), lambda: get(far))
+                def fetch() -> None:
+                    get(next(each for each in others if not each.blobs.ls().blobs))
+
+                steps: tuple[Callable[[], None], ...] = (put, lambda: get(near), fetch)
                 for name, step in zip(walls, steps, strict=True):
                     wall_s, cpu_s = _measured(step, peers)
                     walls[name].append(SIZE / wall_s / 1e6)
                     costs[name].append(SIZE / cpu_s / 1e6)
-                for client in (near, far):
+                for client in (*others, near):
                     client.blobs.rm(refs[0])
     return [
         figure

@@ -33,7 +33,8 @@ class Peer:
         self.peers, self.name, self.effects, self.is_deaf = peers, name, [], False
         self.peer, self.state, self.version = name, "alive", ActiveVersion(NEWEST_VERSION)
         parameters = BlobParameters(quota_bytes=quota, is_temporary=is_temporary)
-        self.blobs, self.disk = Blobs(name, parameters, may_hold_replicas, self.version), Disk()
+        self.blobs = Blobs(name, parameters, may_hold_replicas, lambda: 2, self.version)
+        self.disk = Disk()
         self.disk.whole[BLOB] = b"abcd"
         self.for_good = False
         gossip = SimpleNamespace(
@@ -94,7 +95,7 @@ async def test_a_peer_that_answers_syncs_a_copy_for_the_same_holder(
 
 
 @pytest.mark.parametrize(
-    ("other", "why"), [({"quota": 7}, "50% of its quota"), ({"is_temporary": True}, "temporary")]
+    ("other", "why"), [({"quota": 3}, "50% of its room"), ({"is_temporary": True}, "temporary")]
 )
 async def test_an_upload_without_a_copy_is_refused(autojump_clock, gateway, nursery, other, why):
     Peer(gateway.peers, nursery, b"a", **other)
@@ -135,7 +136,7 @@ async def test_a_hand_over_says_why_it_waits_until(autojump_clock, gateway, nurs
 
 
 async def test_a_hand_over_gives_up_only_when_every_peer_refuses(autojump_clock, gateway, nursery):
-    _, silent = (Peer(gateway.peers, nursery, name, quota=7) for name in (b"a", b"b"))
+    _, silent = (Peer(gateway.peers, nursery, name, quota=3) for name in (b"a", b"b"))
     silent.is_deaf = True
     nursery.start_soon(gateway.copies.hand_over, lambda: False)
     await trio.sleep(100)

@@ -90,3 +90,12 @@ def test_each_peer_removes_its_own_upload_of_the_same_bytes() -> None:
         two.put(b"same")
         assert [one.rm(ref), one.rm(ref), two.get(ref), two.rm(ref)] == [True, False, b"same", True]
         assert one.ls().blobs == two.ls().blobs == []
+
+
+def test_a_caller_can_insist_on_a_second_disk() -> None:
+    with LocalMesh(peers=2, agents=library, seed=5) as mesh:
+        blobs = mesh.connect("peer-1").blobs
+        blobs.put(b"one", min_copies=2)
+        mesh.kill("peer-2")
+        with pytest.raises(Refused, match=r"TooFewCopies.* on 1 of the 2 disks"):
+            blobs.put(b"two", min_copies=2)

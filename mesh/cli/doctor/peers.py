@@ -177,8 +177,8 @@ def _state(peer: Seen, others_run: bool) -> Finding:
 def _blobs(peer: Seen) -> Iterator[Finding]:
     if count := peer.status.get("blobs_lacking_copies"):
         yield Finding(
-            "blobs", peer.name, "warning", f"no second peer keeps {counted(count, 'blob')} of it",
-            "they are lost if this disk is",
+            "blobs", peer.name, "warning", f"too few peers keep {counted(count, 'blob')} of it",
+            "they may be lost with this disk",
             "make room at the other peers with `mesh up --blobs` or `mesh blob rm`",
         )  # fmt: skip
 

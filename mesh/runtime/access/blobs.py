@@ -179,12 +179,14 @@ async def _uploaded(caller: Caller) -> tuple[dict[bytes, int], dict[bytes, int]]
 
 async def _require_room(caller: Caller, size: int) -> None:
     own, every = await _uploaded(caller)
+    blobs = caller.access.core.blobs
     for sizes, share, most, who in (
         (own, SHARE, BLOBS_LIMIT, "one principal"),
         (every, ALL_SHARE, ALL_BLOBS_LIMIT, "all callers with tokens"),
     ):
-        quota = int(share * caller.access.core.blobs.quota_bytes)
-        if len(sizes) >= most or sum(sizes.values()) + size > quota:
+        quota = int(share * blobs.quota_bytes)
+        counted = [each for blob, each in sizes.items() if not blobs.is_copy(blob)]
+        if len(counted) >= most or sum(counted) + size > quota:
             text = f"{who} may store {quota} bytes in {most} blobs at this peer: remove some first"
             raise Refused("QuotaExceeded", text)
 

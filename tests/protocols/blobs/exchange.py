@@ -77,13 +77,19 @@ class Holder:
         self.peer = peer
         self.parameters = parameters
         self.version = ActiveVersion(NEWEST_VERSION)
-        self.machine = Blobs(peer, parameters, may_hold_replicas, self.version)
+        self.majority = 2
+        self.machine = self.make_machine()
         self.disk: Any = Disk()
         self.journal: list[msgspec.Struct] = []
         self.told: list[msgspec.Struct] = []
         self.blamed: list[bytes] = []
         self.is_up = True
         self.lies: Callable[[msgspec.Struct], msgspec.Struct] | None = None
+
+    def make_machine(self) -> Blobs:
+        return Blobs(
+            self.peer, self.parameters, may_hold_replicas, lambda: self.majority, self.version
+        )
 
     def put(self, content: bytes) -> bytes:
         blob, index = named(content)
@@ -171,7 +177,7 @@ class Exchange:
 
     def restart(self, holder: Holder) -> None:
         """Killed, and started from its journal and disk."""
-        holder.machine = Blobs(holder.peer, holder.parameters, may_hold_replicas, holder.version)
+        holder.machine = holder.make_machine()
         holder.machine.restore(list(holder.journal), self.now)
         holder.is_up = True
         self.jobs = deque(each for each in self.jobs if each[0] != holder.peer)

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from protocols.blobs import intake, replication, uploads
 from protocols.blobs.commands import CheckCopies, KeepBlob, RemoveBlob, SecureBlob, StopTakingCopies
+from protocols.blobs.events import BlobNotFetched
 from protocols.blobs.messages import (
     BUSY,
     REMOVED,
@@ -17,8 +18,8 @@ from protocols.blobs.messages import (
 from protocols.blobs.records import RemovedUpload
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
-from protocols.signals import ZONE_LABEL
-from tests.protocols.blobs.exchange import SMALL, Disk, Exchange, Holder, named
+from protocols.signals import ZONE_LABEL, DrainsKnown, MemberForgotten
+from tests.protocols.blobs.exchange import SMALL, Disk, Exchange, Holder, fetched, named
 from tests.protocols.members import down, up
 
 CONTENT = b"abcd"
@@ -230,31 +231,85 @@ def test_a_put_that_a_removal_overtakes_says_so_and_leaves_no_hold(mesh):
     assert mesh.keepers() == []
 
 
-def test_a_copy_is_removed_at_its_origin_or_else_at_a_keeper(mesh):
+@pytest.mark.parametrize(
+    "end",
+    [MemberForgotten, lambda peer: down(peer, "revoked"), lambda peer: DrainsKnown(((peer, 0),))],
+)
+def test_a_keeper_removes_an_upload_only_once_its_origin_is_gone_for_good(mesh, end):
     a, b, _ = mesh.peers
     mesh.put(a)
     mesh.put(b)
     for _ in range(2):
         mesh.remove(b)
         assert mesh.keepers() == [a, b]
-    mesh.lose(a)
+    mesh.lose(a, "left")
     mesh.wait(31)
+    mesh.remove(b)
+    assert len(mesh.keepers()) == 2, "clearing a cache must not destroy a stopped peer's upload"
+    mesh.submit(b, end(a.peer))
     mesh.remove(b)
     assert mesh.keepers() == []
 
 
-def test_a_peer_without_room_gets_its_copy_once_it_has_room():
-    mesh = Members("ab", b={"quota_bytes": 5})
+def test_a_fetch_does_not_wait_for_a_drained_peer_unless_it_came_back(mesh):
+    a, b, _ = mesh.peers
+    mesh.submit(b, DrainsKnown(((a.peer, 0),)))
+    for boot in (0, 1):
+        mesh.submit(b, up(a.peer, boot))
+        mesh.submit(b, down(a.peer, "left"))
+        mesh.fetch(b, BLOB)
+    assert [each.kind for each in b.of(BlobNotFetched)] == ["NoHolder", "HolderAway"]
+
+
+@pytest.mark.parametrize("limit", [{"quota_bytes": 4}, {"shelved": 4}])
+def test_the_copies_that_an_upgrade_makes_take_no_room_from_puts_and_reads(limit):
+    mesh = Members("ab", a=limit, b=limit)
     a, b = mesh.peers
-    mesh.put(b, b"full")
-    assert "no room" in mesh.put(a).why
-    mesh.remove(b, named(b"full")[0])
+    for peer in mesh.peers:
+        peer.version.number = 8
+        for n in range(3):
+            mesh.put(peer, bytes([peer.peer[0] + 10 * n]))
+    for peer in mesh.peers:
+        peer.version.number = 9
+        mesh.submit(peer, CheckCopies())
+    mesh.wait(5)
+    mesh.bring_back(a)
+    mesh.fetch(a, b.put(b"1"), b)
+    mesh.settle()
+    assert fetched(a, named(b"1")[0], b"1")
+    assert (mesh.put(a, b"2").copies, len(a.disk.whole), a.machine.kept_bytes) == (2, 7, 4)
+    with pytest.raises(Refused, match="QuotaExceeded"):
+        mesh.put(a, b"3")
+    assert mesh.put(b, b"3").copies == 2, "a peer whose own quota is full still takes copies"
+
+
+@pytest.mark.parametrize("content", [b"1", b"2", b"3", b"4"])
+def test_with_five_replicas_an_upload_is_in_three_zones_and_outlives_two_disks(content):
+    mesh = Members("abcde")
+    zones = dict(zip(mesh.peers, "xyyyz", strict=True))
+    for peer, zone in zones.items():
+        peer.majority = 3
+        mesh.submit(mesh.peers[0], up(peer.peer, labels=[ZONE_LABEL + zone]))
+    assert mesh.put(mesh.peers[0], content).copies == 3
+    assert [zones[each] for each in mesh.keepers(content)] == list("xyz")
+    for lost in mesh.keepers(content)[:2]:
+        mesh.lose(lost)
+    mesh.wait(31)
+    assert len(mesh.keepers(content)) == 3
+
+
+def test_a_peer_without_room_gets_its_copy_once_it_has_room():
+    mesh = Members("ab", b={"quota_bytes": 3})
+    a, b = mesh.peers
+    mesh.put(a, b"full")
+    assert "100% of its room" in mesh.put(a).why
+    mesh.remove(a, named(b"full")[0])
     mesh.wait(301)
     assert mesh.keepers() == [a, b]
 
 
-@pytest.mark.parametrize(("quota", "copies"), [(8, 2), (7, 1)])
-def test_a_gateway_fills_two_lasting_disks_up_to_half(quota, copies):
+@pytest.mark.parametrize(("quota", "copies"), [(4, 2), (3, 1)])
+def test_a_gateway_fills_half_of_the_room_for_copies(quota, copies):
     mesh = Members(["gateway", "a", "b"], gateway={"is_temporary": True}, b={"quota_bytes": quota})
     assert mesh.put(mesh.peers[0]).copies == copies
     mesh.lose(mesh.peers[0])
