@@ -10,6 +10,7 @@ import pytest
 
 from mesh import Client
 from mesh.runtime.process.serve_file import ServeFile
+from tests.processes.fleet import invite, working
 from tests.processes.rig import finish, local_mesh, start_serving, until
 
 pytestmark = pytest.mark.slow
@@ -121,3 +122,20 @@ def test_a_blob_that_no_peer_has_room_for_stays_behind_and_backups_miss_its_peer
         assert mesh.cli("backup", str(tmp_path / "backups")).row["absent"] == ["peer-2"]
         mesh.cli("revoke", "peer-2")
         assert mesh.cli("backup", str(tmp_path / "backups")).row["absent"] == []
+
+
+@pytest.mark.slow
+def test_with_five_replicas_a_remote_workers_blob_outlives_two_peers(tmp_path):
+    with local_mesh(tmp_path, 5, replicas=5) as mesh:
+        with working(invite(mesh)), mesh.client() as client:
+            assert client.call("shared_state")[0]
+        keepers = {}
+        for name in [f"peer-{n}" for n in range(1, 6)]:
+            with mesh.client(name) as client:
+                if blobs := kept(client):
+                    (keepers[name],) = blobs
+        first, second, third = keepers
+        mesh.kill(first)
+        mesh.kill(second)
+        with mesh.client(third) as client:
+            assert len(client.blobs.get(keepers[third])) == 3_000_000

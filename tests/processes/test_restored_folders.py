@@ -21,6 +21,7 @@ from mesh.core.routing import BLOBS, BOARD, TASKS
 from mesh.storage import authorities
 from mesh.storage.authority import create_mesh
 from mesh.testing import local_mesh
+from protocols.blackboard.commands import Once, WriteBoard
 from protocols.blackboard.records import FloorKept, SegmentKept, WriterKnown
 from protocols.errors import ConfigurationError
 from protocols.identity import text_id
@@ -33,6 +34,7 @@ from simulations.world import World
 from tests.backup.test_backup_files import SECTIONS, begun
 from tests.processes.agents import bank
 from tests.processes.rig import LocalMesh, finish, start_cli
+from tests.protocols.blackboard.board_values import edit
 from tests.tokens.rig import TokenMesh
 
 
@@ -87,6 +89,13 @@ class Saved:
                 board.add("set", number)
                 board.set("map", f"field-{number}", number)
                 board.append("log", number)
+            once = Once("tried on both sides", time.time_ns() // 10**6)
+            for peer in mesh.world.peers[::2]:
+                edits = (
+                    edit("increment", 7, key="default/once"),
+                    edit("append", 7, key="default/once-log"),
+                )
+                assert peer.submit(WriteBoard(0, edits, once=once)) is None
             client.board.put_many({f"many/{n}": n for n in range(40)})
             apart.board.delete("deleted")
             mesh.run(2)
@@ -114,11 +123,12 @@ def test_a_peer_goes_on_with_what_both_sides_of_a_split_had(saved, tmp_path):
     assert report == saved.restore().rehearse()
     assert (report["may_run_again"], report["for_old_peers"]) == ({"tick": 2}, 1)
     assert [row["task"] for row in report["running"]] == [saved.running, saved.alone.id]
-    assert (report["actors"], report["topics"], report["board_keys"]) == (3, 1, 45)
+    assert (report["actors"], report["topics"], report["board_keys"]) == (3, 1, 47)
     try:
         mesh.up()
         with mesh.client() as client:
             assert entries(client) == saved.entries
+            assert (client.board.get("once"), client.board.get("once-log")) == (7, [7])
             client.board.increment("counter")
             client.board.put("register", "new")
             assert client.board.get("counter") == 11

@@ -1,5 +1,6 @@
 """A workflow's increments, appends and deposits count once, wherever its attempt is lost."""
 
+import asyncio
 import itertools
 
 import pytest
@@ -123,6 +124,51 @@ def test_a_fork_and_a_new_history_count_for_themselves(agent):
         result(mesh, mesh.client.fork(run.id, "1")["task"])
         mesh.run(1)
         assert mesh.client.board.get("n") == 3
+
+
+def test_each_turn_of_an_actor_counts_once(agent, lost_record, writes):
+    @agent.actor("desk", key="user").handler
+    async def visit(ctx: Context, user: str) -> None:
+        await ctx.memory.append("seen", 1)
+        await ctx.board.increment("n")
+
+    with local_mesh(agent) as mesh:
+        for _ in range(3):
+            result(mesh, mesh.client.submit(visit, user="ada"))
+        assert (mesh.client.board.get("n"), len(writes)) == (3, 4)
+
+
+@pytest.mark.parametrize("seconds", [0.1, 0.2, 0.3])
+def test_writes_that_a_failure_beside_them_stopped_count_once_after_a_redrive(agent, seconds):
+    errors = [ValueError("broken")]
+
+    def fail_once() -> None:
+        if errors:
+            raise errors.pop()
+
+    @agent.workflow(strict=True, retries=0)
+    async def count(ctx: Context) -> None:
+        async def add() -> None:
+            for _ in range(8):
+                await ctx.board.increment("n")
+
+        async def fail() -> None:
+            await ctx.sleep(seconds)
+            await ctx.options(retries=0).step(fail_once)
+
+        async with asyncio.TaskGroup() as group:
+            for work in (add, add, add, fail):
+                group.create_task(work())
+
+    with local_mesh(agent, peers=3) as mesh:
+        mesh.delay(0.01, 0.04)
+        run = mesh.client.submit(count)
+        assert ended(mesh, run)["state"] != "done"
+        assert mesh.client.board.get("n") < 24
+        mesh.client.redrive(run.id)
+        result(mesh, run)
+        mesh.run(2)
+        assert mesh.client.board.get("n") == 24
 
 
 def test_a_run_from_before_the_upgrade_writes_as_it_did(agent, writes, monkeypatch):
