@@ -1,0 +1,38 @@
+"""Recorded errors, contexts and checkpoints name some of our classes by their modules.
+
+These names are stored data. Waiting runs and older workers need them, so do not edit them here.
+To move such a class, set its ``__module__`` to the old name, and keep it importable from there.
+"""
+
+from importlib import import_module
+
+import pytest
+
+STORED = {
+    "mesh.agent.combining": "Answer",
+    "mesh.agent.functions": "Timeout",
+    "mesh.agent.mailbox": "UnreadMessage",
+    "mesh.agent.outcome": "NoRetry OutcomeUnknown RetryAfter StepFailed Unanswered",
+    "mesh.agent.vault": "BadSecrets NoSecret",
+    "mesh.client.outcome": "Outcome",
+    "mesh.integrations.a2a.errors": "AgentUnavailable MessageRejected RemoteTaskFailed",
+    "mesh.integrations.langgraph.questions": "Refusal",
+    "mesh.integrations.mcp.errors": (
+        "OutcomeUnknown ServerFault ServerLost ServerUnavailable ToolFailed"
+    ),
+    "mesh.local.blob_requests": "BlobRef",
+    "mesh.local.deciding": "Decision Vote",
+    "mesh.local.errors": (
+        "BatchRefused BudgetExceeded ConnectionLost Forbidden MeshError NoPeer RateLimited Refused "
+        "TaskFailed Unauthorized _AccessRefused"
+    ),
+    "mesh.models.errors": "ModelFailed ModelRefused NoModel",
+    "mesh.models.exchange": "Reply Usage",
+}
+
+
+@pytest.mark.parametrize("module", STORED)
+def test_a_stored_class_keeps_its_name(module):
+    for name in STORED[module].split():
+        kind = getattr(import_module(module), name)
+        assert (kind.__module__, kind.__qualname__) == (module, name)
