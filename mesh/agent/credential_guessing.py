@@ -16,6 +16,18 @@ _NAME = r"pass|pw|secret|token|auth|credential|cookie|dsn|(?:api|access|private|
 _NAMED = re.compile(_NAME, re.IGNORECASE)
 _FIELD = re.compile(rb'("(?:[^"\\]|\\.)*")(:"(?:[^"\\]|\\.)*"?)?')
 _TOKEN = re.compile(rb"(?=[\w+/=]*\d)[\w+/=]{20}|://[^/]*@|^.Bearer ")
+_CREDENTIAL = re.compile(
+    rb"passw|secret|token(?!s|_count|_usage)|authorization|credential|cookie|dsn|jwt|bearer "
+    rb"|(?:api|access|private)[-_]?key|://[\w.%-]*:[^/\s@]{1,200}@"
+)
+
+
+def has_credential(encoded: bytes) -> bool:
+    """Whether encoded data names a credential, or holds one from the environment."""
+    named = (value for name, value in os.environb.items() if _CREDENTIAL.search(name.lower()))
+    return _CREDENTIAL.search(encoded.lower()) is not None or any(
+        len(each) >= SHORTEST_VARIABLE and each in encoded for each in named
+    )
 
 
 def without_credentials(name: str, encoded: bytes) -> bytes:

@@ -15,6 +15,8 @@ ALL_MARKED = b'{"sensitive":true}'
 """The schema of a value whose own schema is not known here."""
 SENSITIVE_VALUE = b"!"
 """A worker starts a step's fingerprint with this if the type of its value has a sensitive part."""
+CONTEXT_CHANGES = "context changes"
+"""The label of the steps in which a worker records what tools change in a framework's context."""
 
 
 def marked_schemas(catalogue: Catalogue, skill: str, version: str) -> list[bytes]:

@@ -1,10 +1,17 @@
 """The edits between two snapshots turn an equal context into an equal context."""
 
+import argparse
+import asyncio
 import copy
 import datetime
 import decimal
+import email.message
 import enum
 import importlib
+import logging
+import pathlib
+import queue
+import threading
 from collections import Counter, OrderedDict, defaultdict, deque
 from dataclasses import dataclass
 from types import SimpleNamespace
@@ -18,7 +25,7 @@ from hypothesis import strategies as st
 from pydantic import BaseModel
 
 from mesh.integrations.durable.contexts.objects import Objects
-from mesh.integrations.durable.contexts.snapshots import Edit, Snapshot
+from mesh.integrations.durable.contexts.snapshots import VALUES_LIMIT, Edit, Snapshot
 from mesh.integrations.durable.contexts.values import DEPTH_LIMIT
 
 
@@ -113,6 +120,46 @@ def test_a_library_is_recognised_beside_the_application(tmp_path, monkeypatch):
     monkeypatch.syspath_prepend(tmp_path)
     kinds = [importlib.import_module(name).Client for name in names]
     assert [*map(OBJECTS.is_data, kinds)] == [False, True]
+
+
+@pytest.mark.parametrize(
+    ("make", "use", "is_change"),
+    [
+        (lambda: [0] * VALUES_LIMIT + [{"a": -1}], lambda it: it[-1].update(a=-2), True),
+        (lambda: [0] * VALUES_LIMIT + [Order()], lambda it: setattr(it[-1], "cents", 1), True),
+        (argparse.Namespace, lambda it: setattr(it, "seat", "30C"), True),
+        (email.message.EmailMessage, lambda it: it.add_header("To", "ada"), True),
+        (queue.Queue, lambda it: it.put(1), True),
+        (asyncio.Event, asyncio.Event.set, True),
+        (lambda: iter([1]), next, True),
+        (lambda: (each for each in "ab"), next, True),
+        (argparse.Namespace, lambda it: setattr(it, "lock", threading.Lock()), False),
+        (lambda: pathlib.Path("a", "b"), lambda it: (hash(it), it.parts), False),
+        (lambda: logging.getLogger(__name__), lambda it: it.debug("hello"), False),
+        (threading.Semaphore, threading.Semaphore.acquire, False),
+    ],
+)
+def test_a_change_that_cannot_be_recorded_is_told_from_mere_use(make, use, is_change):
+    snapshot = Snapshot(OBJECTS, {"c": [value := make()]})
+    assert not snapshot.may_differ(is_thorough=True)
+    use(value)
+    assert snapshot.may_differ(is_thorough=True) is is_change
+
+
+class Login(BaseModel):
+    __mesh_unrecorded__ = ("password", "_seen")
+
+    user: str
+    password: str
+    _seen: list = ["hunter2"]
+
+
+def test_the_unrecorded_attributes_of_a_new_object_come_back_empty():
+    (twin,) = replayed([], lambda each: each.append(Login(user="ada", password="hunter2")))
+    assert (vars(twin), twin.__pydantic_private__) == (
+        {"user": "ada", "password": None},
+        {"_seen": []},
+    )
 
 
 def test_the_order_of_an_ordered_dict_is_restored():

@@ -14,7 +14,7 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.lifecycle.workflow_outcomes import RAISED
-from protocols.tasks.marks import SENSITIVE, SENSITIVE_VALUE
+from protocols.tasks.marks import CONTEXT_CHANGES, SENSITIVE, SENSITIVE_VALUE
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     CALL,
@@ -128,7 +128,8 @@ def _marked_skill(task: Task, catalogue: Catalogue) -> str:
     if own is not None and SENSITIVE.search(own.input_schema + own.output_schema):
         return skill
     steps = steps_of(task).by_place.values()
-    if any(step.kind == MEMORY and step.fingerprint.startswith(SENSITIVE_VALUE) for step in steps):
+    marked = (step for step in steps if step.fingerprint.startswith(SENSITIVE_VALUE))
+    if any(step.kind == MEMORY or step.label == CONTEXT_CHANGES for step in marked):
         return skill
     for called in dict.fromkeys(step.label for step in steps if step.kind == CALL):
         if SENSITIVE.search(catalogue.output_schema(called, catalogue.last_version(called) or "")):

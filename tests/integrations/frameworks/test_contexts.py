@@ -5,7 +5,9 @@ import io
 import itertools
 import threading
 from contextlib import suppress
+from contextvars import Context
 from dataclasses import dataclass, field
+from functools import cache
 
 import agents
 import httpx
@@ -19,8 +21,10 @@ from mesh.agent.redaction import Redactor
 from mesh.agent.steps import journal_of
 from mesh.integrations.durable.contexts import watching
 from mesh.integrations.durable.contexts.changes import LABEL
+from mesh.integrations.durable.contexts.snapshots import VALUES_LIMIT
 from mesh.integrations.langgraph import MeshSaver, run_graph
 from mesh.integrations.openai_agents import run_agent
+from protocols.tasks.marks import CONTEXT_CHANGES
 from tests.integrations.frameworks.attempts import Workflow
 from tests.integrations.frameworks.test_graph_threads import SAVER
 from tests.integrations.frameworks.test_subgraphs import make_strict
@@ -246,7 +250,7 @@ def test_a_change_that_cannot_be_recorded_stops_a_strict_run_and_warns_in_others
     [
         (lambda: SHARED, lambda trip: trip.log.append(1), "share the module variable SHARED"),
         (lambda: Trip(extra=io.StringIO()), lambda trip: trip.extra.write("x"), "a StringIO"),
-        (lambda: [0] * (watching.VALUES_LIMIT + 1), list.pop, "a list beyond the first"),
+        (lambda: [0] * (VALUES_LIMIT + 1), list.pop, "a list beyond the first"),
         (Trip, lambda trip: trip.log.append("x" * watching.RECORD_LIMIT), "larger than"),
         (Trip, lambda trip: trip.log.append("\ud800"), "cannot be written as UTF-8"),
     ],
@@ -259,14 +263,92 @@ def test_the_reason_is_named(make, change, reason):
         workflow_of(lambda _: openai_tools(make(), [edit])).run()
 
 
-def test_a_context_that_is_too_large_to_watch_gives_a_warning():
+def test_a_large_part_that_stays_the_same_does_no_harm():
     async def use(trip):
-        trip.extra = [0] * watching.VALUES_LIMIT
+        trip.extra = [0] * VALUES_LIMIT
         await openai_tools(trip, [choose], [book])
 
     workflow = workflow_of(use)
-    assert workflow.finish(yes) == BOOKED
-    assert "changes of `context.extra` are not recorded" in workflow.warnings[0]
+    assert (workflow.finish(yes), workflow.warnings) == (BOOKED, [])
+
+
+@pytest.mark.parametrize("size", [1, 100_000])
+def test_a_change_is_reported_although_another_tool_begins_before_its_own_ends(size):
+    async def write(trip):
+        trip.extra[0] = 1
+        await current_context().now()
+
+    async def idle(trip):
+        pass
+
+    with pytest.raises(Refused, match="a bytearray"):
+        workflow_of(lambda _: openai_tools(Trip(extra=bytearray(size)), [write, idle])).run()
+
+
+class Airline:
+    _client, _is_connected = None, False
+
+    def free_seat(self):
+        if not self._is_connected:
+            transport = httpx.MockTransport(lambda _: httpx.Response(200, text="30C"))
+            self._client, self._is_connected = httpx.Client(transport=transport), True
+        return self._client.get("http://localhost/").text
+
+
+def test_a_private_client_is_created_on_first_use_in_each_attempt():
+    async def look(trip):
+        trip.seat = trip.extra.free_seat()
+
+    async def book(trip):
+        trip.log.append(trip.extra.free_seat())
+
+    async def use(trip):
+        trip.extra = Airline()
+        await openai_tools(trip, [look], [book])
+
+    workflow = workflow_of(use)
+    assert workflow.finish(yes) == Trip("30C", 0, ["30C"])
+    assert "`context.extra._client` is not recorded" in workflow.warnings[0]
+
+
+@cache
+def ledger():
+    return Trip()
+
+
+@pytest.mark.parametrize("make", [ledger, lambda: Trip(extra=ledger())])
+def test_what_other_runs_do_to_a_shared_object_is_neither_stored_nor_undone(make):
+    async def count(_):
+        ledger().count += 1
+        asyncio.get_running_loop().call_soon(ledger().log.append, "foreign", context=Context())
+        await current_context().now()
+
+    ledger.cache_clear()
+    workflow = workflow_of(lambda _: openai_tools(make(), [count]))
+    workflow.run()
+    assert not any(b"foreign" in bytes(each.value) for each in workflow.steps.values())
+    ledger().count = 7
+    workflow.run()
+    assert ledger().count == 7
+    assert "outlives the run" in workflow.warnings[0]
+    ledger.cache_clear()
+    workflow.run()
+    assert ledger() == Trip(count=1)
+
+
+@pytest.mark.parametrize(
+    ("value", "mark"),
+    [({"access_token": "x"}, "!"), ("from-outside", "!"), ({"passenger": "Ada", "tokens": 1}, "")],
+)
+def test_what_looks_like_a_credential_is_recorded_as_sensitive(value, mark, monkeypatch):
+    async def log_in(trip):
+        trip.extra = value
+
+    monkeypatch.setenv("AIRLINE_API_KEY", "from-outside")
+    workflow = workflow_of(lambda trip: openai_tools(trip, [log_in]))
+    assert workflow.run().extra == workflow.run().extra == value
+    steps = workflow.steps.values()
+    assert [each.fingerprint for each in steps if each.label == CONTEXT_CHANGES] == [mark]
 
 
 def test_a_context_that_outlives_the_attempt_is_not_changed_twice():

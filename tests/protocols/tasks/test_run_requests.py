@@ -87,6 +87,14 @@ def test_sensitive_values_leave_their_leader_only_on_request():
     assert export(made, handler.task, with_sensitive=True).page.steps[0].label == "vault"
 
 
+def test_a_credential_in_a_context_leaves_its_leader_only_on_request():
+    made, handler = running()
+    handler.keep(note("1", label="context changes"))
+    assert export(made, handler.task).page is not None
+    handler.keep(msgspec.structs.replace(note("2", label="context changes"), fingerprint=b"!"))
+    assert export(made, handler.task).refusal == "Sensitive"
+
+
 def test_only_a_workflow_that_somebody_keeps_has_a_history():
     made, plain = begin(skill("other"))
     assert export(made, plain.task).refusal == "NoWorkflow"

@@ -2,6 +2,7 @@
 
 objects     which objects belong to a context, and what is in them
 values      how a new value is written and rebuilt
+outlines    how a change is noticed that cannot be recorded
 snapshots   what has changed, as edits that can be made again
 authors     which code has changed it
 changes     how changes are recorded

@@ -14,6 +14,8 @@ from operator import is_
 import msgspec
 
 from mesh.agent import Refused
+from mesh.agent.credential_guessing import has_credential
+from mesh.agent.fingerprints import SENSITIVE_VALUE
 from mesh.agent.journal import COMPENSATING, Journal
 from mesh.agent.notes import DONE, NOTE, Noted
 from mesh.agent.places import Branch
@@ -96,21 +98,27 @@ class Changes:
         indexes = {each: index for index, each in enumerate(self._saved[kept:], kept)}
         of_hooks = dict([*self.of_hooks.items()][self._saved_hooks :])
         record = _Record(kept, [indexes.get(each, each) for each in order[kept:]], of_hooks)
-        body = Noted(DONE, encode_value(record)).body()
-        self._journal.chore(partial(self._keep, self._lane.following, body))
+        value, mark = encode_value(record), ""
+        if has_credential(bytes(value)):
+            # As bytes, its other texts, such as "context", are not masked in the run's errors.
+            value, mark = msgspec.Raw(msgspec.msgpack.encode(bytes(value))), SENSITIVE_VALUE
+        body = Noted(DONE, value).body()
+        self._journal.chore(partial(self._keep, self._lane.following, body, mark))
         self._lane.count += 1
         self._saved, self._saved_hooks, self.unsaved_size = order, len(self.of_hooks), 0
 
-    async def _keep(self, place: str, body: msgspec.Raw) -> None:
+    async def _keep(self, place: str, body: msgspec.Raw, mark: str) -> None:
         try:
-            await self._journal.children.keep(self._journal.job, place, NOTE, LABEL, body)
+            await self._journal.children.keep(self._journal.job, place, NOTE, LABEL, body, mark)
         except Refused as error:
             if error.kind != COMPENSATING:  # The unit's outcome is then refused as well.
                 raise
 
     def _take(self, value: msgspec.Raw) -> bool:
         with suppress(msgspec.DecodeError, IndexError):
-            record, saved = msgspec.msgpack.decode(value, type=_Record), self._saved
+            record, saved = msgspec.msgpack.decode(value, type=_Record | bytes), self._saved
+            if isinstance(record, bytes):
+                record = msgspec.msgpack.decode(record, type=_Record)
             saved[record.kept :] = [saved[e] if isinstance(e, int) else e for e in record.following]
             self.of_hooks |= record.of_hooks
             return True

@@ -1,23 +1,21 @@
 """Decides which objects belong to a run's context, and reads what is in them.
 
-Containers, data classes and the application's own objects belong to it. A library's other objects,
+Containers, data classes and the application's own objects belong to it. A library's *services*,
 such as clients and locks, stand for the outside world, and so do the values of module variables.
 """
 
-import array
-import io
-import itertools
-import random
+import gc
+import re
 import sys
 import sysconfig
-import zlib
 from collections import ChainMap, UserDict, UserList, deque
-from collections.abc import Hashable
-from contextlib import suppress
+from collections.abc import Hashable, Iterable
 from enum import Enum
 from functools import cached_property, lru_cache
+from inspect import iscoroutinefunction
 from pathlib import Path
-from types import SimpleNamespace
+from threading import Thread, local
+from types import FunctionType, ModuleType, SimpleNamespace
 from typing import Any, cast
 
 import msgspec
@@ -27,11 +25,17 @@ from mesh.integrations.durable.attributes import attributes_of
 UNRECORDED = "__mesh_unrecorded__"
 """The class attribute that lists the attributes which a replay need not restore."""
 PLAIN = frozenset({type(None), bool, int, float, str, bytes})
+CONTAINERS = (dict, list, tuple, set, deque)
 Content = dict[Any, Any] | list[Any]
+LASTING_LIMIT = 100_000
+"""How many objects are searched below the module variables."""
 
 _FIELDS = ("__dataclass_fields__", "__pydantic_fields__", "__attrs_attrs__", "__struct_fields__")
 _HOLDERS = (SimpleNamespace, UserDict, UserList, ChainMap)
 _MODEL_PARTS = ("__pydantic_extra__", "__pydantic_fields_set__")
+_SERVICE_METHODS = frozenset({"__aenter__", "__enter__", "acquire", "close", "connect"})
+_SERVICE_NAME = re.compile(r"(Cache|Client|Credentials?|Limiter|Logger|Mock|Pool|Tracer)$")
+_CACHED_FUNCTION = type(lru_cache(print))
 _STANDARD_LIBRARY = sysconfig.get_path("stdlib")
 
 
@@ -58,6 +62,27 @@ class Objects:
         """Returns the value of one of the application's module variables."""
         return self._variables[module, name]
 
+    def lasting(self, contexts: Iterable[Any]) -> dict[int, Any]:
+        """Returns by id what module variables, classes and cached functions keep for all runs.
+
+        A handler may enter its new context in a registry, so `contexts` do not count there.
+        """
+        found, own = dict[int, Any](), {*map(id, contexts)}
+        queue = deque(self._variables.values())
+        while queue and len(found) < LASTING_LIMIT:
+            if id(value := queue.popleft()) in found:
+                continue
+            found[id(value)] = value
+            if type(value) is _CACHED_FUNCTION:
+                for each in gc.get_referents(value):
+                    queue += [*each.values()] if type(each) is dict else [each]
+                continue
+            is_class = issubclass(type(value), type) and self._is_own(value.__module__)
+            content = dict(vars(value)) if is_class else self.content_of(value) or []
+            parts = content.values() if isinstance(content, dict) else content
+            queue += (each for each in parts if type(each) not in PLAIN and id(each) not in own)
+        return found
+
     def is_data(self, kind: type) -> bool:
         """Returns whether the attributes of a class's instances are part of a context."""
         if kind not in self._is_data:
@@ -81,7 +106,7 @@ class Objects:
         if not self.is_data(kind):
             return None
         has_caches = not (self._is_own(kind.__module__) or kind in _HOLDERS)
-        left_out = _unrecorded(cast(Hashable, kind))
+        left_out = unrecorded_of(value)
         return {
             name: each
             for name, each in attributes_of(value)
@@ -98,27 +123,25 @@ class Objects:
         return package != "mesh" and (package == self._package or not _is_installed(package))
 
 
-def checksum_of(value: Any) -> Any:
-    """Summarises data whose changes can be noticed but not recorded. Returns None for the rest."""
-    kind = type(value)
-    package = kind.__module__.partition(".")[0]
-    with suppress(TypeError, ValueError, NotImplementedError):  # It is closed, or has no state.
-        if issubclass(kind, dict | list | set | deque):  # It is too large to be copied.
-            return len(value)
-        if kind in (bytearray, array.array):
-            return zlib.crc32(value)
-        if kind in (io.StringIO, io.BytesIO):
-            return hash(value.getvalue())
-        if kind is random.Random:
-            return hash(value.getstate())
-        if kind is itertools.count:
-            return repr(value)
-        if package == "numpy" and kind.__name__ == "ndarray":
-            return zlib.crc32(value.ravel().view("u1"))
-        if package == "pandas" and kind.__name__ in ("DataFrame", "Series"):
-            rows = sys.modules[package].util.hash_pandas_object(value).to_numpy()
-            return zlib.crc32(rows), [*getattr(value, "columns", ())]
-    return None
+def is_service(value: Any) -> bool:
+    """Returns whether a library's object looks like a client, a lock or code, and not like data."""
+    return _is_service(cast(Hashable, type(value)))
+
+
+@lru_cache(maxsize=1024)
+def _is_service(kind: type) -> bool:
+    return issubclass(kind, type | FunctionType | ModuleType | Thread | local) or any(
+        base.__module__.startswith("mesh.")
+        or _SERVICE_NAME.search(base.__name__)
+        or not _SERVICE_METHODS.isdisjoint(vars(base))
+        or any(type(it) is FunctionType and iscoroutinefunction(it) for it in vars(base).values())
+        for base in kind.__mro__
+    )
+
+
+def unrecorded_of(value: Any) -> set[str]:
+    """Returns the attributes of an object that a replay need not restore."""
+    return _unrecorded(cast(Hashable, type(value)))
 
 
 def is_hidden_from_gc(value: Any) -> bool:

@@ -11,13 +11,15 @@ from typing import Any, Literal, NamedTuple
 import msgspec
 
 from mesh.integrations.durable.contexts.objects import (
+    CONTAINERS,
     PLAIN,
     UNRECORDED,
     Content,
     Objects,
-    checksum_of,
     is_hidden_from_gc,
+    is_service,
 )
+from mesh.integrations.durable.contexts.outlines import Outliner
 from mesh.integrations.durable.contexts.values import (
     Path,
     Reader,
@@ -28,7 +30,9 @@ from mesh.integrations.durable.contexts.values import (
 )
 
 VALUES_LIMIT = 50_000
-"""How many values of one context are watched, beginning with those nearest to its top."""
+"""How many values of one context are copied, beginning with those nearest to its top."""
+OUTLINED_OFTEN = 200
+"""Outlines of more values are compared only when a unit begins or ends."""
 _ABSENT: Any = object()
 
 
@@ -65,15 +69,14 @@ class Snapshot:
 
     Attributes:
         nodes: each object with its copy, by id.
-        checksums: each object that cannot be copied with its checksum, by id.
-        unwatched: the paths of the objects that are beyond `VALUES_LIMIT`.
+        is_exact: whether a look that is not thorough notices all that a thorough one does.
     """
 
     def __init__(self, objects: Objects, roots: Mapping[str, Any]) -> None:
         self._objects, self._roots = objects, dict(roots)
         self.nodes: dict[int, _Node] = {}
         self._paths: dict[int, Path] = {}
-        self.checksums: dict[int, tuple[Any, Any]] = {}
+        self._uncopied: list[Any] = []
         self._holders: list[Any] = []
         self._referents: list[Any] = []
         self._dicts: list[Any] = []
@@ -81,16 +84,18 @@ class Snapshot:
         self._sized: list[Any] = []
         self._sizes: list[int] = []
         self._has_hidden = False
-        self.unwatched: list[Path] = []
         for name, root in roots.items():
             self._add(name, root)
+        outliner = Outliner(objects, self._paths)
+        self._outlines = [(it, was) for it in self._uncopied if (was := outliner.outline(it))]
+        self.is_exact = outliner.cost <= OUTLINED_OFTEN
 
     def has(self, value: Any) -> bool:
         """Returns whether an object is in one of the contexts."""
         return id(value) in self._paths
 
     def may_differ(self, *, is_thorough: bool) -> bool:
-        """Returns whether anything may have changed. It runs no Python code for each value."""
+        """Returns whether anything may have changed. It runs no Python code for a copied value."""
         referents = gc.get_referents(*self._holders)
         if self._has_hidden or len(referents) != len(self._referents):
             return True
@@ -98,7 +103,23 @@ class Snapshot:
             all(map(is_, referents, self._referents))
             and [*map(len, self._sized)] == self._sizes
             and all(map(is_, chain.from_iterable(self._dicts), self._keys))
-        ) or (is_thorough and any(checksum_of(it) != was for it, was in self.checksums.values()))
+        ) or ((is_thorough or self.is_exact) and any(self._unknown_edits()))
+
+    def _unknown_edits(self) -> Iterator[Edit]:
+        outliner = Outliner(self._objects, self._paths)
+        for value, outline in self._outlines:
+            if outliner.outline(value) != outline:
+                yield Edit(self._paths[id(value)], "", "unknown", [value])
+
+    def connects(self, edit: Edit) -> bool:
+        """Returns whether an edit puts a new service into a private attribute that was empty."""
+        if edit.action != "set" or not edit.step.startswith(("._", "['_")):
+            return False
+        name, value = edit.values
+        is_new = not (self.has(value) or id(value) in self._objects.shared or callable(value))
+        is_opaque = is_new and self._objects.content_of(value) is None
+        content: Any = self.nodes[id(self.find(edit.path))].content
+        return is_opaque and is_service(value) and content.get(name) is None
 
     def edits_until(self, later: "Snapshot") -> Iterator[Edit]:
         """Yields what has changed, with the values themselves, which `written` encodes."""
@@ -110,16 +131,15 @@ class Snapshot:
                 yield from _splice(self._paths[key], old, new)
             else:
                 yield from _assignments(self._paths[key], value, old, new)
-        for key, (value, checksum) in self.checksums.items():
-            if (later.checksums.get(key) or (value, checksum_of(value)))[1] != checksum:
-                yield Edit(self._paths[key], "", "unknown", [value])
+        yield from self._unknown_edits()
 
     def written(self, edits: list[Edit], refuse: Callable[[Path, str], None]) -> list[Edit]:
         """Encodes the values of edits. `refuse` is told of each edit that has to be left out."""
         writer, written = Writer(self._objects, self._paths), []
         for edit in edits:
             if edit.action == "unknown":
-                size = f" beyond the first {VALUES_LIMIT} values" * (edit.path in self.unwatched)
+                is_data = self._objects.content_of(edit.values[0]) is not None
+                size = f" beyond the first {VALUES_LIMIT} values" * is_data
                 refuse(edit.location, f"it is a {type(edit.values[0]).__name__}{size}")
                 continue
             count = len(writer.numbers)
@@ -134,13 +154,14 @@ class Snapshot:
 
     def read(self, edits: list[Edit]) -> list["BoundEdit"]:
         """Decodes edits, and finds their objects. A malformed one may raise any exception."""
-        read = Reader(self._objects, self._find).read
+        read = Reader(self._objects, self.find).read
         return [
-            BoundEdit(edit, [*map(read, edit.values)], *self.nodes[id(self._find(edit.path))])
+            BoundEdit(edit, [*map(read, edit.values)], *self.nodes[id(self.find(edit.path))])
             for edit in edits
         ]
 
-    def _find(self, path: Sequence[str]) -> Any:
+    def find(self, path: Sequence[str]) -> Any:
+        """Returns the object at a path, or raises `KeyError`."""
         value = self._roots[path[0]]
         for step in path[1:]:
             value = dict(_children(self.nodes[id(value)]))[step]
@@ -154,21 +175,17 @@ class Snapshot:
             if id(value) in self._paths or (id(value) in self._objects.shared and path[1:]):
                 continue
             self._paths[id(value)] = path
-            is_container = issubclass(type(value), dict | list | tuple | set | deque)
-            if not (is_container or self._objects.is_data(type(value))):
-                if (checksum := checksum_of(value)) is not None:
-                    self.checksums[id(value)] = value, checksum
-                continue
-            if (len(value) if is_container else 1) > left:
-                self.unwatched.append(path)
-                self.checksums[id(value)] = value, checksum_of(value)
+            is_container = issubclass(type(value), CONTAINERS)
+            is_data = is_container or self._objects.is_data(type(value))
+            if not is_data or (len(value) if is_container else 1) > left:
+                self._uncopied.append(value)
                 continue
             # This comes first, so that what a thread changes during the copy is noticed later.
             self._note_referents(value, is_container=is_container)
             content = self._objects.content_of(value)
             assert content is not None, "it is not opaque"
             if path[-1] == ".__pydantic_private__" and isinstance(content, dict):
-                for attribute in getattr(self._find(path[:-1]), UNRECORDED, ()):
+                for attribute in getattr(self.find(path[:-1]), UNRECORDED, ()):
                     content.pop(attribute, None)
             node = self.nodes[id(value)] = _Node(value, content)
             left -= len(content)
@@ -211,6 +228,11 @@ class BoundEdit(NamedTuple):
         if self.edit.action == "splice":
             return bool(self.values[0] == self.values[1] or len(self.content) == self.edit.before)
         return self.edit.action != "set" or _checksum(self._old) == self.edit.before
+
+    @property
+    def fits_exactly(self) -> bool:
+        """As `fits`, but an insertion fits only a list of the old length."""
+        return len(self.content) == self.edit.before if self.edit.action == "splice" else self.fits
 
     @property
     def may_accumulate(self) -> bool:

@@ -6,7 +6,7 @@ come from peers, so reading imports nothing and calls no constructor of the appl
 
 import datetime
 from collections import Counter, OrderedDict, defaultdict, deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from enum import Enum
 from types import SimpleNamespace
 from typing import Any
@@ -21,7 +21,7 @@ from mesh.integrations.durable.attributes import (
     slots_of,
     write_scalar,
 )
-from mesh.integrations.durable.contexts.objects import PLAIN, Objects
+from mesh.integrations.durable.contexts.objects import PLAIN, UNRECORDED, Objects, unrecorded_of
 
 Path = tuple[str, ...]
 """The name of a context, and then steps such as ``.seats``, ``[0]`` and ``['Ada']``."""
@@ -41,6 +41,7 @@ class Writer:
     def __init__(self, objects: Objects, paths: Mapping[int, Path]) -> None:
         self._objects, self._paths = objects, paths
         self.numbers: dict[int, int] = {}
+        self._alive: list[Any] = []  # The id of a freed object could be used again.
 
     def write(self, value: Any, depth: int = 0) -> Any:
         """Returns a value as plain data, or raises `Unrecordable`."""
@@ -65,6 +66,7 @@ class Writer:
         if issubclass(kind, tuple) and hasattr(kind, "_fields"):
             return ["named tuple", _name_of(kind), [*map(write, value)]]
         self.numbers[id(value)] = len(self.numbers)
+        self._alive.append(value)
         if kind in (list, set, deque):
             return [kind.__name__, [*map(write, tuple(value))], getattr(value, "maxlen", None)]
         has_factory = kind is defaultdict and value.default_factory in _FACTORIES.values()
@@ -74,7 +76,7 @@ class Writer:
                 return ["defaultdict", value.default_factory.__name__, pairs]
             return ["mapping", kind.__name__, pairs]
         _blank(self._objects, kind)
-        return ["instance", _name_of(kind), [[n, write(each)] for n, each in attributes_of(value)]]
+        return ["instance", _name_of(kind), [[n, write(each)] for n, each in _recorded(value)]]
 
 
 class Reader:
@@ -146,6 +148,22 @@ def set_attribute(target: Any, name: str, value: Any) -> None:
         slot.__set__(target, value)
     else:
         vars(target)[name] = value
+
+
+def _recorded(value: Any) -> Iterator[tuple[str, Any]]:
+    """Yields the attributes of a new object. Those that its class lists come back empty."""
+    listed = getattr(type(value), UNRECORDED, ())
+
+    def kept(name: str, each: Any) -> Any:
+        if name not in listed:
+            return each
+        return type(each)() if type(each) in (dict, list, set) else None
+
+    for name, each in attributes_of(value):
+        if name == "__pydantic_private__" and each and listed:
+            yield name, {key: kept(key, part) for key, part in each.items()}
+        elif name in listed or name not in unrecorded_of(value):
+            yield name, kept(name, each)
 
 
 def _blank(objects: Objects, kind: Any) -> Any:

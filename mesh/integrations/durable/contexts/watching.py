@@ -6,6 +6,7 @@ as a random number, the first value is put back before the next model request or
 The handler's own changes are left alone. docs/decisions/0037-changes-of-contexts.md says why.
 """
 
+import re
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, nullcontext
@@ -26,7 +27,6 @@ from mesh.integrations.durable.contexts.changes import RECORD_LIMIT, Change, Cha
 from mesh.integrations.durable.contexts.objects import PLAIN, UNRECORDED, Objects
 from mesh.integrations.durable.contexts.restoring import CONCURRENT, Restorer
 from mesh.integrations.durable.contexts.snapshots import (
-    VALUES_LIMIT,
     BoundEdit,
     Edit,
     Snapshot,
@@ -49,6 +49,8 @@ RACED = (
 _INNER = " inner"
 """Ends the name of a context that was given inside a unit, and so is absent if that is skipped."""
 _STRAY = " stray"
+_READY_FLAG = re.compile(r"connect|init|open|ready|set_?up|start")
+"""The names of flags that say whether an object has created its client."""
 
 
 @dataclass
@@ -91,6 +93,9 @@ class Watch:
         """Where a change was restored that a hook or the handler may have made."""
         self._repeated: set[Path] = set()
         """What hooks and the handler have changed, as they do in every attempt."""
+        self._connected: set[Path] = set()
+        """The objects that have created a client on first use."""
+        self._lasting: dict[int, Any] | None = None
         self._problems: dict[Path, str] = {}
         self.logs: list[Callable[[str], bool]] = []
 
@@ -275,7 +280,7 @@ class Watch:
         self._look()
         if not self._users and get_ident() == self._journal.thread:
             self._observation.enter_context(observed(self))
-        self._users = users
+        self._users, self._lasting = users, None
         self._snapshot = self._copy() if users else None
         if not users:
             self._observation.close()
@@ -290,7 +295,13 @@ class Watch:
 
     def _attribute(self, old: Snapshot) -> None:
         new = self._snapshot = self._copy()
-        if not (edits := list(old.edits_until(new))):
+        edits = list(old.edits_until(new))
+        if self._on_loop is None and not self._threads:  # Another run may have been at work.
+            edits = [each for each in edits if not self._is_lasting(old, each.path)]
+        unknown = [each for each in edits if each.action == "unknown"]
+        if unknown and self._running and not old.is_exact:  # It may have happened much earlier.
+            self._record(old, Change([*self._running], unknown))
+        if not edits:
             return
         authors, locations = self._authors(), [each.location for each in edits]
         self._touched.update(locations)
@@ -306,6 +317,28 @@ class Watch:
             for location in filter(self._guessed.__contains__, locations):
                 self._note_race(location)
 
+    def _is_lasting(self, snapshot: Snapshot, path: Path) -> bool:
+        """Returns whether an object is, or is inside, one that the process keeps for all runs."""
+        assert self._objects is not None, "a snapshot has been made"
+        if self._lasting is None:
+            self._lasting = self._objects.lasting(self._roots.values())
+        return any(id(snapshot.find(path[: n + 1])) in self._lasting for n in range(len(path)))
+
+    def _without_clients(self, old: Snapshot, edits: list[Edit]) -> Iterator[Edit]:
+        """Leaves out clients that were created on first use, so that a replay creates them too."""
+        clients = {each.location for each in edits if old.connects(each)}
+        self._connected.update(at[:-1] for at in clients)
+        for edit in edits:
+            is_set = edit.action == "set" and edit.values[1] is True
+            is_flag = is_set and edit.path in self._connected and _READY_FLAG.search(edit.step)
+            if is_flag or edit.location in clients:
+                self._journal.history.warn(
+                    f"{_shown(edit.location)} is not recorded, so a replay has to create its "
+                    f"client again. If it does, list the attribute in `{UNRECORDED}` of its class"
+                )
+            else:
+                yield edit
+
     def _record(self, old: Snapshot, change: Change) -> None:
         def refuse(location: Path, reason: str, instead: str = INSTEAD) -> None:
             who = " or ".join(dict.fromkeys(map(self._label_of, change.authors)))
@@ -316,7 +349,7 @@ class Watch:
             instead = "Runs that begin after `mesh upgrade finalize` record such changes"
             refuse(change.locations[0], "the run began in an older mesh version", instead)
             return
-        change.edits = self._written(old, change.edits, refuse)
+        change.edits = self._written(old, [*self._without_clients(old, change.edits)], refuse)
         if change.edits:
             self._changes.made.append(change)
             self._restorer.note(change)
@@ -372,11 +405,6 @@ class Watch:
         self._look()
 
     def _report(self) -> None:
-        for path in self._snapshot.unwatched[:1] if self._snapshot else ():
-            self._journal.history.warn(
-                f"changes of {_shown(path)} are not recorded, because only {VALUES_LIMIT} values "
-                f"are watched: list large attributes in `{UNRECORDED}` of their class"
-            )
         with self._lock:
             problems, self._problems = self._problems, {}
         for text in problems.values():
@@ -417,6 +445,12 @@ class Watch:
         is_first = all(at[: n + 1] not in self._touched for n in range(len(at)))
         # An object that outlives the attempt has the change already.
         if (is_first or change.may_be_repeated) and not has_waited and bound.is_made:
+            return
+        if not bound.fits_exactly and self._is_lasting(self._latest, bound.edit.path):
+            self._journal.history.warn(
+                f"a replay left {_shown(at)} as it was, because it outlives the run and has "
+                f"changed since. If that is intended, list it in `{UNRECORDED}` of its class"
+            )
             return
         if not bound.fits:
             if has_waited:
