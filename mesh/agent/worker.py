@@ -41,6 +41,7 @@ from mesh.agent.threads import ThreadRunner
 from mesh.agent.vault import vault
 from mesh.local.agent_files import BadAgentFile, split_target
 from mesh.local.messages import (
+    HISTORY_VERSION,
     Accepted,
     Alive,
     Answer,
@@ -176,6 +177,7 @@ class Worker:
                     returns=True,
                     replays=True,
                     abandons=True,
+                    mesh_version=HISTORY_VERSION,
                     code=self._code,
                 )
             )

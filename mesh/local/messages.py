@@ -19,6 +19,8 @@ from mesh.topic_format import TopicEvent
 
 PROTOCOL = 1
 """The version of this protocol; a peer and its clients must agree on it."""
+HISTORY_VERSION = 9
+"""The newest mesh version whose histories the workers of this release can replay."""
 MESSAGE_LIMIT = 32 * 1024 * 1024
 """Bytes in one message, either way."""
 INPUT_LIMIT = VALUE_LIMIT
@@ -322,6 +324,8 @@ class Register(LocalMessage, frozen=True, tag="register"):
     """A digest of the source that this worker has loaded."""
     abandons: bool = False
     """This worker knows `Overdue`."""
+    mesh_version: int = 0
+    """The newest mesh version whose histories this worker can replay, or 0 before version 9."""
 
 
 class SkillPrice(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -369,6 +373,7 @@ class WorkflowProgress(msgspec.Struct, frozen=True, omit_defaults=True):
         is_redriven: some steps were made anew, so the order of the history has changed.
         memory: a snapshot of its actor's memory, if the attempt may defer its memory steps.
         mesh_version: the mesh version in which its history began, or 0 if that was before 9.
+        needed_version: the `Register.mesh_version` that a worker needs to read this history.
     """
 
     seen: int = 0
@@ -376,6 +381,7 @@ class WorkflowProgress(msgspec.Struct, frozen=True, omit_defaults=True):
     is_redriven: bool = False
     memory: bytes = b""
     mesh_version: int = 0
+    needed_version: int = 0
 
 
 class WorkflowReport(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -203,6 +203,13 @@ class JobsWaiting(msgspec.Struct, frozen=True):
     jobs: tuple[tuple[bytes, str, int], ...]
 
 
+class WorkerOutdated(msgspec.Struct, frozen=True):
+    """The worker of these attempts supports only an older mesh version than this peer."""
+
+    jobs: tuple[tuple[bytes, str, int], ...]
+    version: int
+
+
 class JobProgress(msgspec.Struct, frozen=True):
     """A running attempt here reports its progress. `fraction` is in millionths."""
 

@@ -110,6 +110,7 @@ from protocols.tasks.workflows.shared_children import SharedChildren
 from protocols.tasks.workflows.step_replies import StepReplies
 from protocols.tasks.workflows.step_requests import UNREPLICATED, StepRequests
 from protocols.tasks.workflows.withdrawals import Withdrawals
+from protocols.tasks.workflows.worker_versions import WorkerVersions
 from protocols.trust import Trust
 from protocols.versions import ActiveVersion
 
@@ -257,6 +258,7 @@ class Custodian:
             self.gatekeeper,
             turn_steps,
             fork_groups,
+            WorkerVersions(self.attempts, outcomes, self.versions),
             outbox,
         )
         self.erasure = Erasure(parameters, catalogue, self)

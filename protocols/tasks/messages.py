@@ -72,6 +72,7 @@ class WorkflowProgress(msgspec.Struct, frozen=True, array_like=True):
         is_redriven: a redrive has reset some steps, so the order of the history has changed.
         memory: a snapshot of its actor's memory, if the attempt may defer its memory steps.
         mesh_version: see `Envelope.mesh_version`.
+        needed_version: the mesh version that a worker must support to go on with the history.
     """
 
     seen: CountField = 0
@@ -79,6 +80,7 @@ class WorkflowProgress(msgspec.Struct, frozen=True, array_like=True):
     is_redriven: bool = False
     memory: Annotated[bytes, msgspec.Meta(max_length=DEFERRED_BYTES)] = b""
     mesh_version: CountField = 0
+    needed_version: CountField = 0
 
 
 class WorkflowReport(msgspec.Struct, frozen=True, array_like=True):
@@ -183,6 +185,7 @@ LEASE_OVER = "lease-over"
 TOO_LATE = "too-late"
 RETURNED = "returned"
 NOT_HELD = "not-held"
+OUTDATED = "outdated-worker"
 NOT_STOPPED = "NotStopped"
 """The error kind of an attempt that was told to stop, if its worker did not confirm that."""
 
@@ -199,6 +202,7 @@ class Rejected(Message, frozen=True, array_like=True, tag="tasks.rejected"):
     - ``returned``: the attempt had not started when its leader reclaimed it, or another leader has
       an attempt of that task and number there, or a later generation has adopted one.
     - ``not-held``: the answer to `Adopt`.
+    - ``outdated-worker``: the leader has found that the worker would misread the history.
     """
 
     lot: Annotated[str, msgspec.Meta(max_length=64)]
@@ -495,6 +499,8 @@ class StepsWanted(Message, frozen=True, array_like=True, tag="tasks.steps"):
     attempt: CountField
     number: CountField
     steps: Annotated[tuple[Step, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+    worker_version: CountField | None = None
+    """The newest mesh version that the worker supports, if that is an older one."""
 
 
 class HistoryWanted(Message, frozen=True, array_like=True, tag="tasks.history"):
@@ -505,6 +511,7 @@ class HistoryWanted(Message, frozen=True, array_like=True, tag="tasks.history"):
     number: CountField
     after: CountField
     only_ended: bool = False
+    worker_version: CountField | None = None
 
 
 class StepTold(msgspec.Struct, frozen=True, array_like=True):

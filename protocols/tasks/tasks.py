@@ -631,6 +631,7 @@ class Tasks:
         commands.RecallSteps: _on_recall,
         commands.JobParked: lambda self, command, now: self._worker.parked(command),
         commands.JobsWaiting: lambda self, command, now: self._worker.waiting(command),
+        commands.WorkerOutdated: lambda self, command, now: self._worker.outdated(command),
         commands.JobProgress: lambda self, command, now: self._worker.progress(command),
         SlotsWon: _on_slots_held,
         SlotsLost: _on_slots_gone,

@@ -14,6 +14,7 @@ import mesh.core
 import protocols
 from mesh.storage.journal import JOURNAL
 from mesh.storage.store.tables import STORE
+from protocols.tasks.messages import StepsWanted
 from protocols.versions import FIRST_VERSION, INTRODUCED, NEWEST_VERSION
 
 FROZEN = Path(__file__).with_name("first_version.txt")
@@ -30,7 +31,8 @@ def formats():
             for kind in vars(importlib.import_module(module.name)).values():
                 if isinstance(kind, type(msgspec.Struct)) and kind.__struct_config__.array_like:
                     tag = str(kind.__struct_config__.tag)
-                    name = tag if "." in tag else f"{kind.__module__}.{kind.__name__}"
+                    is_telling = "." in tag and kind is not StepsWanted  # A record has its tag.
+                    name = tag if is_telling else f"{kind.__module__}.{kind.__name__}"
                     found[name] = list(kind.__struct_fields__)
     return found
 

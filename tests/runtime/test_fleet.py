@@ -64,6 +64,7 @@ def test_jobs_go_to_the_cheapest_free_slot_and_parked_ones_take_none(fleet):
     assert fleet.place(GROUP, [1, 2, 3]) == ["cheap", "cheap", "dear"]
     fleet.set_parked(1, True)
     assert fleet.place(GROUP, [4, 5]) == ["cheap", "dear"]
+    assert fleet.place(GROUP, [6, 7], lambda link, job: link == "dear") == ["dear", "dear"]
 
 
 def test_prices_are_bounded_told_once_and_expire(fleet):

@@ -15,12 +15,23 @@ import msgspec
 import trio
 
 from mesh.limits import DEFERRED_BYTES, DURATION_LIMIT_MS, NotAValue, check_value
-from mesh.local.messages import NIL, JobEnd, LocalJob, Log, Park, Progress, Run, WorkflowProgress
+from mesh.local.messages import (
+    HISTORY_VERSION,
+    NIL,
+    JobEnd,
+    LocalJob,
+    Log,
+    Park,
+    Progress,
+    Register,
+    Run,
+    WorkflowProgress,
+)
 from mesh.local.sizes import shown
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import LocalConnection
 from mesh.runtime.workers.worker_process import WorkerProcess
-from protocols.tasks.commands import JobParked, JobProgress, JobsEnded, JobsWaiting
+from protocols.tasks.commands import JobParked, JobProgress, JobsEnded, JobsWaiting, WorkerOutdated
 from protocols.tasks.events import RunJob
 from protocols.tasks.messages import (
     ANEW,
@@ -77,6 +88,7 @@ class WorkerLink:
         """It gives back jobs that have not begun."""
         self.is_leaving = False
         """Another one has its place; it finishes what it runs."""
+        self.mesh_version = 0
         self.abandons = False
         """It can free the slot of a job that does not stop."""
         self.overdue: dict[int, RunningJob] = {}
@@ -85,6 +97,15 @@ class WorkerLink:
         self.silent_looks = 0
         self.is_killed = False
         """By its peer, for a job that did not stop; the others that it ran cannot help it."""
+
+    def registered(self, message: Register) -> None:
+        """Note what the worker says that it can do."""
+        self.returns, self.abandons = message.returns, message.abandons
+        self.mesh_version = max(0, message.mesh_version)
+
+    def can_replay(self, job: LocalJob) -> bool:
+        """Return whether the job's leader would let this worker read its history."""
+        return job.workflow is None or job.workflow.needed_version <= self.mesh_version
 
     @property
     def overfull(self) -> str:
@@ -277,6 +298,14 @@ class Attempts:
         job = self.running[number] = RunningJob(number, run)
         self._numbers[job.id] = number
         return local_job(number, run)
+
+    def give(self, worker: WorkerLink, jobs: list[LocalJob]) -> None:
+        """Send jobs to a worker, and tell the core first if that is of an older release."""
+        if worker.mesh_version < HISTORY_VERSION and (
+            runs := tuple(self.running[job.job].id for job in jobs if job.workflow is not None)
+        ):
+            self._driver.submit(WorkerOutdated(runs, worker.mesh_version))
+        send_jobs(worker.connection, jobs)
 
     def number_of(self, job_id: JobId) -> int | None:
         """The number of a job; None where it has ended."""

@@ -8,7 +8,7 @@ There is no I/O here and no clock, so the simulator runs this code too.
 """
 
 import heapq
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import Generic, TypeVar
 
 import msgspec
@@ -225,18 +225,31 @@ class Fleet(Generic[L]):
 
     # Jobs.
 
-    def place(self, group: GroupKey, jobs: Iterable[int]) -> list[L]:
-        """Return a worker for each of these jobs, or nothing if the group has none left."""
+    def place(
+        self,
+        group: GroupKey,
+        jobs: Iterable[int],
+        suits: Callable[[L, int], bool] = lambda link, job: True,
+    ) -> list[L]:
+        """Return a worker for each of these jobs, or nothing if the group has none left.
+
+        A job goes to a worker that it `suits`, if there is one.
+        """
         members = self._groups.get(group, [])
         heap = [(slots.rank(), at) for at, slots in enumerate(members)]
         heapq.heapify(heap)
         links = []
         for job in jobs if heap else ():
+            passed = []
+            while len(heap) > 1 and not suits(members[heap[0][1]].link, job):
+                passed.append(heapq.heappop(heap))
             at = heap[0][1]
             slots = self._jobs[job] = members[at]
             slots.busy.add(job)
             links.append(slots.link)
             heapq.heapreplace(heap, (slots.rank(), at))
+            for entry in passed:
+                heapq.heappush(heap, entry)
         return links
 
     def set_parked(self, job: int, is_parked: bool) -> None:

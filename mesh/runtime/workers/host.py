@@ -39,7 +39,7 @@ from mesh.runtime.local_server.connection import LocalConnection
 from mesh.runtime.log import get_logger
 from mesh.runtime.ticks import next_tick
 from mesh.runtime.workers.agent_reports import LOOK_S, AgentReports
-from mesh.runtime.workers.attempts import Attempts, JobId, WorkerLink, send_jobs, stop_status
+from mesh.runtime.workers.attempts import Attempts, JobId, WorkerLink, stop_status
 from mesh.runtime.workers.fleet import Fleet, GroupKey
 from mesh.runtime.workers.forked_worker import ForkedWorker
 from mesh.runtime.workers.hosted_skills import HostedSkills, SkillConflict
@@ -324,6 +324,8 @@ class WorkerHost:
                 inline.append(job)
                 continue
             links = self._skills.links(job.skill, job.version)
+            if len(links) > 1:
+                links = [link for link in links if link.can_replay(job)] or links
             if links:
                 link = links[0] if len(links) == 1 else min(links, key=lambda k: len(k.jobs))
                 link.jobs[job.job] = None
@@ -339,12 +341,13 @@ class WorkerHost:
         if inline:
             self._inline.start(inline)
         for link, batch in batches.items():
-            send_jobs(link.connection, batch)
+            self._attempts.give(link, batch)
         if homeless:
             self._attempts.end(homeless)
 
     def _place_remotely(self, group: GroupKey, jobs: list[LocalJob]) -> None:
-        links = self.fleet.place(group, [job.job for job in jobs])
+        by_number = {job.job: job for job in jobs}
+        links = self.fleet.place(group, by_number, lambda link, n: link.can_replay(by_number[n]))
         if not links:
             self._attempts.end([JobEnd(job=job.job, status=RETURNED) for job in jobs])
             return
@@ -354,7 +357,7 @@ class WorkerHost:
             self._attempts.running[job.job].link = link
             batches.setdefault(link, []).append(job)
         for link, batch in batches.items():
-            send_jobs(link.connection, batch)
+            self._attempts.give(link, batch)
 
     def _place_waiting(self) -> None:
         waiting, self._waiting = self._waiting, []
@@ -464,7 +467,7 @@ class WorkerHost:
             if worker.returns and worker.jobs:
                 worker.connection.send(Return(jobs=list(worker.jobs)))
         elif isinstance(message, Register):
-            worker.returns, worker.abandons = message.returns, message.abandons
+            worker.registered(message)
             try:
                 self.fleet.register(worker, message, self._own)
             except errors.Refused as error:
@@ -477,7 +480,7 @@ class WorkerHost:
     def _register(self, worker: WorkerLink, message: Register) -> None:
         self._skills.label(worker, worker.process, message.agent, message.labels)
         worker.memory.append(message.memory)
-        worker.returns, worker.abandons = message.returns, message.abandons
+        worker.registered(message)
         if worker.process is not None:
             worker.process.code = message.code
             worker.process.limit_memory(worker.memory)

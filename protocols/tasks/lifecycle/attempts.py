@@ -58,6 +58,7 @@ from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool, Slots
+from protocols.tasks.placement.versions import needed_version
 from protocols.tasks.records import AttemptsRecorded, KeptTask
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.promotion import Promotion
@@ -769,7 +770,7 @@ def job_of(task: Task, attempt: Attempt, wall: int, term: int, memory: bytes = b
     if envelope.is_workflow:
         seen, parts = (0, 0) if steps is None else (steps.status.seen, len(steps.parts))
         progress = WorkflowProgress(
-            seen, parts, task.redriven_wall > 0, memory, envelope.mesh_version
+            seen, parts, task.redriven_wall > 0, memory, envelope.mesh_version, needed_version(task)
         )
     return Job(
         task.id, term, attempt.number, task.input,

@@ -37,6 +37,7 @@ from protocols.tasks.messages import (
     AWAY,
     LEASE_OVER,
     NIL,
+    OUTDATED,
     RETURNED,
     SPENT,
     SUSPECT,
@@ -495,6 +496,12 @@ class Outcomes:
         else:
             task.refusals += 1
         attempt.is_over = not attempt.is_resent
+        if reason == OUTDATED:
+            # This may go on for days, until somebody upgrades a worker.
+            self._avoid(task, attempt.peer, self._wait(task, self._pause(task.refusals), now))
+            self._record(task, attempt)
+            self._shorten(task, attempt)
+            return
         if task.pool.placing or attempt.is_held_up or reason in (SUSPECT, LEASE_OVER):
             # A peer that refuses everything looks idle, and would be chosen again and again.
             self._avoid(task, attempt.peer, now.monotonic_ns)
@@ -544,11 +551,11 @@ class Outcomes:
         return attempt
 
     def _shorten(self, task: Task, newest: Attempt) -> None:
-        """Trim a long history by its oldest suspension or continue-as-new."""
+        """Trim a long history by its oldest suspension, continue-as-new or refusal."""
         if len(task.history) <= HISTORY_LIMIT:
             return
         for attempt in task.history:
-            if attempt.status in (AWAY, ANEW) and attempt is not newest:
+            if attempt.status in (AWAY, ANEW, REFUSED) and attempt is not newest:
                 task.history = tuple([each for each in task.history if each is not attempt])
                 # A peer must not be blamed for the result of an attempt that was forgotten.
                 task.is_fresh = False

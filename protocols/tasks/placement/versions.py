@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.messages import NIL
+from protocols.tasks.messages import NIL, UNDO
 from protocols.tasks.options import version_of_new_history
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
@@ -24,9 +24,20 @@ from protocols.tasks.records import Envelope, StepsRecorded
 from protocols.tasks.skills import KnownSkill, fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.task import WAITING, Task
-from protocols.versions import ActiveVersion
+from protocols.versions import INTRODUCED, ActiveVersion
 
 LATEST = "latest"
+_NOTHING_SHARED = (NIL, msgspec.Raw(msgspec.msgpack.encode(([], []))))
+
+
+def needed_version(task: Task) -> int:
+    """Return the mesh version that a worker must support to read a workflow's history."""
+    if task.steps is None or not task.steps.by_place:
+        return 0
+    undo = task.steps.by_place.get(UNDO)
+    # An older worker would also undo the work that the run shares with a fork.
+    must_skip = undo is not None and undo.value not in _NOTHING_SHARED
+    return max(task.envelope.mesh_version, INTRODUCED["forks.groups"] if must_skip else 0)
 
 
 class Versions:

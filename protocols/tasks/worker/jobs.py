@@ -54,6 +54,7 @@ class HeldJob:
         "custodian", "deadline", "due", "handed_at", "hosted", "is_begun", "is_direct",
         "is_stalled", "is_stopped", "is_suspect", "job", "key", "lease_until",
         "lot", "origin", "progress", "size", "state", "taken_at", "term", "time_up",
+        "worker_version",
     )  # fmt: skip
 
     def __init__(
@@ -92,6 +93,7 @@ class HeldJob:
         """It counts as begun because it has a slot, but the agents say that it has not started."""
         self.is_stopped = False
         self.is_suspect = job.is_suspect
+        self.worker_version: int | None = None
         self.progress: Progress | None = None
         """What its handler has reported last, which is repeated for a new leader."""
 

@@ -138,12 +138,13 @@ class _Attempt:
 
     __slots__ = (
         "asked", "children", "counts", "custodian", "key", "look_at", "origin", "pause", "spare",
-        "waiting",
+        "waiting", "worker_version",
     )  # fmt: skip
 
     def __init__(self, job: HeldJob) -> None:
         self.custodian, self.origin = job.custodian, job.origin
         self.key = job.key
+        self.worker_version: int | None = None
         self.asked: dict[int, _Request] = {}
         self.waiting: dict[str, list[_Request]] = {}
         """The places of recorded steps that are open, with the requests that await their end."""
@@ -260,7 +261,13 @@ class StepClient:
         self._check_room(job, 0)
         attempt = self._attempt_of(job)
         self._counter += 1
-        message = HistoryWanted(*job.key, self._counter, max(0, command.after), command.only_ended)
+        message = HistoryWanted(
+            *job.key,
+            self._counter,
+            max(0, command.after),
+            command.only_ended,
+            attempt.worker_version,
+        )
         self._send(attempt, _Request(RecallSteps, command.request, message, 0, ()), now)
 
     def _check_room(self, job: HeldJob, size: int) -> None:
@@ -275,6 +282,8 @@ class StepClient:
         attempt = self._attempts.get(key)
         if attempt is None:
             attempt = self._attempts[key] = _Attempt(job)
+        if job.worker_version is not None and self._version.allows("tasks.history:worker_version"):
+            attempt.worker_version = job.worker_version
         return attempt
 
     def _want(
@@ -288,7 +297,7 @@ class StepClient:
         now: int,
     ) -> None:
         self._counter += 1
-        message = StepsWanted(*attempt.key, self._counter, steps)
+        message = StepsWanted(*attempt.key, self._counter, steps, attempt.worker_version)
         self._send(attempt, _Request(command, command_number, message, size, counted), now)
 
     def _send(self, attempt: _Attempt, request: _Request, now: int) -> None:

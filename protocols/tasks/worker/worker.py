@@ -527,6 +527,12 @@ class Worker:
             if (job := self._named(*key)) is not None:
                 job.is_stalled = job.is_begun
 
+    def outdated(self, command: commands.WorkerOutdated) -> None:
+        """Let the requests of these jobs tell their leaders the version of their worker."""
+        for key in command.jobs:
+            if (job := self._named(*key)) is not None:
+                job.worker_version = command.version
+
     def progress(self, command: commands.JobProgress) -> None:
         """Forward a running handler's progress to its leader."""
         job = self._named(command.custodian, command.task, command.attempt)

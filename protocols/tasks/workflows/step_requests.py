@@ -76,6 +76,7 @@ from protocols.tasks.workflows.key_claims import Claim, KeyClaims
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.step_replies import StepReplies
 from protocols.tasks.workflows.withdrawals import Withdrawals
+from protocols.tasks.workflows.worker_versions import WorkerVersions
 
 DRAINING_MS = 1_000
 Wanted = tuple[bytes, str, int, int]
@@ -109,6 +110,7 @@ class StepRequests:
         gatekeeper: Gatekeeper,
         turn_steps: TurnSteps,
         fork_groups: ForkGroups,
+        worker_versions: WorkerVersions,
         outbox: CustodianOutbox,
     ) -> None:
         self._parameters = parameters
@@ -124,6 +126,7 @@ class StepRequests:
         self._gatekeeper = gatekeeper
         self._turn_steps = turn_steps
         self._fork_groups = fork_groups
+        self._worker_versions = worker_versions
         self._outbox = outbox
         self._parked: dict[Wanted, tuple[StepsWanted, int]] = {}
         """Requests that wait for a skill's spec, and until when."""
@@ -135,7 +138,7 @@ class StepRequests:
     def wanted(self, link: bytes, message: StepsWanted, now: Now) -> None:
         """Record the steps that an attempt requests, all or none, and answer it."""
         key = (link, message.task, message.attempt, message.number)
-        task = self._current(link, message.task, message.attempt)
+        task = self._current(link, message, now)
         if task is None:
             self._parked.pop(key, None)
             self._supersede(link, message)
@@ -168,7 +171,7 @@ class StepRequests:
 
     def history(self, link: bytes, message: HistoryWanted, now: Now) -> None:
         """Send an attempt one page of its task's recorded steps."""
-        task = self._current(link, message.task, message.attempt)
+        task = self._current(link, message, now)
         if task is None:
             self._supersede(link, message)
             return
@@ -190,15 +193,15 @@ class StepRequests:
         page = StepsTold(message.task, message.attempt, message.number, tuple(told), left=left)
         self._replies.send(task, link, page)
 
-    def _current(self, link: bytes, task_id: str, number: int) -> Task | None:
+    def _current(self, link: bytes, message: StepsWanted | HistoryWanted, now: Now) -> Task | None:
         """Return the task if this is its current attempt at that peer, and otherwise None."""
-        task = self._store.tasks.get(task_id)
+        task = self._store.tasks.get(message.task)
         attempt = task.current if task is not None else None
         if task is None or attempt is None:
             return None
-        if attempt.number != number or attempt.peer != link:
+        if attempt.number != message.attempt or attempt.peer != link:
             return None
-        return task
+        return task if self._worker_versions.admit(task, link, message, now) else None
 
     def _supersede(self, link: bytes, message: StepsWanted | HistoryWanted) -> None:
         task = self._store.tasks.get(message.task)

@@ -54,6 +54,7 @@ class Handler:
         self.custodian = custodian
         self.task = task
         self.number = 0
+        self.worker_version: int | None = None
 
     @property
     def attempt(self) -> events.AttemptView:
@@ -67,12 +68,14 @@ class Handler:
         """Has steps kept, and gives the answer."""
         self.number += 1
         number = attempt or self.attempt.attempt
-        wanted = StepsWanted(self.task, number, self.number, steps)
+        wanted = StepsWanted(self.task, number, self.number, steps, self.worker_version)
         return self._answer((peer or self.peer), wanted)
 
     def recall(self, after: int = 0) -> StepsTold:
         self.number += 1
-        wanted = HistoryWanted(self.task, self.attempt.attempt, self.number, after)
+        wanted = HistoryWanted(
+            self.task, self.attempt.attempt, self.number, after, False, self.worker_version
+        )
         return self._answer(self.peer, wanted)
 
     def _answer(self, peer: Peer, wanted: msgspec.Struct) -> StepsTold:
