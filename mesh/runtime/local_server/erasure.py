@@ -147,7 +147,7 @@ class ErasureService:
         except Refused as error:
             if error.kind != "UnknownTask":  # Otherwise only the first answer was lost.
                 raise
-            count, keys = max(count, plan.tasks), max(keys, plan.keys)
+        count, keys = max(count, plan.tasks), max(keys, plan.keys)
         return msgspec.structs.replace(plan, tasks=count, keys=keys, kept=tuple(kept))
 
 

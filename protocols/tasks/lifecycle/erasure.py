@@ -53,7 +53,7 @@ if TYPE_CHECKING:
 STEPS_PER_TASK = 4
 """A history is long if it has this many steps for each of the `portion_tasks`."""
 PORTION_PER_TASK = 2
-"""One request erases this many tasks that are stored apart for each of the `resident_tasks`."""
+"""One request erases this many for each of the `resident_tasks`, up to a quarter of a portion."""
 
 
 @dataclass
@@ -88,9 +88,17 @@ class Erasure:
         self._custodian = custodian
         self._store, self._outbox = custodian.store, custodian.outbox
         self._partitions = custodian.partitions
+        self._portion = min(
+            PORTION_PER_TASK * parameters.resident_tasks, parameters.portion_tasks / 4
+        )
+        self._tickets: dict[str, int] = {}
+        """By run: the step that erased its last portion, if that may be uncommitted."""
 
     def answer(self, link: bytes, wanted: EraseWanted, top: Task, now: Now) -> None:
         """Answer a member's request to erase a task."""
+        self._tickets = {run: at for run, at in self._tickets.items() if self._outbox.is_held(at)}
+        if top.id in self._tickets:
+            return  # Repeated requests must not pile portions up. An unanswered one comes again.
         try:
             told = self._erase(wanted, top, now)
         except Refused as error:
@@ -150,6 +158,8 @@ class Erasure:
             return None
         for task in run.spared if is_whole else (*run.spared, *run.ready):
             self._detach(task, erased, now)
+        if not is_whole:
+            self._tickets[top.id] = self._outbox.ticket()
         if run.ready:
             self._remove(list(erased.values()) if is_whole else run.ready, now)
         return told
@@ -176,7 +186,7 @@ class Erasure:
         ]
         run.unseen += len(left) + sum([max(0, _calls_of(t) - len(later[t])) for t in cut])
         for child in left:
-            if run.weight >= PORTION_PER_TASK * self._parameters.resident_tasks:
+            if run.weight >= self._portion:
                 return False
             run.unseen -= 1
             if not (is_whole := self._gather_child(child, top.partition, run, now)):

@@ -88,7 +88,7 @@ class FanOut:
 
     def erase(self):
         wanted = EraseWanted(0, self.task, self.made.view(self.task).accepted_wall_ns)
-        assert not all(self.ask(wanted).erased.is_partial for _ in range(self.count))
+        assert not all(self.ask(wanted).erased.is_partial for _ in range(2 * self.count))
         self.made.run(SECOND_NS)
 
     def states(self):

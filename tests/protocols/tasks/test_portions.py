@@ -4,7 +4,16 @@ import pytest
 
 from protocols.machine import SECOND_NS
 from protocols.tasks import commands
-from protocols.tasks.messages import ANEW, BEGIN, NIL, UNDO, ExportWanted, RedriveWanted, Step
+from protocols.tasks.messages import (
+    ANEW,
+    BEGIN,
+    NIL,
+    UNDO,
+    EraseWanted,
+    ExportWanted,
+    RedriveWanted,
+    Step,
+)
 from protocols.tasks.workflows.consequences import Consequences
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.fan_outs import FAILS, SUCCEEDS, FanOut, never_open_breakers
@@ -146,3 +155,16 @@ def test_the_children_of_a_failed_attempt_are_stopped_before_it_is_retried():
     plain.end("failed")
     assert Attempt(fan.made, plain.task).history() == {}
     assert (fan.states(), starts(fan)) == ({"cancelled"}, before)
+
+
+def test_a_repeated_erasure_waits_for_the_commit_of_its_last_portion():
+    fan = FanOut(CHILDREN, SUCCEEDS)
+    made = fan.made
+    fan.fail()
+    wanted = EraseWanted(0, fan.task, made.view(fan.task).accepted_wall_ns)
+    fan.ask(wanted)
+    made.stall_disks()
+    for _ in range(5):
+        made["a"].receive(made["w"], wanted)
+    made.release_disks()
+    assert len(known(made)) == 1 + CHILDREN - 2
