@@ -134,12 +134,18 @@ def encoded(text: str) -> bytes:
 def masked(text: str, masks: Iterable[Masks]) -> str:
     """Returns a text with masks in place of confidential ones. Overlapping ones share a mask."""
     data = encoded(text)
+    shown = masked_bytes(data, masks)
+    return text if shown is data else shown.decode(errors="ignore")
+
+
+def masked_bytes(data: bytes, masks: Iterable[Masks]) -> bytes:
+    """Does the same for bytes, which need not be text."""
     spans = [span for each in masks for span in each.spans(data)]
     if not spans:
-        return text
+        return data
     pieces, done = [], 0
     for start, end, mask in sorted(spans, key=lambda span: (span[0], -span[1])):
         if start >= done:
-            pieces += [data[done:start].decode(errors="ignore"), mask]
+            pieces += [data[done:start], encoded(mask)]
         done = max(done, end)
-    return "".join(pieces) + data[done:].decode(errors="ignore")
+    return b"".join(pieces) + data[done:]

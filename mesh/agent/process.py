@@ -25,6 +25,7 @@ def clean_output() -> None:
     print_anything()
     streams: Any = sys
     streams.stdout, streams.stderr = CleanStream(sys.stdout), CleanStream(sys.stderr)
+    streams.__stdout__, streams.__stderr__ = sys.stdout, sys.stderr
 
 
 def leave(status: int) -> NoReturn:

@@ -18,13 +18,13 @@ from collections.abc import Iterator
 from contextvars import ContextVar
 from datetime import date, datetime
 from itertools import accumulate
-from typing import Any, TextIO
+from typing import IO, Any
 from urllib.parse import quote, quote_plus
 from weakref import WeakValueDictionary
 
 import msgspec
 
-from mesh.agent.masks import Masks, encoded, masked
+from mesh.agent.masks import Masks, encoded, masked, masked_bytes
 from mesh.limits import UNDECODABLE
 from mesh.local.messages import LocalJob
 from mesh.local.sensitive import Marks
@@ -103,6 +103,8 @@ class SensitiveValues:
             self.masks.add(_spellings(text) if is_spelt else [text], mask, is_guarded=is_guarded)
             if is_spelt:
                 self.masks.add(_converted(text), mask, is_guarded=False)
+            if is_spelt and is_long and not is_name:
+                self.masks.add(set(_embedded(text)) - {text}, mask, is_guarded=False)
         if self.masks.size.bit_length() > size.bit_length():
             _remember(self._key, self)
 
@@ -199,8 +201,15 @@ class Redactor:
 
     def clean_shared(self, text: str) -> str:
         """Masks a text that may stem from any attempt, such as what a library's thread prints."""
-        attempts = (each() for each in _in_use.valuerefs())
-        return masked(text, [self._masks, *filter(None, attempts)])
+        return masked(text, self._all_masks())
+
+    def _all_masks(self) -> list[Masks]:
+        return [self._masks, *filter(None, (each() for each in _in_use.valuerefs()))]
+
+    def printed(self, data: str | bytes) -> str | bytes:
+        """Masks what the calling code writes to the process's log."""
+        masks = self._masks_of(None) if SENSITIVE.get() else self._all_masks()
+        return masked(data, masks) if isinstance(data, str) else masked_bytes(data, masks)
 
     def without_secrets(self, data: bytes) -> bytes:
         """Masks only secrets, in encoded text. Recorded fingerprints depend on the exact result."""
@@ -281,7 +290,8 @@ def _embedded(value: str) -> Iterator[str]:
     yield from (quote(value), quote_plus(value))
     for shift, skipped in enumerate((0, 2, 3)):
         data = bytes(shift) + value.encode()
-        yield base64.b64encode(data).decode()[skipped : len(data) * 4 // 3]
+        for encode in (base64.b64encode, base64.urlsafe_b64encode):
+            yield encode(data).decode()[skipped : len(data) * 4 // 3]
 
 
 def _converted(text: str) -> Iterator[str]:
@@ -301,21 +311,26 @@ redactor = Redactor()
 
 
 class CleanStream:
-    """A text stream, as ``sys.stdout``, to which no secret is written.
+    """A stream, such as ``sys.stdout`` or its ``buffer``, to which no secret is written.
 
     What cannot be written, on a full disk or after somebody closed it, is lost: a line in a log
     is no reason for a task to fail.
     """
 
-    def __init__(self, stream: TextIO) -> None:
+    def __init__(self, stream: IO[Any]) -> None:
         self._stream = stream
 
-    def write(self, text: str) -> int:
-        """Writes the text without secrets."""
-        said = redactor.clean(text) if SENSITIVE.get() else redactor.clean_shared(text)
+    def write(self, data: Any) -> int:
+        """Writes text or bytes without secrets."""
+        whole = data if isinstance(data, str) else bytes(memoryview(data))
         with contextlib.suppress(OSError):
-            self._stream.write(said)
-        return len(text)
+            self._stream.write(redactor.printed(whole))
+        return len(whole)
+
+    def detach(self) -> Any:
+        """Returns the stream below, and stays usable for other handlers."""
+        self.flush()
+        return self.buffer if hasattr(self._stream, "buffer") else self.raw
 
     def flush(self) -> None:
         """Writes what was kept back."""
@@ -332,4 +347,5 @@ class CleanStream:
             self.write(line)
 
     def __getattr__(self, name: str) -> Any:
-        return getattr(self._stream, name)
+        found = getattr(self._stream, name)
+        return CleanStream(found) if name in ("buffer", "raw") else found

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.agent.redaction import Redactor
+from mesh.agent.redaction import CleanStream, Redactor, SensitiveValues, using
 from mesh.agent.vault import SECRETS_FILE, BadSecrets, NoSecret, Vault, read_sources
 
 
@@ -92,3 +92,27 @@ def test_what_is_printed_is_clean(monkeypatch: pytest.MonkeyPatch) -> None:
     stream = io.StringIO()
     print("it is a-value", file=redaction.CleanStream(stream))
     assert stream.getvalue() == "it is [secret key]\n"
+
+
+def password() -> SensitiveValues:
+    values = SensitiveValues()
+    values.add("tea???pots", "pw", is_usable=False)
+    return values
+
+
+def test_the_streams_below_a_text_stream_are_clean_too() -> None:
+    log = io.BytesIO()
+    stream = CleanStream(io.TextIOWrapper(io.BufferedWriter(log), "utf-8"))
+    with using(password()):
+        assert stream.buffer.raw.write(b"\xfftea???pots") == 11
+        stream.buffer.writelines([memoryview(b"tea???pots")])
+        with io.TextIOWrapper(stream.detach(), "utf-8") as rewrapped:
+            rewrapped.write("tea???pots")
+    assert log.getvalue() == b"\xff" + b"[sensitive pw]" * 3
+
+
+@pytest.mark.parametrize("encode", [base64.b64encode, base64.urlsafe_b64encode])
+@pytest.mark.parametrize("user", [b"a", b"al", b"ali"])
+def test_a_sensitive_value_is_masked_within_base64(encode, user) -> None:
+    header = encode(user + b":tea???pots").decode()
+    assert "[sensitive pw]" in Redactor().clean(header, password())
