@@ -2,13 +2,14 @@
 
 import time
 from collections.abc import Iterator
-from typing import Any
+from typing import Any, NamedTuple
 
 import msgspec
 
 from mesh.agent.agent import Skill
 from mesh.agent.context import Context
 from mesh.agent.egress import checked_end, rejected
+from mesh.agent.error_groups import members_of, story_in
 from mesh.agent.outcome import (
     ASKED_PAUSE,
     Cancelled,
@@ -22,7 +23,7 @@ from mesh.agent.outcome import (
 from mesh.agent.redaction import redactor
 from mesh.agent.signature import InvalidInput, InvalidOutput
 from mesh.agent.steps import report_of
-from mesh.agent.wording import CHAIN_LIMIT, ERROR_TEXT_LIMIT, name_of, shortened, story_of, text_of
+from mesh.agent.wording import CHAIN_LIMIT, ERROR_TEXT_LIMIT, name_of, shortened, text_of
 from mesh.agent.workflow_run import Compensated
 from mesh.local.errors import Refused, TaskFailed
 from mesh.local.messages import JobEnd, LocalJob, WorkflowReport
@@ -107,15 +108,45 @@ def end_with_error(
     What a redriving may mend is ``spent``, and becomes a dead letter at once: an error that a
     child's end caused, for that had its own retries, and a workflow whose code has changed.
 
+    A group counts as the member that speaks most against a retry.
+
     This never raises, whatever the error is.
     """
-    kind = type(error)
-    text = redactor.clean(text_of(error) if kind is InvalidInput else story_of(error))
-    status, retry_after_ms, name = "failed", 0, name_of(error)
-    if (bound := next(filter(_is_of_the_run, _behind(error)), None)) is not None:
-        status, name = "rejected", _said(bound, "kind")
-        text = redactor.clean(text_of(_said(bound, "message")))
-    elif issubclass(kind, InvalidInput | NoRetry | Refused):
+    verdict = max((_judge(each, backoff) for each in members_of(error, backoff)), key=_gravity)
+    if verdict.bound is not None:
+        name, text = _said(verdict.bound, "kind"), text_of(_said(verdict.bound, "message"))
+    else:
+        name = name_of(verdict.error)
+        text = text_of(error) if type(error) is InvalidInput else story_in(error, verdict.error)
+    return JobEnd(
+        job=job,
+        status=verdict.status,
+        elapsed_us=(clock_ns() - started_ns) // 1000,
+        error_kind=name[:KIND_LIMIT],
+        error_message=shortened(redactor.clean(text)),
+        retry_after_ms=verdict.retry_after_ms,
+    )
+
+
+class _Verdict(NamedTuple):
+    """How an error ends an attempt. `bound` is the limit of the run that caused it, if any."""
+
+    error: BaseException
+    status: str
+    retry_after_ms: int
+    bound: BaseException | None
+
+
+def _gravity(verdict: _Verdict) -> tuple[int, ...]:
+    finality = ("failed", "spent", "rejected").index(verdict.status)
+    is_on_record = type(verdict.error) is StepFailed
+    return verdict.bound is not None, finality, is_on_record, verdict.retry_after_ms
+
+
+def _judge(error: BaseException, backoff: Backoff | None) -> _Verdict:
+    kind, status, retry_after_ms = type(error), "failed", 0
+    bound = next(filter(_is_of_the_run, _behind(error)), None)
+    if bound is not None or issubclass(kind, InvalidInput | NoRetry | Refused):
         status = "rejected"
     elif issubclass(kind, WorkflowChanged):
         status = "spent"
@@ -124,20 +155,13 @@ def end_with_error(
         retry_after_ms = milliseconds(seconds) if type(seconds) in (int, float) else 0
     elif any(map(_is_of_a_child, _behind(error))):
         # A spent attempt of this name would be taken for one whose history cannot be replayed.
-        status = "rejected" if name == WorkflowChanged.__name__ else "spent"
+        status = "rejected" if name_of(error) == WorkflowChanged.__name__ else "spent"
     elif backoff is not None and not issubclass(kind, backoff.errors or BaseException):
         status = "rejected"
     else:
         pauses = (_said(each, ASKED_PAUSE) for each in _behind(error))
         retry_after_ms = milliseconds(min(filter(None, pauses), default=0))
-    return JobEnd(
-        job=job,
-        status=status,
-        elapsed_us=(clock_ns() - started_ns) // 1000,
-        error_kind=name[:KIND_LIMIT],
-        error_message=shortened(text),
-        retry_after_ms=retry_after_ms,
-    )
+    return _Verdict(error, status, retry_after_ms, bound)
 
 
 def _is_of_a_child(error: BaseException) -> bool:

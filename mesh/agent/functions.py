@@ -4,6 +4,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
+from mesh.agent.error_groups import members_of
 from mesh.agent.notes import DONE, FAILED, LABEL_LIMIT, UNKNOWN_OUTCOME, Noted, failed
 from mesh.agent.outcome import ASKED_PAUSE, Cancelled, NoRetry, RetryAfter
 from mesh.agent.redaction import redactor
@@ -60,13 +61,23 @@ async def outcome_of(
             if is_timeout and not options.repeatable:
                 return UNKNOWN_OUTCOME
             failures += 1
-            # Other tasks had retries of their own.
-            is_final = isinstance(error, NoRetry | Refused | TaskFailed | Cancelled)
-            if failures > retries or is_final or not backoff.is_worth(error):
-                return failed(error)
-            seconds = error.seconds if isinstance(error, RetryAfter) else backoff.pause(failures)
-            seconds = max(seconds, vars(error).get(ASKED_PAUSE, 0))
+            members = members_of(error, backoff)
+            final = [each for each in members if is_final(each, backoff)]
+            if final or failures > retries:
+                return failed(error, (final or members)[0])
+            seconds = max(_pause_after(each, backoff.pause(failures)) for each in members)
         await pause(failures, seconds, is_timeout)
+
+
+def is_final(error: BaseException, backoff: Backoff) -> bool:
+    """Whether a step is not retried after an error. Other tasks had retries of their own."""
+    is_hopeless = isinstance(error, NoRetry | Refused | TaskFailed | Cancelled)
+    return is_hopeless or not backoff.is_worth(error)
+
+
+def _pause_after(error: BaseException, usual: float) -> float:
+    asked: float = vars(error).get(ASKED_PAUSE, 0)
+    return max(error.seconds if isinstance(error, RetryAfter) else usual, asked)
 
 
 def noted_value(value: Any, write: WriteOutput) -> Noted:

@@ -2,8 +2,9 @@
 
 import msgspec
 
+from mesh.agent.error_groups import story_in
 from mesh.agent.redaction import redactor
-from mesh.agent.wording import name_of, shortened, story_of
+from mesh.agent.wording import name_of, shortened
 from mesh.local.codec import encode_value
 from mesh.local.errors import Refused
 from mesh.local.messages import NIL, KeptStep
@@ -41,9 +42,10 @@ UNKNOWN_OUTCOME = Noted(FAILED, error_kind="OutcomeUnknown")
 """The end of a step that may not run twice, and of which nobody knows how it ended."""
 
 
-def failed(error: BaseException) -> Noted:
-    """The end of a function that raised."""
-    return _without_value(name_of(error), story_of(error))
+def failed(error: BaseException, member: BaseException | None = None) -> Noted:
+    """The end of a function that raised. A group is named after `member`."""
+    member = error if member is None else member
+    return _without_value(name_of(member), story_in(error, member))
 
 
 def refused(error: Refused) -> Noted:

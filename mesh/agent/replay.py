@@ -18,6 +18,7 @@ from mesh.agent import event_loop
 from mesh.agent.agent import Skill
 from mesh.agent.context import Context
 from mesh.agent.current import CURRENT
+from mesh.agent.error_groups import GROUP_KINDS
 from mesh.agent.execution import end_with_error, end_with_value
 from mesh.agent.history import History, Request
 from mesh.agent.notes import CALL, DONE, OPEN
@@ -229,6 +230,12 @@ def _as_of_attempt(steps: Iterable[KeptStep], attempt: int) -> list[KeptStep]:
     return list(by_place.values())
 
 
+def _is_same_error(history: RunHistory, end: JobEnd) -> bool:
+    # Earlier releases recorded the name of a group, with its members in the traceback.
+    is_member = history.error_kind in GROUP_KINDS and end.error_kind in history.error_message
+    return is_member or end.error_kind == history.error_kind
+
+
 def _ends(skill: Skill, history: RunHistory, end: JobEnd | None) -> str:
     """How the end of the replay differs from the end of the run; empty if it does not."""
     has_raised = end is not None and end.status not in _OUTCOMES
@@ -236,7 +243,7 @@ def _ends(skill: Skill, history: RunHistory, end: JobEnd | None) -> str:
         if end is not None and end.status == "ok" and _is_same(end.value, history.result.raw):
             return ""
         recorded = f"returned {_shown(skill, history.result.raw)}"
-    elif history.is_raised and has_raised and end and end.error_kind == history.error_kind:
+    elif history.is_raised and has_raised and end and _is_same_error(history, end):
         return ""
     elif history.is_raised and history.error_kind != WorkflowChanged.__name__:
         recorded = f"raised {_error(history.error_kind, history.error_message)}"

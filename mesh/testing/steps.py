@@ -15,7 +15,8 @@ from typing import Any, Protocol
 import msgspec
 
 from mesh.agent import Agent, NoRetry, Skill
-from mesh.agent.functions import Timeout, name_of_function
+from mesh.agent.error_groups import members_of
+from mesh.agent.functions import BACKOFF, Timeout, is_final, name_of_function
 from mesh.agent.places import STEP
 from mesh.agent.signature import returned_by
 from mesh.agent.wording import name_of, text_of
@@ -180,11 +181,10 @@ def _ending(
     if error is None:
         write = returned_by(function).write
         return Ending(value=decode_value(write(value)))
-    is_final = isinstance(error, NoRetry) or not (
-        how.backoff is None or how.backoff.is_worth(error)
-    )
-    status = "rejected" if is_final else "failed"
-    return Ending(status, error_kind=name_of(error), error_message=text_of(error))
+    members = members_of(error, how.backoff)
+    final = [each for each in members if is_final(each, how.backoff or BACKOFF)]
+    status, cause = ("rejected", final[0]) if final else ("failed", members[0])
+    return Ending(status, error_kind=name_of(cause), error_message=text_of(cause))
 
 
 def _replayed(ending: Ending, function: Callable[..., Any], how: Options) -> Any:

@@ -1,10 +1,12 @@
 """Which ends of a handler are tried again, and when."""
 
 import pytest
+import trio
 
-from mesh.agent import Agent, Backoff, NoRetry, RetryAfter, TaskFailed, WorkflowChanged
+from mesh.agent import Agent, Backoff, Context, NoRetry, RetryAfter, TaskFailed, WorkflowChanged
 from mesh.agent.execution import end_with_error
 from mesh.local.options import Options
+from tests.agent.custody import Custody
 
 
 def failed(state: str) -> TaskFailed:
@@ -84,3 +86,45 @@ def test_a_backoff_that_makes_no_sense_is_refused(backoff: object, said: str) ->
 def test_callers_do_not_name_errors() -> None:
     with pytest.raises(ValueError, match=r"@agent.skill\(backoff"):
         Options().changed({"backoff": Backoff(errors=(OSError,))}).fields()
+
+
+@pytest.mark.parametrize(
+    ("member", "status", "pause"),
+    [
+        (NoRetry("why"), "rejected", 0),
+        (ValueError("why"), "rejected", 0),
+        (RetryAfter(2, "why"), "failed", 2000),
+    ],
+)
+def test_a_group_counts_as_its_gravest_member(member, status, pause) -> None:
+    group = ExceptionGroup("all", [OSError("beside it"), ExceptionGroup("inner", [member])])
+    end = end_with_error(1, 0, group, Backoff(errors=(OSError,)))
+    assert (end.status, end.retry_after_ms, end.error_kind) == (
+        status,
+        pause,
+        type(member).__name__,
+    )
+    assert end.error_message.startswith("why\n")
+    assert "beside it" in end.error_message
+
+
+@pytest.mark.parametrize("named", [OSError, ExceptionGroup])
+def test_a_policy_may_name_a_group_or_its_members(named) -> None:
+    group = ExceptionGroup("all", [OSError()])
+    assert end_with_error(1, 0, group, Backoff(errors=(named,))).status == "failed"
+
+
+def test_groups_retry_neither_a_final_step_nor_its_workflow() -> None:
+    tries = []
+
+    async def charge() -> None:
+        tries.append(1)
+        raise ExceptionGroup("all", [OSError(), NoRetry("declined")])
+
+    async def flow(ctx: Context) -> None:
+        async with trio.open_nursery():
+            await ctx.step(charge)
+
+    end = trio.run(Custody(flow).attempt)
+    assert (end.status, end.error_kind, tries) == ("spent", "StepFailed", [1])
+    assert end.error_message.startswith("charge: NoRetry: declined")
