@@ -7,6 +7,9 @@ moves no other. docs/decisions/0039-asyncio-tasks-are-branches.md gives the reas
 asyncio keeps tasks and coroutines in sets, whose order follows their addresses. Therefore these
 tasks have a hash that is the same in every attempt, and `asyncio.as_completed` is wrapped.
 
+A task that ends after a sleep or I/O, and not after a step, could end at another point of a replay.
+If `wait` or `as_completed` races it against others, it therefore records its end as its step 0.
+
 asyncio has no public way to ask what a task waits for, so that is read from its frames. A wait that
 is not recognised counts as I/O, which only keeps the workflow from being suspended.
 """
@@ -14,15 +17,22 @@ is not recognised counts as I/O, which only keeps the workflow from being suspen
 import asyncio
 import gc
 import inspect
+import sys
 from collections.abc import Awaitable, Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
 from contextvars import ContextVar, copy_context
-from functools import cached_property, partial, wraps
-from types import FrameType
+from functools import cache, cached_property, partial, wraps
+from itertools import islice
+from types import FrameType, ModuleType
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet
 from zlib import crc32
 
+from mesh.agent.fingerprints import of_values
+from mesh.agent.history import Request
+from mesh.agent.notes import NOTE, TASK_END
 from mesh.agent.places import LANE, STEP, TASK_IN_LANE, Branch
+from mesh.local.errors import Refused
 
 if TYPE_CHECKING:
     from mesh.agent.journal import Journal
@@ -43,11 +53,13 @@ class BranchTask(asyncio.Task[Any]):
         self.tasks, self.branch = tasks, branch
         self._hash = crc32(f"{tasks.seed}/{branch.place}".encode())
         scheduler = tasks.journal.scheduler
-        watched: Any = scheduler.watch(branch, coroutine)
+        ordered = tasks.run(branch, coroutine)
+        watched: Any = scheduler.watch(branch, ordered)
         watched.__qualname__ = coroutine.__qualname__
 
         def ended(_: object) -> None:
             coroutine.close()  # It may have been cancelled before it began.
+            ordered.close()
             scheduler.task_ended(branch)
 
         scheduler.task_began(branch, self.cancel)
@@ -99,7 +111,7 @@ class Tasks:
             if package not in LOOP_PACKAGES:
                 break
             if (package, function) == ("asyncio", "as_completed"):
-                # It was imported before it was wrapped, and starts coroutines in any order.
+                # This is the unwrapped one, which starts coroutines in any order.
                 return plain(coroutine, **_with_variable(options, _TASKS, None))
             if (package, function) == ("anyio", "TaskGroup._spawn"):
                 name = getattr(frame.f_locals.get("coro"), "__name__", name)
@@ -112,12 +124,46 @@ class Tasks:
         branch.opened_at = len(journal.causes.deeds)
         return BranchTask(self, branch, coroutine, loop=loop, **options)
 
+    async def run(self, task: Branch, coroutine: Awaitable[Any]) -> Any:
+        """Run a task's coroutine, and let it end in its turn."""
+        try:
+            value = await coroutine
+        except Exception:
+            await self._end_in_order(task)
+            raise
+        await self._end_in_order(task)
+        return value
+
+    async def _end_in_order(self, task: Branch) -> None:
+        place = f"{task.place}0"
+        if self._scheduler.is_over or task.is_cancelled or task.is_interrupted:
+            return
+        if place in self.journal.history.steps or (task.is_raced and task.drifts):
+            task.is_raced = True
+            await self.journal.note_end(Request(place, NOTE, TASK_END, of_values(place)))
+
+    def _race(self, futures: Iterable[object]) -> None:
+        """The caller is about to see in which order these end."""
+        tasks = [task for each in futures for task in self._branches_of([each]) or ()]
+        for task in tasks if len(tasks) > 1 else ():
+            is_unordered = task.drifts and not (task.is_raced or task.is_interrupted)
+            task.is_raced = True
+            if is_unordered and task.cancel is None:
+                text = (
+                    f"the task at {task.place[:-1]} ended after a sleep or I/O that is no step, "
+                    "before the workflow began to race it, so a replay could see another winner: "
+                    "use `ctx.sleep` or `ctx.step` in the task"
+                )
+                with suppress(Refused):  # The attempt ends with it.
+                    self.journal.refuse_or_warn(Refused("Concurrent", text))
+
     def in_order(self, awaitables: Iterable[Awaitable[Any]]) -> Sequence[asyncio.Future[Any]]:
         """Start the arguments of `as_completed` in the order in which they were given."""
         futures = [asyncio.ensure_future(each) for each in dict.fromkeys(awaitables)]
         asking, branches = self.journal.asking, self._branches_of(futures)
         self._completing[asking] = branches is not None and self._completing.get(asking, True)
         self._scheduler.join(asking, branches or ())
+        self._race(futures)
         return futures
 
     def _joined_by(self, branch: Branch, coroutine: object, future: object) -> list[Branch] | None:
@@ -125,14 +171,21 @@ class Tasks:
             return None
         if (branches := self._branches_of([future])) is not None:
             return branches
-        for frame in _awaiting(coroutine):
+        frames = list(_awaiting(coroutine))
+        for frame in frames:
             match _package_of(frame), frame.f_code.co_qualname.split("."):
                 case "asyncio", ["wait"]:
+                    if frame.f_locals.get("return_when") != asyncio.ALL_COMPLETED:
+                        self._race(frame.f_locals.get("fs", ()))
                     return self._branches_of(frame.f_locals.get("fs", [None]))
                 case "asyncio" | "anyio", ["TaskGroup", "__aexit__"]:
                     return self._branches_of(getattr(frame.f_locals.get("self"), "_tasks", [None]))
                 case "asyncio", [*_, "_wait_for_one"]:
                     return [] if self._completing.get(branch) else None
+        if _is_unrecorded(frames[1:]):
+            branch.drifts_until = max(branch.drifts_until, branch.count)
+            for above in islice(branch.lineage(), 1, None):
+                above.drifts_until = sys.maxsize  # It may wait for this one after any of its steps.
         return None
 
     def _branches_of(self, futures: Iterable[object]) -> list[Branch] | None:
@@ -164,7 +217,17 @@ def watch_tasks(journal: "Journal") -> None:
         _watched.add(loop)
         # A task factory would be replaced by the next library that sets one.
         vars(loop)["create_task"] = partial(_create_task, loop, loop.create_task)
-        vars(asyncio)["as_completed"] = _as_completed_in_order
+        _wrap_as_completed()
+
+
+@cache
+def _wrap_as_completed() -> None:
+    """Replace it in asyncio, and in the modules that have already imported it from there."""
+    for name, module in sys.modules.copy().items():
+        if type(module) is ModuleType and name not in (__name__, "asyncio.tasks"):
+            for alias, value in vars(module).copy().items():
+                if value is _as_completed:
+                    setattr(module, alias, _as_completed_in_order)
 
 
 def _create_task(loop: Any, plain: Any, coro: Any, **options: Any) -> Any:
@@ -180,6 +243,14 @@ def _as_completed_in_order(fs: Any, **options: Any) -> Any:
     if tasks is not None and tasks.applies and not inspect.isawaitable(fs):
         fs = tasks.in_order(fs)
     return _as_completed(fs, **options)
+
+
+def _is_unrecorded(frames: Sequence[FrameType]) -> bool:
+    """Whether a paused coroutine's own code waits for more than a lock or a queue."""
+    if frames and frames[-1].f_globals.get("__name__") in ("asyncio.locks", "asyncio.queues"):
+        return False
+    packages = (each for each in map(_package_of, reversed(frames)) if each not in LOOP_PACKAGES)
+    return next(packages, "") not in FRAMEWORK_PACKAGES
 
 
 def _with_variable(options: dict[str, Any], name: ContextVar[Any], value: Any) -> dict[str, Any]:

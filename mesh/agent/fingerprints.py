@@ -19,7 +19,7 @@ import re
 import sys
 import traceback
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence, Set
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from contextlib import suppress
 from contextvars import ContextVar
 from datetime import date, time, timedelta
@@ -138,6 +138,7 @@ class _Pass:
         is_portable: it leaves out what another Python or release may change.
         varies: it has met such a thing.
         is_unpredictable: what that would be elsewhere cannot be computed here.
+        has_data: the function's digest covers captured collections, so it is never overlooked.
         is_ours: the function is a named one of this package, whose module may change.
         lambda_identity: what the function's digest was made of, if it is a lambda.
     """
@@ -145,6 +146,7 @@ class _Pass:
     is_portable: bool = False
     varies: bool = False
     is_unpredictable: bool = False
+    has_data: bool = False
     is_ours: bool = False
     lambda_identity: bytes = b""
 
@@ -188,7 +190,8 @@ def of_function(
         if not first.varies:
             return found
         if not has_portable:
-            aliases = None if first.is_unpredictable else _aliases(first.lambda_identity)
+            is_unknown = first.is_unpredictable and not first.has_data
+            aliases = None if is_unknown else _aliases(first.lambda_identity)
             return found._replace(aliases=aliases)
         _PASS.set(second := _Pass(is_portable=True))
         portable = _of_any(second, function, args, kwargs, handler, is_whole, False)
@@ -227,6 +230,7 @@ def _of_any(
     if isinstance(plain, FunctionType) and not (current.is_portable and _is_standard(plain)):
         fixed, changing = _captured(plain, handler)
         captured |= fixed
+        current.has_data = any(isinstance(each, Collection) for each in changing.values())
         identity += [
             {name: _sample(each) for name, each in changing.items()},
             _tokens(plain.__code__) if is_lambda else (),

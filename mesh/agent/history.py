@@ -9,7 +9,7 @@ Invariants:
 """
 
 from collections import OrderedDict, deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
 from mesh.agent.fingerprints import SENSITIVE_VALUE, UNKNOWN, Fingerprint, differing_inputs
@@ -26,6 +26,7 @@ from mesh.agent.notes import (
     RELEASE,
     SLEEP,
     STEER,
+    TASK_END,
 )
 from mesh.agent.outcome import WorkflowChanged
 from mesh.agent.places import UNDO, is_added, is_in_lane, tasks_above
@@ -95,8 +96,8 @@ class History:
         self._begun: set[str] = set()
         self._unstarted_tasks: dict[str, set[str]] = {}
         """Tasks with records that this attempt has yet to start, by the step before them."""
-        self._ends_of_tasks: deque[str] = deque()
-        """The places of the ended steps of tasks, in their order, until they are asked for."""
+        self._steps_of_tasks: deque[str] = deque()
+        """The places of the steps of tasks, in the history's order, until they are asked for."""
         self.has_fresh_calls = False
         self._labelled: dict[str, Request] = {}
         """What this attempt has asked for under a name or a key."""
@@ -119,8 +120,8 @@ class History:
             tasks = tasks_above(step.place)
             for task in tasks:
                 self._unstarted_tasks.setdefault(task.rpartition("+")[0], set()).add(task)
-            if tasks and step.state != OPEN and not step.is_withdrawn:
-                self._ends_of_tasks.append(step.place)
+            if tasks and not step.is_withdrawn:
+                self._steps_of_tasks.append(step.place)
             while place and place not in self._begun:
                 self._begun.add(place)
                 place = place.rpartition(".")[0]
@@ -141,14 +142,22 @@ class History:
         """This attempt starts the task whose branch has this place."""
         self._unstarted_tasks.get(place.rpartition("+")[0], set()).discard(place)
 
+    def has_started(self, task: str) -> bool:
+        """Whether this attempt has started a task that has records."""
+        return task not in self._unstarted_tasks.get(task.rpartition("+")[0], ())
+
+    def position(self, place: str) -> int:
+        """The position of a step's end, where an open step comes after all others."""
+        return self.positions.get(place, len(self.positions))
+
     def has_task_after(self, place: str) -> bool:
         """Whether an earlier attempt started a task after a step, and this one has not yet."""
         return bool(self._unstarted_tasks.get(place))
 
-    def next_end_of_a_task(self, released: int) -> str:
-        """The place of the first end after a position that a task has yet to ask for, or ""."""
-        ends = self._ends_of_tasks
-        while ends and (ends[0] not in self._unread or self.positions[ends[0]] < released):
+    def next_step_of_a_task(self, released: int) -> str:
+        """The place of the first step after a position that a task has yet to ask for, or ""."""
+        ends = self._steps_of_tasks
+        while ends and (ends[0] not in self._unread or self.position(ends[0]) < released):
             ends.popleft()
         return ends[0] if ends else ""
 
@@ -156,6 +165,11 @@ class History:
     def has_unread_label(self) -> bool:
         """Whether the next record that this attempt has yet to ask for has a name or a key."""
         return next(iter(self._unread), "0")[0] in ":="
+
+    @property
+    def repeats_work(self) -> bool:
+        """Whether a fresh call, or what a redrive dropped, is done again before later records."""
+        return self.has_fresh_calls or not self._keeps_order
 
     @property
     def is_empty(self) -> bool:
@@ -255,17 +269,18 @@ class History:
         # Otherwise it looks like an earlier step, which changed its arguments when it really ran.
         self.differs(_against(request, recorded, step), "; it was given the recorded outcome")
 
-    def check_new(self, request: Request) -> None:
-        """Work without a record is about to start, and the replay has read all that it will.
+    def check_new(self, request: Request, has_passed: Callable[[str], bool]) -> None:
+        """Work without a record is about to start. `has_passed` says if a place stays unread.
 
         Raises:
             WorkflowChanged: the same work is on record at a place that the code has passed by.
         """
-        # What a redrive dropped, and a fresh call, are done again before later records are read.
-        if not self._unread or self.has_fresh_calls or not self._keeps_order:
+        if not self._unread or self.repeats_work:
             return
         other = self._place_of(request) if request.fingerprint.arguments else None
-        if other and other in self._unread and not self.steps[other].is_withdrawn:
+        if other is None or other not in self._unread or self.steps[other].is_withdrawn:
+            return
+        if has_passed(other):
             raise self._elsewhere(request, other)
 
     def _place_of(self, request: Request) -> str | None:
@@ -278,7 +293,7 @@ class History:
     def unread(self) -> str:
         """What is on record and was not asked for, as a difference; empty where there is none."""
         unread = [self.steps[place] for place in self._unread]
-        unread = [step for step in unread if not step.is_withdrawn]
+        unread = [step for step in unread if not (step.is_withdrawn or step.label == TASK_END)]
         if not unread:
             return ""
         shown = [f"{_request_of(step)} at place {step.place}" for step in unread[:UNREAD_SHOWN]]
@@ -297,7 +312,7 @@ class History:
             WorkflowChanged: it is strict, or after a redrive it has passed by work, which may have
                 been done because of the failure.
         """
-        unread = [self.steps[place] for place in self._unread]
+        unread = [self.steps[each] for each in self._unread if self.steps[each].label != TASK_END]
         if not self._keeps_order and any(
             step.fingerprint and step.kind in (NOTE, CALL, MEMORY) and not step.is_withdrawn
             for step in unread

@@ -29,6 +29,7 @@ from mesh.agent.notes import (
     MEMORY,
     NOTE,
     OPEN,
+    ORDERING,
     RUN_END,
     SLEEP,
     UNKNOWN_OUTCOME,
@@ -408,13 +409,12 @@ class Journal:
         Raises:
             WorkflowChanged: it was.
         """
-        if self.scheduler.has_caught_up:
-            try:
-                for request in requests:
-                    if request.place not in self.history.steps:
-                        self.history.check_new(request)
-            except WorkflowChanged as error:
-                self.fail(error)
+        try:
+            for request in requests if self.history.has_unread else ():
+                if request.place not in self.history.steps:
+                    self.history.check_new(request, self.scheduler.has_passed)
+        except WorkflowChanged as error:
+            self.fail(error)
 
     def recorded(self, place: str, kind: str, label: str) -> KeptStep | None:
         """As `claim`, for a step that has no fingerprint."""
@@ -530,13 +530,16 @@ class Journal:
         A framework takes its own time after its last step, so that step does not fix the order.
         """
         place = run.place.removesuffix(".")
-        if not tasks_above(place):
-            return
+        if tasks_above(place):
+            await self.note_end(Request(place, NOTE, RUN_END))
+
+    async def note_end(self, request: Request) -> None:
+        """Take a step that does nothing but give this moment a position in the history."""
 
         async def end(_: Wait) -> Noted:
             return Noted(DONE)
 
-        await self.note(Request(place, NOTE, RUN_END), end)
+        await self.note(request, end)
 
     async def until_new_work(self) -> None:
         """For frameworks: wait until the replay has caught up, so that new work may start."""
@@ -762,7 +765,7 @@ class Journal:
             places = [wait.places[-1]]
         places = [place for place in places if not self.scheduler.is_wanted(place)]
         self.abandoned.update(places, before)
-        if wait.withdraws[0] == NOTE:
+        if wait.withdraws[0] == NOTE and wait.withdraws[1] not in ORDERING:
             self.abandoned_functions.update(place for place in places if not is_added(place))
         new = [place for place in (*places, *wait.extra) if place in steps or wait.is_started]
         if self.scheduler.starts_work and self.job.workflow is not None:

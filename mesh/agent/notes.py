@@ -17,8 +17,8 @@ MEMORY, RELEASE, ACQUIRE, STEER = "memory", "release", "acquire", "steer"
 WITHDRAW, AWAIT = "withdraw", "await"
 """Requests about steps that are on record: give them up, or wait for the end of a `BEGIN`."""
 OPEN, DONE, FAILED = "open", "done", "failed"
-RUN_END = "end of the run"
-"""The label of the step that orders a framework's run among the handler's other tasks."""
+RUN_END, TASK_END = ORDERING = ("end of the run", "end of the task")
+"""The labels of the steps that only fix when a framework's run, or an asyncio task, has ended."""
 LABEL_LIMIT = 100
 """Characters of a step's name."""
 KIND_LIMIT = 128

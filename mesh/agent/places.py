@@ -62,6 +62,8 @@ class Branch:
         cancel: cancels it, while it is an asyncio task that has not ended.
         is_background: it is such a task, has taken no step, and the handler has not waited for it.
         is_interrupted: it is such a task, and was cancelled. It may still take steps.
+        is_raced: it is such a task, and somebody waits to see whether it ends before others.
+        drifts_until: the `count` up to which its pace depends on a timer or on I/O, or -1.
         joins: the tasks that it has waited for while it was in the background.
         timers: how many timeouts of the event loop it has had recorded.
         turns: the same of turns under a rate limit.
@@ -72,10 +74,12 @@ class Branch:
         "branches",
         "cancel",
         "count",
+        "drifts_until",
         "follower",
         "is_background",
         "is_cancelled",
         "is_interrupted",
+        "is_raced",
         "is_split",
         "joins",
         "lanes",
@@ -109,7 +113,8 @@ class Branch:
         self.lanes: Counter[str] | None = None
         self.timers = self.turns = 0
         self.cancel: Callable[[], object] | None = None
-        self.is_background = self.is_interrupted = False
+        self.is_background = self.is_interrupted = self.is_raced = False
+        self.drifts_until = -1
         self.joins: Sequence[Branch] = ()
 
     def lineage(self) -> Iterator["Branch"]:
@@ -123,6 +128,11 @@ class Branch:
     def following(self) -> str:
         """The place of its next step."""
         return f"{self.place}{self.count + 1}"
+
+    @property
+    def drifts(self) -> bool:
+        """Whether a timer or I/O has set its pace since its last step."""
+        return self.drifts_until >= self.count
 
     def lane(self, name: str) -> "Branch":
         """Opens a lane; those of one name are told apart by their order."""

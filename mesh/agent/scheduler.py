@@ -30,7 +30,7 @@ from mesh.agent.history import History
 from mesh.agent.loop_timeouts import canceller
 from mesh.agent.notes import DONE
 from mesh.agent.outcome import Abandoned, Cancelled
-from mesh.agent.places import BRANCH, UNDO, Branch, is_fresh
+from mesh.agent.places import BRANCH, UNDO, Branch, is_fresh, tasks_above
 
 if TYPE_CHECKING:
     from mesh.agent.children import Event
@@ -213,10 +213,16 @@ class Scheduler:
         """Whether a branch waits for something that is no step."""
         return any(not (each.blocked or each.is_background) for each in self._elsewhere.values())
 
-    @property
-    def has_caught_up(self) -> bool:
-        """Whether the handler has asked for all records that it will, once none is to release."""
-        return not (self._has_own_tasks or self.is_unwatched)
+    def has_passed(self, place: str) -> bool:
+        """Whether the handler will no longer ask for a record, now that new work may start."""
+        if not (self._has_own_tasks or self.is_unwatched):
+            return True
+        return self._has_task_ended(place) or bool(tasks_above(place) and not self._waits_for_late)
+
+    def _has_task_ended(self, place: str) -> bool:
+        """Whether the task that would lead to a record has ended in this attempt."""
+        started = list(filter(self._history.has_started, tasks_above(place)))
+        return bool(started) and started[-1] not in self.tasks
 
     @property
     def is_over(self) -> bool:
@@ -724,21 +730,34 @@ class Scheduler:
             return False
         while self._ready and self._ready[0][2].is_gone:
             heappop(self._ready)
-        place = self._history.next_end_of_a_task(self.released)
-        if not place or (self._ready and self._ready[0][0] < self._history.positions[place]):
+        place = self._history.next_step_of_a_task(self.released)
+        if not place or (self._ready and self._ready[0][0] < self._history.position(place)):
             return False
+        if self._has_task_ended(place):
+            return False
+        if self._history.repeats_work and not any(each.drifts for each in self._elsewhere.values()):
+            return False  # It waits for a lock or a queue, which that work may have to release.
         above = place[: place.rfind(".") + 1]
         while above and above not in self.tasks and above not in self._elsewhere:
             above = above[: above.rfind(".", 0, -1) + 1]
-        if above not in self._elsewhere or _has_waits(self._elsewhere[above]):
+        if not self._is_on_its_way(self._elsewhere.get(above) or self.tasks.get(above, self.root)):
             return False
         if place != self._late and self._host.after is not None:
             self._late = place
             self._host.after(LATE_S, partial(self._give_up_on_late, place))
         return True
 
+    def _is_on_its_way(self, branch: Branch) -> bool:
+        """Whether a branch needs no step to go on, but sleeps, or waits for tasks that do."""
+        if _has_waits(branch):
+            return False
+        if branch.place in self._elsewhere:
+            return True
+        below = [each for each in branch.branches if not each.is_background]
+        return bool(below) and all(map(self._is_on_its_way, below))
+
     def _give_up_on_late(self, place: str) -> None:
-        if place == self._history.next_end_of_a_task(self.released):
+        if place == self._history.next_step_of_a_task(self.released):
             self._waits_for_late = False
             self.dispatch()
 

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 from mesh.agent.functions import Timeout
 from mesh.agent.journal import IN_VAIN_S, Journal
 from mesh.agent.mailbox import stop_receiving
-from mesh.agent.notes import AWAIT, BEGIN, CALL, NOTE, OPEN, RUN_END
+from mesh.agent.notes import AWAIT, BEGIN, CALL, NOTE, OPEN, ORDERING
 from mesh.agent.outcome import Cancelled, OutcomeUnknown
 from mesh.agent.places import UNDO, is_added
 from mesh.agent.shared_work import SharedWork
@@ -278,7 +278,9 @@ class WorkflowRun:
 
 def _is_unfinished_function(step: KeptStep) -> bool:
     """Whether a function had begun, and the workflow went on without knowing what it did."""
-    is_own = step.place == UNDO or is_added(step.place) or step.label in ("now", "budget", RUN_END)
+    is_own = (
+        step.place == UNDO or is_added(step.place) or step.label in ("now", "budget", *ORDERING)
+    )
     if is_own or step.kind not in (NOTE, BEGIN):
         return False
     return (

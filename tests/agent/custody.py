@@ -67,6 +67,7 @@ class Custody:
         """What the handler logged."""
         self.state = NIL
         self.attempts = 0
+        self.is_redriven = False
         self.mesh_version = NEWEST_VERSION
         """Set it to 0 for a run that an earlier release began."""
         self.page = 3
@@ -133,7 +134,7 @@ class Custody:
         return LocalJob(
             job=1, task="t", attempt=self.attempts, skill=self.skill.name, version="1",
             input=raw(inputs), steps=1 + len(self.steps), state=self.state,
-            workflow=WorkflowProgress(mesh_version=self.mesh_version),
+            workflow=WorkflowProgress(is_redriven=self.is_redriven, mesh_version=self.mesh_version),
         )  # fmt: skip
 
     def attempt_in_worker(self, loop: LoopHost, **inputs: Any) -> JobEnd:

@@ -2,6 +2,7 @@
 
 import asyncio
 import threading
+from asyncio import as_completed as imported_early
 from contextlib import suppress
 from typing import Any
 
@@ -75,7 +76,7 @@ async def wait(work):
 
 
 async def as_completed(work):
-    for each in asyncio.as_completed(map(work, NAMES)):
+    for each in imported_early(map(work, NAMES)):
         await each
 
 
@@ -133,6 +134,99 @@ def test_a_replay_waits_for_a_task_that_is_slower_than_it_was(loop):
     custody = strict(body)
     assert value_of(custody, loop) == ["A", "B"]
     delays.update(a=3, b=0)
+    assert value_of(custody, loop) == ["A", "B"]
+
+
+@pytest.mark.parametrize("has_step", [True, False])
+@pytest.mark.parametrize("is_nested", [True, False])
+def test_tasks_that_end_after_unrecorded_waits_end_in_the_same_order(loop, has_step, is_nested):
+    delays = {"a": 1, "b": 5}
+
+    async def body(ctx):
+        async def work(name):
+            if has_step:
+                await ctx.call("upper", text=name)
+            pause = rounds(delays[name])
+            await (asyncio.gather(pause) if is_nested else pause)
+            return name
+
+        return [await each for each in asyncio.as_completed(map(work, "ab"))]
+
+    custody = strict(body)
+    first = value_of(custody, loop)
+    delays.update(zip(first, (5, 1), strict=True))
+    assert value_of(custody, loop) == first
+
+
+@pytest.mark.parametrize("is_timer_first", [True, False])
+def test_a_race_between_a_step_and_a_timer_keeps_its_winner(loop, is_timer_first):
+    async def body(ctx):
+        async def answer():
+            if is_timer_first:
+                await decided.wait()
+
+        decided = asyncio.Event()
+        step = asyncio.create_task(ctx.step(answer))
+        timer = asyncio.create_task(asyncio.sleep(delays.pop(0)))
+        done, _ = await asyncio.wait([step, timer], return_when=asyncio.FIRST_COMPLETED)
+        decided.set()
+        timer.cancel()
+        await step
+        return timer in done
+
+    delays = [0.01, 0.05] if is_timer_first else [600, 0]
+    custody = strict(body)
+    assert [value_of(custody, loop) for _ in range(2)] == [is_timer_first] * 2
+
+
+def test_a_race_that_a_timer_has_won_before_it_begins_stops_a_strict_run(loop):
+    async def body(ctx):
+        tasks = [asyncio.create_task(each) for each in (rounds(1), ctx.call("never"))]
+        await ctx.step(rounds, 3)
+        await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+
+    assert refusal_of(strict(body).attempt_in_worker(loop)) == "Concurrent"
+
+
+@pytest.mark.parametrize("stays", [True, False])
+def test_an_item_that_another_task_takes_in_a_replay_is_not_done_again(loop, monkeypatch, stays):
+    monkeypatch.setattr("mesh.agent.scheduler.LATE_S", 0.01 if stays else 60)
+    delays = {"a": 0, "b": 1}
+
+    async def body(ctx):
+        async def work(name):
+            await rounds(delays[name])
+            while stays or not queue.empty():
+                await ctx.call("upper", text=await queue.get())
+                queue.task_done()
+
+        queue = asyncio.Queue()
+        queue.put_nowait("once")
+        tasks = [asyncio.create_task(work(name)) for name in "ab"]
+        await queue.join()
+        for task in tasks:
+            task.cancel()
+
+    custody = strict(body)
+    value_of(custody, loop)
+    delays.update(a=1, b=0)
+    assert "in another order" in custody.attempt_in_worker(loop).error_message
+    assert list(custody.steps) == ["0+work-1.1"]
+
+
+def test_a_redrive_does_not_wait_for_a_task_behind_the_lock_of_the_redriven_step(loop):
+    async def body(ctx):
+        async def work(name):
+            async with lock:
+                return await ctx.step(str.upper, name)
+
+        lock = asyncio.Lock()
+        return await asyncio.gather(*map(work, "ab"))
+
+    custody = strict(body)
+    value_of(custody, loop)
+    del custody.steps[custody.ended.pop(0)]
+    custody.is_redriven = True
     assert value_of(custody, loop) == ["A", "B"]
 
 

@@ -66,6 +66,8 @@ def test_a_record_of_any_python_fits_the_same_step_and_no_other(kind, python):
     others = fingerprints("kettle", has_portable=has_portable)
     for name, asked in fingerprints(has_portable=has_portable).items():
         text = RECORDED[kind][python][name]
+        if not has_portable and python != PYTHON and name in ("comprehension", "generator"):
+            continue  # They capture a list, and an old record cannot show that it is the same.
         warnings = replayed(asked, text)
         if has_portable or name in ("simple", "in a comprehension"):
             assert not warnings, name
@@ -83,6 +85,14 @@ def test_a_constant_in_a_lambda_counts_under_the_same_python(has_portable):
     )
     with pytest.raises(WorkflowChanged):
         replayed(after, before.text)
+
+
+def test_an_older_strict_run_still_notices_that_a_captured_list_has_changed():
+    def book(seats):
+        return of_function(lambda: pay(seats[:1]), (), {}, book, has_portable=False)
+
+    with pytest.raises(WorkflowChanged):
+        replayed(book(["30C"]), book(["12A"]).text)
 
 
 def test_the_attributes_of_a_standard_object_count_under_the_same_python():
