@@ -117,11 +117,12 @@ class Tasks:
                 name = getattr(frame.f_locals.get("coro"), "__name__", name)
         branch = journal.counting.task(name)
         journal.history.start_task(branch.place)
+        journal.causes.note((), journal.counting)
+        branch.opened_at = len(journal.causes.deeds)
         if LANE.get() is not None:
             lanes = (journal.branch, branch)
             return plain(coroutine, **_with_variable(options, TASK_IN_LANE, lanes))
         self._scheduler.joined_by = self._joined_by
-        branch.opened_at = len(journal.causes.deeds)
         return BranchTask(self, branch, coroutine, loop=loop, **options)
 
     async def run(self, task: Branch, coroutine: Awaitable[Any]) -> Any:

@@ -46,7 +46,7 @@ class Causes:
         """All since the first failure."""
 
     def note(self, places: Sequence[str], branch: Branch, effect: str = "") -> None:
-        """A branch begins a step, or has cancelled some."""
+        """A branch begins a step or a task, or has cancelled some steps."""
         handled = sys.exception()
         is_new = isinstance(handled, Exception) and handled is not self._outer
         if handled is not None and is_new and not any(self._behind(handled)):

@@ -194,6 +194,8 @@ class Scheduler:
         """The place of the step that a late task was last waited for at."""
         self._waits_for_late = True
         self._has_own_tasks = False
+        self._has_task_callbacks = False
+        """Whether the loop may be about to start a task, or to wake a branch that waits for one."""
         self._ready: list[tuple[int, int, Wait]] = []
         self._order = count()
         self._unknown: dict[str, list[Wait]] = {}
@@ -495,7 +497,7 @@ class Scheduler:
                 _wake(wait)
         elif self._busy or self._is_settling or self.error is not None:
             return
-        elif self._has_own_tasks or self._elsewhere or self.joined_by is not None:
+        elif self._has_own_tasks or self._elsewhere or self._has_task_callbacks:
             self._is_settling = True
             self._host.spawn(self._settle)
         else:
@@ -511,6 +513,7 @@ class Scheduler:
     async def _settle(self) -> None:
         await self._until_quiet()
         self._is_settling = False
+        self._has_task_callbacks = bool(self.tasks)
         if self._is_free:
             self.dispatch()
         elif not self._busy and self.error is None:
@@ -694,6 +697,7 @@ class Scheduler:
         """A branch has created a task, which is in the background until it is seen to matter."""
         assert task.parent is not None, "a branch has created it"
         self.activity += not task.parent.is_background
+        self._has_task_callbacks = True
         task.cancel, task.is_background, task.is_cancelled = cancel, True, task.parent.is_cancelled
         self.tasks[task.place], task.parent.branches[task] = task, None
 
@@ -708,6 +712,7 @@ class Scheduler:
 
     def join(self, branch: Branch, tasks: Sequence[Branch]) -> None:
         """A branch waits for tasks, so they matter as much as it does."""
+        self._has_task_callbacks = True
         if branch.is_background:
             branch.joins = tasks
         else:

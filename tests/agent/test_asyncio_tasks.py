@@ -203,6 +203,7 @@ def test_an_item_that_another_task_takes_in_a_replay_is_not_done_again(loop, mon
         queue = asyncio.Queue()
         queue.put_nowait("once")
         tasks = [asyncio.create_task(work(name)) for name in "ab"]
+        asyncio.gather(*tasks, return_exceptions=True)  # Otherwise asyncio logs their errors.
         await queue.join()
         for task in tasks:
             task.cancel()
@@ -341,3 +342,14 @@ def test_deeply_nested_tasks_have_short_places_of_their_own(loop):
     assert value_of(custody, loop) == value_of(custody, loop) == "A" * 64
     assert len(custody.steps) == 64
     assert max(map(len, custody.steps)) <= 100
+
+
+def test_work_that_a_task_does_because_of_a_failure_forbids_a_redrive(loop):
+    async def body(ctx):
+        try:
+            await ctx.step(int, "no number")
+        except Exception:
+            await asyncio.gather(ctx.call("upper", text="refund"))
+            raise
+
+    assert "may have undone" in strict(body).attempt_in_worker(loop).workflow.objection
