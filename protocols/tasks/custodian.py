@@ -44,6 +44,7 @@ from protocols.tasks.lifecycle.queries import Queries
 from protocols.tasks.lifecycle.reclaiming import Reclaiming
 from protocols.tasks.lifecycle.redrive import Redrives
 from protocols.tasks.lifecycle.stopping import Stopping
+from protocols.tasks.lifecycle.stray_results import StrayResults
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.lifecycle.workflow_outcomes import WorkflowOutcomes
 from protocols.tasks.limits.budgets import Budgets
@@ -176,10 +177,11 @@ class Custodian:
         self.versions = Versions(catalogue, pools, gate, outbox, version)
         self.mailboxes = Mailboxes(catalogue, self)
         turn_steps = TurnSteps(store, partitions, gate, self.mailboxes)
+        self._strays = StrayResults(following, store.adoptions, outbox)
         self.attempts = Attempts(
             parameters, store, partitions, pools, breakers, exclusion, gate, outcomes,
             WorkflowOutcomes(store, outcomes, self.versions, outbox), catalogue, timers, leaders,
-            promotion, turn_steps, outbox,
+            promotion, turn_steps, self._strays, outbox,
         )  # fmt: skip
         self.reclaiming = Reclaiming(store, catalogue, outbox)
         ids = Ids(me, boot, drawn)
@@ -468,6 +470,7 @@ class Custodian:
         if self.claims.news:
             news, self.claims.news = self.claims.news, set()
             self.step_requests.keys_changed(news, now)
+        self._strays.end_step()
         self.shared.end_step(now)
         self.consequences.follow(now)
         if self.deliveries.is_due:

@@ -226,6 +226,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("cut-off", 918273761),
     # A former leader reads a result right after a pause, while its partition has no leader.
     ("topics", 150300159),
+    # A former leader gets a result, and has not noticed that its successor has failed too.
+    ("topics", 568271299374),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (

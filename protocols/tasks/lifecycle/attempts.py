@@ -20,6 +20,7 @@ from protocols.tasks.ids import LOCAL, drawn_hint
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.outcomes import LATE, Change, Outcomes, must_compensate
 from protocols.tasks.lifecycle.redaction import redacted
+from protocols.tasks.lifecycle.stray_results import StrayResults
 from protocols.tasks.lifecycle.workflow_outcomes import WorkflowOutcomes
 from protocols.tasks.messages import (
     ANEW,
@@ -112,6 +113,7 @@ class Attempts:
         leaders: Leaders,
         promotion: Promotion,
         turn_steps: "TurnSteps",
+        strays: StrayResults,
         outbox: CustodianOutbox,
     ) -> None:
         self._parameters = parameters
@@ -127,6 +129,7 @@ class Attempts:
         self._leaders = leaders
         self._promotion = promotion
         self._turn_steps = turn_steps
+        self._strays = strays
         self._outbox = outbox
         self._suspected: dict[bytes, None] = {}
         """Peers with attempts in flight that gossip suspects, and that have been silent since."""
@@ -338,11 +341,14 @@ class Attempts:
         tasks = self._store.tasks
         sums: dict[Slots, list[int]] = {}
         is_blamed = is_replicated = is_for_another = False
+        absent: list[str] = []
         for outcome in message.outcomes:
             task = tasks.get(outcome.task)
             if task is None:
                 is_for_another |= self._store.may_lack(outcome.task)
                 is_replicated = True  # It may have been paged out before its end was committed.
+                if outcome.status == OK:
+                    absent.append(outcome.task)
                 continue
             is_replicated = is_replicated or task.partition != LOCAL
             attempt = task.current
@@ -379,6 +385,9 @@ class Attempts:
             self._learn(slots, count, elapsed, now)
         self._outcomes.judge(link, now)
         if is_for_another or self._exclusion.is_unsure(link, message.batch):
+            return
+        if absent and not all(map(self._partitions.is_paged_out_and_ended, absent)):
+            self._strays.hold(link, message.batch, absent, now.monotonic_ns)
             return
         mark = self._outbox.mark()
         self._outbox.send(link, ResultsAck((message.batch,)))

@@ -96,13 +96,6 @@ def test_a_late_duplicate_is_acknowledged_and_changes_nothing() -> None:
     assert not [e for e in effects if isinstance(e, Persist)]
 
 
-def test_a_result_of_an_unknown_task_is_acknowledged() -> None:
-    made = mesh()
-    effects = made["a"].receive(made["b"], Results(5, (ok("nothing"),)))
-    assert [e.message for e in effects if isinstance(e, Send)] == [messages.ResultsAck((5,))]
-    assert not made.blamed
-
-
 @pytest.mark.parametrize("attempt", [1, 2])
 def test_a_result_of_an_attempt_that_its_sender_never_had_is_blamed(attempt: int) -> None:
     made = mesh("b", "c")

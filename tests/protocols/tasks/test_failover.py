@@ -445,7 +445,7 @@ def test_values_that_take_several_rows_are_read_by_the_next_leader(monkeypatch):
 
 @pytest.mark.parametrize("pause_s", [4, 20])
 def test_a_former_leader_does_not_count_a_pause_as_time_for_adoptions(pause_s):
-    made = founded(echo(SECOND_NS))
+    made = founded(hanging)
     (task,) = made.submit("a", spec(value=7))
     worker, _ = made.running(task)
     made.drop = lambda sender, to, message: isinstance(message, Adopt)
@@ -454,7 +454,7 @@ def test_a_former_leader_does_not_count_a_pause_as_time_for_adoptions(pause_s):
     made.run(pause_s * SECOND_NS)
     made.resume("a")
     made.run(2 * SECOND_NS)
-    result = next(message for _, _, message in made.sent if isinstance(message, Results))
+    result = Results(1, (Outcome(task, 1, "failed", raw(None), 1),))
 
     def is_acknowledged():
         made["a"].receive(worker, result)
@@ -464,3 +464,34 @@ def test_a_former_leader_does_not_count_a_pause_as_time_for_adoptions(pause_s):
     assert not is_acknowledged()
     made.run(5 * SECOND_NS)
     assert is_acknowledged()
+
+
+def acknowledged_by(made, name):
+    acks = [each for sender, _, each in made.sent if sender == name and type(each) is ResultsAck]
+    return sorted(batch for ack in acks for batch in ack.batches)
+
+
+def test_a_former_leader_acknowledges_a_success_only_when_its_task_has_ended():
+    made = founded(hanging)
+    (task,) = made.submit("a", spec())
+    worker, _ = made.running(task)
+    made.lead("b")
+    made.run(7 * SECOND_NS)
+    made["a"].receive(worker, Results(1, (Outcome(task, 1, "ok", raw(7), 1),)))
+    made.run(2 * SECOND_NS)
+    assert acknowledged_by(made, "a") == []
+    made.cancel("c", task)
+    made.run(SECOND_NS)
+    assert acknowledged_by(made, "a") == [1]
+
+
+def test_results_of_unknown_tasks_are_acknowledged_a_limited_number_at_a_time(monkeypatch):
+    monkeypatch.setattr("protocols.tasks.lifecycle.stray_results.STRAYS_LIMIT", 2)
+    made = founded()
+    made.run(7 * SECOND_NS)
+    for batches, expected in (((1, 2, 3), [1, 2]), ((3,), [1, 2, 3])):
+        for batch in batches:
+            outcome = Outcome(f"unknown{batch}", 1, "ok", raw(7), 1)
+            made["b"].receive(made["w"], Results(batch, (outcome,)))
+        made.run(SECOND_NS)
+        assert acknowledged_by(made, "b") == expected
