@@ -111,6 +111,7 @@ class Worker:
         """The jobs whose threads are waiting for the event loop."""
         self._overdue: Overdue | None = None
         """The message that the loop has yet to answer."""
+        self._may_ask_to_retire = False
         self.peer = ""
         self.labels = tuple(sorted({label for agent in agents for label in agent.labels}))
         for agent in agents:
@@ -149,7 +150,6 @@ class Worker:
     def _watch_loop(self, runners: list[CoroutineRunner]) -> None:
         """Tell the peer what a blocked loop holds up, because it cannot see that by itself."""
         before: set[int] = set()
-        has_asked = False
         blocked = BlockedReplays(self._loop, WAITING_S)
         while True:
             time.sleep(WAITING_S)
@@ -159,7 +159,8 @@ class Worker:
             if still := [job for job in waiting if job in before]:
                 self._outbox.send(Waiting(jobs=still))
             before = set(waiting)
-            if not has_asked and (has_asked := left_threads.are_too_many(self._runner_of)):
+            if self._may_ask_to_retire and left_threads.are_too_many(self._runner_of):
+                self._may_ask_to_retire = False
                 self._outbox.send(Alive(retire=True))
 
     def _register(self, askings: list[Asking]) -> None:
@@ -335,7 +336,7 @@ class Worker:
                 self._loop.want()
                 self._loop.post(self._tell_children, message)
             case Welcome():
-                self.peer = message.name
+                self.peer, self._may_ask_to_retire = message.name, message.retires
                 self.labels = tuple(sorted({*self.labels, *message.labels}))
             case Goodbye():
                 self._draining = True

@@ -27,7 +27,7 @@ LABEL = "undo steps"
 COROUTINE_GRACE_S, THREAD_GRACE_S = 2.0, 10.0
 """How long a running step has to finish once the undo steps are due. A thread cannot be stopped."""
 CHILD_GRACE_S = 3.0
-"""How long after its cancel a child has stopped, or its worker has been killed."""
+"""How long a cancelled child has to stop. The leader waits for those that it knows to run on."""
 STOPPED = ("cancelled", "expired")
 QUIET_S = 2.0
 """A replay that waits for something that is no step is taken to be over after so long, once it

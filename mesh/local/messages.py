@@ -70,6 +70,8 @@ class Welcome(LocalMessage, frozen=True, tag="welcome"):
     """What a client ends the keys that it draws with, after `DRAWN_MARK`; see `Submit`."""
     grant: Grant | None = None
     """What the token in `Hello` grants. An older peer ignores the token, and leaves this out."""
+    retires: bool = False
+    """It knows `Alive`. An older peer would close the connection."""
 
 
 class Refused(LocalMessage, frozen=True, tag="refused"):

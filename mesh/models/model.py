@@ -318,7 +318,7 @@ def _is_between_steps() -> bool:
 
 
 def _pause(seconds: float, context: Context | None) -> None:
-    """Ends early where the task is stopped: its worker would be killed for sleeping on."""
+    """Ends early where the task is stopped: its worker would be retired for sleeping on."""
     end = time.monotonic() + seconds
     while (left := end - time.monotonic()) > 0 and not (context and context.cancelled):
         time.sleep(min(left, POLL_S))

@@ -316,7 +316,7 @@ class Custodian:
                 self.promotion.want_later(task)
             elif task.state in UNDECIDED:
                 self.promotion.awaited((task.id,), now.monotonic_ns)
-        self.attempts.inherit(tasks)
+        self.attempts.inherit(tasks, now)
         for peer, out in flights.items():
             if self.catalogue.is_gone(peer):
                 self.attempts.lost(out, peer, "its peer is gone", False, now)

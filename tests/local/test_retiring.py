@@ -7,6 +7,7 @@ import pytest
 
 from mesh.client import Client
 from mesh.runtime.workers import replacing, retiring
+from mesh.runtime.workers.host import WorkerHost
 from tests.local.fake_peer import running_peer
 from tests.processes.gates import PATIENCE_S, TENANTS, Call
 
@@ -54,6 +55,19 @@ def test_a_handler_that_blocks_the_loop_is_not_killed_for_anothers_cancel(call):
     assert kind_of(coroutine.cancelled()) == "NotStopped"
     outlast_the_silence()
     blocking.finish()
+
+
+@pytest.mark.slow
+def test_handlers_that_only_wait_do_not_keep_an_exclusive_one_alive_for_ever(tmp_path, monkeypatch):
+    monkeypatch.setattr(retiring, "DEADLOCK_LOOKS", 8)
+    monkeypatch.setitem(WorkerHost.__init__.__kwdefaults__, "has_lease", lambda *_: True)
+    with (
+        running_peer(tmp_path, files=[TENANTS], grace_s=GRACE_S) as peer,
+        Client(address=peer.socket) as client,
+    ):
+        stuck = Call(client.options(exclusive="k"), tmp_path, "in_thread").begun()
+        Call(client, tmp_path, "awaits_child")
+        stuck.cancelled().until_killed()
 
 
 def outlast_the_silence():

@@ -11,6 +11,7 @@ import psutil
 import pytest
 
 from mesh.agent.left_threads import LEFT_LIMIT
+from mesh.agent.workflow_run import CHILD_GRACE_S
 from mesh.local.worker_command import RETIRING_LIMIT
 from protocols.tasks.parameters import LEASE_TTL_MS
 from tests.processes.fleet import first_line, invite, started
@@ -73,6 +74,47 @@ def test_an_exclusive_handler_keeps_its_key_while_its_worker_retires(client, cal
     other.finish()
     following.finish()
     stuck.until_killed()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("how", ["cancel", "timeout"])
+def test_undo_steps_wait_for_a_child_that_does_not_stop(call, how):
+    other, run = call("buy").begun(), call(f"undoes_after_{how}").begun()
+    if how == "cancel":
+        run.handle.cancel()
+    call("in_thread").finish()
+    time.sleep(2 * CHILD_GRACE_S)
+    assert len(run.pids()) == 1
+    run.gate.touch()
+    run.handle.outcome(PATIENCE_S)
+    assert len(run.pids()) == 2
+    other.finish()
+
+
+@pytest.mark.slow
+def test_an_exclusive_handler_is_killed_when_its_lease_cannot_be_renewed(tmp_path):
+    with local_mesh(tmp_path, 3, [TENANTS]) as mesh, mesh.client("peer-1") as client:
+        here = client.options(to="peer-1")
+        Call(here, tmp_path, "buy").begun()
+        stuck = Call(here.options(exclusive="k"), tmp_path, "in_thread").cancelled()
+        Call(here, tmp_path, "in_thread").finish()
+        assert psutil.pid_exists(stuck.pid)
+        mesh.kill("peer-2")
+        mesh.kill("peer-3")
+        stuck.until_killed()
+
+
+@pytest.mark.slow
+def test_a_stopping_peer_waits_for_its_retiring_worker_and_then_kills_it(tmp_path):
+    with local_mesh(tmp_path, 1, [TENANTS]) as mesh, mesh.client() as client:
+        call = partial(Call, client, tmp_path)
+        other = call("buy").begun()
+        call("in_thread").cancelled()
+        call("in_thread").finish()
+        psutil.Process(other.pid).parent().terminate()
+        time.sleep(1)
+        other.finish()
+        other.until_killed()
 
 
 @pytest.mark.slow

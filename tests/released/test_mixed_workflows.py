@@ -6,6 +6,7 @@ from contextlib import contextmanager
 import pytest
 
 from mesh import Client
+from mesh.agent.left_threads import LEFT_LIMIT
 from mesh.runtime.workers.host import STOP_GRACE_S
 from tests.processes.fleet import first_line
 from tests.processes.gates import TENANTS, Call
@@ -42,6 +43,24 @@ def test_a_released_mesh_worker_finishes_its_other_attempts_before_a_stuck_one_i
             time.sleep(2 * STOP_GRACE_S)
             other.finish()
             stuck.until_killed()
+
+
+def test_a_worker_with_left_threads_keeps_its_link_to_a_released_peer():
+    with mesh_folder() as folder:
+        THIRD.at(folder).mesh("up", "--peers", "1", "--detach")
+        token = THIRD.at(folder).mesh("invite", "--workers").rows[0]["token"]
+        words = ("-m", "mesh.cli", "worker", token, "--agents", TENANTS, "--json")
+        with (
+            at_hand(folder).running(*words) as worker,
+            Client(address=socket_of(folder, "peer-1")) as client,
+        ):
+            first_line(worker)
+            other = Call(client, folder, "buy").begun()
+            for each in [Call(client, folder, "leaves_thread") for _ in range(LEFT_LIMIT)]:
+                each.cancelled()
+            time.sleep(2 * STOP_GRACE_S)
+            other.finish()
+            Call(client, folder, "in_thread").cancelled().until_killed()
 
 
 def test_no_effect_is_repeated_when_runs_meet_released_and_new_workers():

@@ -688,6 +688,7 @@ class PeerProcess:
             mesh=text_id(self._material.root),
             boot=boot,
             version=installed_version(),
+            retires=True,
             labels=list(self._entry.labels),
             terms=True,
         )

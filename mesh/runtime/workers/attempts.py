@@ -94,7 +94,7 @@ class WorkerLink:
         self.overdue: dict[int, RunningJob] = {}
         """The jobs that it has not stopped in time, including those that have ended here."""
         self.wants_to_retire = False
-        self.silent_looks = 0
+        self.silent_looks = self.parked_looks = 0
         self.is_killed = False
         """By its peer, for a job that did not stop; the others that it ran cannot help it."""
 
@@ -125,8 +125,8 @@ class RunningJob:
     """One attempt that this peer runs."""
 
     __slots__ = (
-        "agent", "id", "is_exclusive", "is_workflow", "keeps_steps", "link", "number", "shown_at",
-        "stopped", "stuck",
+        "agent", "id", "is_child", "is_exclusive", "is_parked", "is_workflow", "keeps_steps",
+        "link", "number", "shown_at", "stopped", "stuck",
     )  # fmt: skip
 
     def __init__(self, number: int, job: RunJob) -> None:
@@ -135,6 +135,8 @@ class RunningJob:
         self.keeps_steps = job.steps > 0
         self.is_exclusive = job.fencing_token > 0
         self.is_workflow = job.workflow is not None
+        self.is_child = bool(job.parent)
+        self.is_parked = False
         self.link: WorkerLink | None = None
         self.agent = ""
         self.stopped = ""
@@ -322,6 +324,7 @@ class Attempts:
         custodian, task, attempt = job.id
         match message:
             case Park():
+                job.is_parked = message.waiting
                 self._driver.submit(JobParked(custodian, task, attempt, message.waiting))
             case Progress():
                 now = trio.current_time()
@@ -363,8 +366,8 @@ class Attempts:
         """Free the slot of a job whose handler does not stop. This may be repeated."""
         if job.number not in worker.jobs:
             return
-        if job.is_exclusive or job.is_workflow:
-            # Its key must not pass on, nor its undo steps begin, before it has really stopped.
+        if job.is_exclusive or job.is_workflow or job.is_child:
+            # Its key must not pass on, nor any undo steps begin, before it has really stopped.
             self._forget(job.number)
             self._driver.submit(JobParked(*job.id, True))
             return

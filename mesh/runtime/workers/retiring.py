@@ -31,6 +31,9 @@ RETRY_LOOKS = 120
 """The pause after a replacement that has failed."""
 SILENT_LOOKS = 240
 """A worker that shows no progress for this long is blocked as a whole."""
+DEADLOCK_LOOKS = 1200
+"""How long all other jobs of a retiring worker may wait for tasks, while an overdue job that is
+exclusive or a workflow lives on. Those tasks may be waiting for its end."""
 ABANDONED_LIMIT = 64
 """The abandoned jobs in a worker that is in service. Further overdue jobs keep their slots."""
 
@@ -135,6 +138,8 @@ class Retirements:
             self._kill(worker, "it is blocked")
         elif any(job.is_exclusive and not self._has_lease(*job.id[1:]) for job in overdue):
             self._kill(worker, "the lease of an exclusive handler could not be renewed")
+        elif self._is_deadlocked(worker, others):
+            self._kill(worker, "its other handlers may all be waiting for one that does not stop")
         else:
             if worker.is_leaving and worker.returns:
                 worker.connection.send(Return(jobs=others))
@@ -144,6 +149,15 @@ class Retirements:
                 worker.connection.send(Overdue(jobs=list(worker.overdue), abandoned=abandoned))
             for job in overdue if worker.is_leaving else freed:
                 self._attempts.abandon(worker, job)
+
+    def _is_deadlocked(self, worker: WorkerLink, others: list[int]) -> bool:
+        may_be = (
+            worker.is_leaving
+            and any(job.is_exclusive or job.is_workflow for job in worker.overdue.values())
+            and all(self._attempts.running[number].is_parked for number in others)
+        )
+        worker.parked_looks = worker.parked_looks + 1 if may_be else 0
+        return worker.parked_looks > DEADLOCK_LOOKS
 
     def _kill(self, worker: WorkerLink, why: str) -> None:
         job = next(iter(worker.overdue.values()), None)

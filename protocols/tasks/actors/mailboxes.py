@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 DEADLOCK_NS = 60 * SECOND_NS
 """How long a call waits for a key while its caller holds another one, unless it has a deadline."""
 STOPPING_NS = 15 * SECOND_NS
-"""How long a cancelled turn keeps the key if its worker does not report that it has stopped."""
+"""How long a cancelled turn keeps the key if its worker reports nothing about it."""
 AGAIN_NS = 50 * MILLISECOND_NS
 HANDOVERS_PER_STEP = 128
 """Without this limit, a long mailbox of turns that fail at once would be emptied in one step."""
@@ -249,6 +249,8 @@ class Mailboxes:
 
     def _may_still_run(self, task: Task, now: Now) -> bool:
         """Return whether the holder's handler was told to stop, and may not have stopped yet."""
+        if task.turn.holds_key and self._gate.lingering.runs(task):
+            return True
         last = task.history[-1] if task.history and task.turn.holds_key else None
         if last is None or last.status != "cancelled" or last.is_over:
             return False

@@ -90,7 +90,8 @@ if TYPE_CHECKING:
 JOB_BYTES = 248
 """An upper bound on the size of a job, apart from its input and tracestate."""
 OBSERVED_NS = 100 * MILLISECOND_NS
-GIVEN_UP = ("cancelled", LOST)
+TOLD_TO_STOP = ("cancelled", "timeout")
+GIVEN_UP = (*TOLD_TO_STOP, LOST)
 """The statuses of attempts that a leader has abandoned, although they may still be running."""
 
 
@@ -122,7 +123,7 @@ class Attempts:
         self._pools, self._dirty = pools, pools.dirty
         self._breakers = breakers
         self._exclusion = exclusion
-        self._gate = gate
+        self._gate, self._lingering = gate, gate.lingering
         self._outcomes = outcomes
         self._workflows = workflows
         self._catalogue = catalogue
@@ -221,7 +222,7 @@ class Attempts:
         ]
         self._send_adoptions(peer, keys)
 
-    def inherit(self, tasks: Iterable[Task]) -> None:
+    def inherit(self, tasks: Iterable[Task], now: Now) -> None:
         """Adopt abandoned attempts too, at once or when their workers are back.
 
         Such a worker may not know that its attempt was abandoned, and would wait for the earlier
@@ -232,6 +233,8 @@ class Attempts:
                 if attempt is task.current or attempt.status in GIVEN_UP:
                     keys = self._inherited.setdefault(attempt.peer, {})
                     keys[JobKey(task.id, attempt.number)] = None
+                if attempt.status in TOLD_TO_STOP:
+                    self._lingering.add(task, attempt, now)
         for peer, keys in tuple(self._inherited.items()):
             self._inherited[peer] = dict.fromkeys(tuple(keys)[-JOBS_PER_CUSTODIAN_LIMIT:])
             if self._catalogue.is_here(peer):
@@ -313,21 +316,22 @@ class Attempts:
         """
         if task.ending is not None:
             return
-        attempt = None if must_compensate(task) else self._call_off(task)
+        attempt = None if must_compensate(task) else self._call_off(task, now)
         self._outcomes.end(task, state, kind, message, now, attempt, is_unasked, by, signature)
         self._dirty[task.pool] = None
 
     def skip_undo(self, task: Task, now: Now, why: str = "by a forced cancel") -> None:
         """A workflow whose undo steps are due ends at once, without them."""
         trouble = f"its undo steps were skipped {why}"
-        self._outcomes.compensated(task, trouble, now, self._call_off(task))
+        self._outcomes.compensated(task, trouble, now, self._call_off(task, now))
         self._dirty[task.pool] = None
 
-    def _call_off(self, task: Task) -> Attempt | None:
+    def _call_off(self, task: Task, now: Now) -> Attempt | None:
         attempt = task.current
         if attempt is not None:
             attempt.status = "cancelled"
             self._cancel(task, attempt)
+            self._lingering.add(task, attempt, now)
         return attempt
 
     def _cancel(self, task: Task, attempt: Attempt) -> None:
@@ -342,6 +346,8 @@ class Attempts:
         sums: dict[Slots, list[int]] = {}
         is_blamed = is_replicated = is_for_another = False
         absent: list[str] = []
+        for outcome in message.outcomes if self._lingering.attempts else ():
+            self._lingering.end(link, outcome.task, outcome.attempt)
         for outcome in message.outcomes:
             task = tasks.get(outcome.task)
             if task is None:
@@ -408,6 +414,7 @@ class Attempts:
     def rejected(self, link: bytes, message: Rejected, now: Now) -> None:
         """Handle attempts that a worker rejected, and give up the slots that it does not honour."""
         for key in message.jobs:
+            self._lingering.end(link, key.task, key.attempt)
             task = self._store.tasks.get(key.task)
             if task is not None and task.state in SETTLED:
                 self._stopped(task, task.attempt(key.attempt, link))
@@ -592,6 +599,7 @@ class Attempts:
         unwanted: list[JobKey] = []
         waiting = {(key.task, key.attempt) for key in message.waiting}
         self._exclusion.still_held(link, message)
+        self._lingering.beat(link, message, now.monotonic_ns)
         for keys in (message.running, message.parked):
             for key in keys:
                 task = tasks.get(key.task)
@@ -640,6 +648,10 @@ class Attempts:
         pool = task.pool
         self._dirty[pool] = None
         attempt.is_parked = waiting
+        # It has started, so the attempts ahead of it no longer put off its timeout.
+        if attempt.patience > (1 if pool.has_no_lots else 2):
+            attempt.queued_at = now  # Heartbeats may have left out that it was queued.
+        attempt.patience = 1
         self._gate.touch(task)
         slots = attempt.slots
         if slots is not None and pool.slots.get((slots.lot, slots.peer)) is not slots:
@@ -693,6 +705,10 @@ class Attempts:
             self.adopt(peer, self._store.flights.get(peer, ()))
         for peer in [peer for peer in self._suspected if peer not in self._store.flights]:
             del self._suspected[peer]
+        silence = self._parameters.beat_ns * self._parameters.silent_beats
+        for task, warning in self._lingering.sweep(now.monotonic_ns, silence):
+            if task.state not in SETTLED and (task.ending is not None or must_compensate(task)):
+                self._outcomes.warn(task, (warning,), now)
 
     def _sweep_peer(self, peer: bytes, tasks: Iterable[Task], now: Now) -> None:
         silence = self._parameters.beat_ns * self._parameters.silent_beats
@@ -728,6 +744,7 @@ class Attempts:
                 if now.monotonic_ns - began >= patience + self._parameters.grace_ns:
                     self._dirty[task.pool] = None
                     self._cancel(task, attempt)
+                    self._lingering.add(task, attempt, now)
                     message = (
                         "the attempt did not answer within its timeout of "
                         f"{_timeout_ms(task)} ms, or in the grace period after it"
@@ -749,8 +766,9 @@ class Attempts:
             self._cancel(task, attempt)
 
     def sweep_at(self, now: int) -> int:
-        """Return when to sweep next, or `NEVER` if no attempt is in flight."""
-        return now + min(self._parameters.beat_ns, SECOND_NS) if self._store.flights else NEVER
+        """Return when to sweep next, or `NEVER` if no attempt is in flight or lingers."""
+        is_needed = self._store.flights or self._lingering.attempts
+        return now + min(self._parameters.beat_ns, SECOND_NS) if is_needed else NEVER
 
 
 def _delays_undo_steps(task: Task, attempt: Attempt) -> bool:

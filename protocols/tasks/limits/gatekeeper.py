@@ -185,6 +185,8 @@ class Gatekeeper:
             return False
         if bounds.turn is not None and not self._mailboxes.admits(task, now):
             return False
+        if self._gate.lingering.delays_undo_steps(task):
+            return False
         self._note_digest(task)
         # A result from the cache needs no slot, so it does not wait behind the backlog.
         if self._cached(task, now) is None and self._gate.backlog.turns_away(task):

@@ -20,6 +20,7 @@ from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import DONE, StepsTold, StepsWanted, StepTold
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.placement.exclusive import Exclusion
+from protocols.tasks.placement.lingering import Lingering
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.records import AccountsRecorded
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -58,6 +59,7 @@ class Gate:
         self._store, self._interrupted = store, store.interrupted
         self.is_stopping = False
         self.doomed: list[Task] = []
+        self.lingering = Lingering(store, self.touch)
         self._exclusion = exclusion
         self._dirty = dirty
         self._outbox = outbox
@@ -71,6 +73,7 @@ class Gate:
         envelope = task.envelope
         may_move = envelope.is_version_open and not task.is_resuming
         is_checked = envelope.bounds is not None or may_move or self.is_paused(task)
+        is_checked = is_checked or (envelope.is_workflow and task.ending is not None)
         if not (is_checked or task in self._interrupted or self.backlog.turns_away(task)):
             self._exclusion.enter(task, is_first)
             return
@@ -138,6 +141,10 @@ class Gate:
             self._exclusion.leave(task)
             self._hold(task)
             self.doomed.append(task)
+            self._dirty[task.pool] = None
+            return False
+        if self.lingering.attempts and not task.lease and self.lingering.delays_undo_steps(task):
+            self._hold(task)  # It was queued before its undo steps were due.
             self._dirty[task.pool] = None
             return False
         bounds = task.envelope.bounds

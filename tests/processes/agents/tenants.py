@@ -48,3 +48,20 @@ async def ignores_cancel(gate: str) -> int:
 @agent.workflow(retries=0, slots=100)
 async def buy(ctx: Context, gate: str) -> int:
     return await ctx.options(repeatable=False).step(wait, gate)
+
+
+@agent.workflow(retries=0)
+async def undoes_after_cancel(ctx: Context, gate: str) -> int:
+    ctx.compensate(begin, gate)
+    return await ctx.call("in_thread", gate=gate)
+
+
+@agent.workflow(retries=0)
+async def undoes_after_timeout(ctx: Context, gate: str) -> int:
+    ctx.compensate(begin, gate)
+    return await ctx.options(timeout=2).call("in_thread", gate=gate)
+
+
+@agent.skill(retries=0)
+async def awaits_child(ctx: Context, gate: str) -> int:
+    return await ctx.call("in_thread", gate=gate)
