@@ -43,7 +43,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import TasksErasedRecorded
-from protocols.tasks.state.steps import children_apart, steps_of, weight_of
+from protocols.tasks.state.steps import PARTLY_ERASED, children_apart, steps_of, weight_of
 from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.tasks.stored.reading import paged_out_children
 
@@ -160,6 +160,9 @@ class Erasure:
             self._detach(task, erased, now)
         if not is_whole:
             self._tickets[top.id] = self._outbox.ticket()
+            for task in erased.values():
+                if task.envelope.is_workflow:
+                    self._custodian.outcomes.warn(task, (PARTLY_ERASED,), now)
         if run.ready:
             self._remove(list(erased.values()) if is_whole else run.ready, now)
         return told

@@ -29,11 +29,20 @@ from protocols.tasks.messages import (
     RedriveWanted,
 )
 from protocols.tasks.placement.versions import follows_deployments, latest_of
-from protocols.tasks.records import KeptStep, Redriven
+from protocols.tasks.records import KeptStep, Redriven, WorkflowStatus
 from protocols.tasks.state.people import PEOPLE
-from protocols.tasks.state.steps import Steps, is_fresh, is_stray, is_undo
+from protocols.tasks.state.steps import PARTLY_ERASED, Steps, is_fresh, is_stray, is_undo, steps_of
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import CANCELLED, CRASHED, DEAD, FAILED, LOST, UNDECIDED, Task
+from protocols.tasks.state.task import (
+    CANCELLED,
+    CRASHED,
+    DEAD,
+    FAILED,
+    LOST,
+    UNDECIDED,
+    Attempt,
+    Task,
+)
 
 STEP_ERRORS = ("StepFailed", "TaskFailed", "Unanswered")
 """Kinds of errors that only a failed step raises."""
@@ -142,7 +151,7 @@ class Plan:
 
     def _retry_undo(self, task: Task) -> dict[Task, Redriven]:
         assert task.steps is not None, "it has undo steps"
-        _check_input(task)
+        _check_whole(task)
         steps = task.steps
         stopped = [
             each for each in steps.open if is_undo(each) and steps.by_place[each].kind != BEGIN
@@ -163,7 +172,7 @@ class Plan:
                 f"this call was merged into the actor's turn {task.turn.joined} by steering: "
                 "redrive that one"
             )
-        _check_input(task)
+        _check_whole(task)
         dropped: list[str] = []
         resumed: list[str] = []
         if task.envelope.is_workflow and task.steps is not None:
@@ -249,9 +258,11 @@ def _has_taken_over_key(child: Task, step: KeptStep, caller: Task) -> bool:
     return bool(child.key) and (is_newer or child.partition != caller.partition)
 
 
-def _check_input(task: Task) -> None:
+def _check_whole(task: Task) -> None:
     if task.input == NIL:
         raise Objection("it failed under an older release, which did not keep its input")
+    if PARTLY_ERASED in steps_of(task).status.warnings:
+        raise Objection(PARTLY_ERASED)
 
 
 def has_undo_left(task: Task) -> bool:
@@ -288,15 +299,13 @@ def steps_to_retry(task: Task, steps: Steps) -> list[KeptStep]:
             "its undo steps were cut short, and one may have run: redrive that task by itself to "
             "finish them"
         )
-    status, ending = steps.status, steps.status.ending
-    attempt = task.attempt(task.decided if ending is None else ending.attempt)
+    status, ending = with_causes(task, steps), steps.status.ending
+    attempt = _failed_attempt(task)
     causes: tuple[str, ...] = ()
     if attempt is not None and attempt.number == status.failed_attempt:
         if status.objection:
             raise Objection(status.objection)
         causes = status.causes
-    elif attempt is not None and attempt.status in RAISED:
-        causes = _unreported_causes(task, steps)
     places = _with_retries(steps, causes)
     # The event loop's timeouts start again, as the run's own deadline does.
     places |= {
@@ -310,6 +319,23 @@ def steps_to_retry(task: Task, steps: Steps) -> list[KeptStep]:
             if step.is_withdrawn or (step.kind == CALL and step.state != DONE):
                 places[place] = None
     return [steps.by_place[place] for place in places]
+
+
+def with_causes(task: Task, steps: Steps) -> WorkflowStatus:
+    """Return a run's status, with inferred causes if its worker has reported none.
+
+    Raises:
+        Objection: the handler has acted on the failure.
+    """
+    status, attempt = steps.status, _failed_attempt(task)
+    if attempt is None or attempt.number == status.failed_attempt or attempt.status not in RAISED:
+        return status
+    causes = _unreported_causes(task, steps)
+    return replace(status, failed_attempt=attempt.number, causes=causes, objection="")
+
+
+def _failed_attempt(task: Task) -> Attempt | None:
+    return task.attempt(task.decided if task.ending is None else task.ending.attempt)
 
 
 def _with_retries(steps: Steps, places: tuple[str, ...]) -> dict[str, None]:

@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING
 
 from protocols.machine import Now
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.lifecycle.redrive_plan import Objection, Plan, steps_to_retry
+from protocols.tasks.lifecycle.outcomes import must_compensate
+from protocols.tasks.lifecycle.redrive_plan import Objection, Plan, steps_to_retry, with_causes
 from protocols.tasks.messages import CALL, DONE
 from protocols.tasks.records import Redriven
 from protocols.tasks.replication.index import Position
@@ -105,6 +106,8 @@ class Preparation:
 
     def _prepare(self, caller: Task, resumes: dict[str, bool], reopen: Reopen) -> None:
         store, steps, entries = self._store, steps_of(caller), self._entries or {}
+        # The causes could not be inferred again once some of them are gone.
+        steps.status = with_causes(caller, steps)
         calls = [step for step in map(steps.by_place.get, resumes) if step and step.kind == CALL]
         children = {
             step.place: child
@@ -132,6 +135,8 @@ class Preparation:
         entry = (self._entries or {}).get(child)
         if entry is None or not (entry.is_child and self._is_unchanged(child)):
             return False
+        if must_compensate(child):
+            return False  # An interrupted redrive would cancel it, and so undo its work.
         for step in filter(None, map(steps_of(child).by_place.get, entry.resumed)):
             below = self._store.tasks.get(step.child or step.source)
             if step.kind == CALL and (below is None or _has_failed(below)):

@@ -181,4 +181,5 @@ class Stopping:
                     if child is not None and child.state in UNDECIDED and child.ending is None:
                         others = self._store.askers.get(child_id, ())
                         is_wanted = any(asker != task.id for asker, _ in others)
-                        assert is_wanted or child in self._store.dormant, "nothing-below"
+                        is_held = child in self._store.dormant and child.current is None
+                        assert is_wanted or is_held, "nothing-below"

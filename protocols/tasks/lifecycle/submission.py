@@ -202,7 +202,7 @@ class Submissions:
                 parent, spec.id or keyed_id(spec.space, spec.key), now
             ):
                 raise Refused(
-                    "Busy", "a partition is changing its leader: try again", BUSY_RETRY_NS
+                    "Busy", "the task of this key is still being loaded: try again", BUSY_RETRY_NS
                 )
         command = SubmitTasks(0, tuple(placed))
         planned = self.checks.plan(command, now)

@@ -59,6 +59,8 @@ ELECTION_NS = 5 * SECOND_NS
 """How long after the loss of a leader its successor is waited for."""
 PAGES_NS = 10 * SECOND_NS
 """How much longer a list of many pages may take."""
+RUN_PAGES_NS = 120 * SECOND_NS
+"""The same for the list of one run, which cannot be continued later, and which an erasure needs."""
 PREPARING_NS = 25 * SECOND_NS
 """How long a member may take to prepare the redrive of a large run. The next redrive continues."""
 SEARCH_NS = 3 * SECOND_NS
@@ -274,7 +276,8 @@ class Surveys:
             is_text = survey.command.only is not None and survey.command.only.text
             is_enough = is_enough or now >= survey.begun + (SEARCH_NS if is_text else PAGES_NS)
         if (reached is not None or (message.left and views)) and not is_enough:
-            latest = survey.begun + ELECTION_NS + PAGES_NS
+            is_run = survey.command.only is not None and survey.command.only.run
+            latest = survey.begun + ELECTION_NS + (RUN_PAGES_NS if is_run else PAGES_NS)
             survey.round_ends = min(now + self._parameters.lookup_ns, latest)
             self._ask_for_more(link, survey, _next_page(link, survey), now)
             return

@@ -48,6 +48,8 @@ from protocols.tasks.records import NO_STATUS, KeptStep, WorkflowStatus
 if TYPE_CHECKING:
     from protocols.tasks.state.task import Task
 
+PARTLY_ERASED = "it is partly erased: erase it again to remove the rest"
+"""A stored warning, which keeps a run from being redriven or forked."""
 MAIL = "mail"
 """The kind under which a message is kept for `RECEIVE`; its place is the message's id."""
 NO_MAIL: dict[str, KeptStep] = {}

@@ -37,7 +37,7 @@ from protocols.tasks.records import Envelope, KeptStep
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.mailbox import taken_by
-from protocols.tasks.state.steps import Steps, busy, size_of, steps_of
+from protocols.tasks.state.steps import PARTLY_ERASED, Steps, busy, size_of, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.tasks.stored.descendants import Descendants
@@ -133,6 +133,8 @@ class Forks:
                 "this fork was made already and has been erased, and its key stays blocked for 24 "
                 "hours after that; use another key for a new fork",
             )
+        if PARTLY_ERASED in steps_of(original).status.warnings:
+            raise Refused("NotForkable", PARTLY_ERASED)
         envelope = envelope_for()
         if (planned := self._plan(original, wanted, now.monotonic_ns)) is None:
             return None
