@@ -86,6 +86,8 @@ BUSY_S = 30.0
 LOOK_S = 0.05
 """After so long it is asked again what was not known yet."""
 TASK_ID_LIMIT = 64
+ERASE_S = 900.0
+"""How long a blocking client waits for an erasure. A large run takes hundreds of commits."""
 ERASE_BUSY_S = 90.0
 """How long an erasure waits for a run that is still kept because of its key."""
 REPLAY_PATIENCE_S = 120.0
@@ -1243,7 +1245,12 @@ class AsyncCalls(AsyncTopicCalls):
         """
         wanted = {"task": typed("task", task, str), "dry_run": typed("dry_run", dry_run, bool)}
         ask = Ask(request=0, verb="erase", arguments=encode_arguments(wanted))
-        return dict(await self._request_patiently(ask, ERASE_BUSY_S, "Busy", is_repeatable=dry_run))
+        patience = self._patience and max(self._patience, ERASE_S)
+        return dict(
+            await self._request_patiently(
+                ask, ERASE_BUSY_S, "Busy", patience, is_repeatable=dry_run
+            )
+        )
 
     async def actors(
         self, type: str = "", *, limit: int = 100, after: str | None = None
@@ -1602,13 +1609,19 @@ class AsyncCalls(AsyncTopicCalls):
         return asked.read(answer)
 
     async def _request_patiently(
-        self, ask: Ask, busy_s: float, kind: str = "", *, is_repeatable: bool
+        self,
+        ask: Ask,
+        busy_s: float,
+        kind: str = "",
+        patience: float | None = None,
+        *,
+        is_repeatable: bool,
     ) -> Any:
         """Sends a request again for up to `busy_s`, while refusals of any or one kind say when."""
         until = self._core.clock() + busy_s
         while True:
             try:
-                return await self._request(ask, is_repeatable=is_repeatable)
+                return await self._request(ask, patience, is_repeatable=is_repeatable)
             except Refused as refusal:
                 pause = refusal.retry_after if kind in ("", refusal.kind) else None
                 if pause is None or self._core.clock() + pause > until:

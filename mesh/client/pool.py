@@ -63,10 +63,16 @@ class PooledClient(AsyncClient):
             raise
 
     async def _request_patiently(
-        self, ask: Ask, busy_s: float, kind: str = "", *, is_repeatable: bool
+        self,
+        ask: Ask,
+        busy_s: float,
+        kind: str = "",
+        patience: float | None = None,
+        *,
+        is_repeatable: bool,
     ) -> Any:
         """Reports overload at once, because the remote caller does the retries."""
-        return await self._request(ask, is_repeatable=is_repeatable)
+        return await self._request(ask, patience, is_repeatable=is_repeatable)
 
 
 class _Place:

@@ -76,6 +76,8 @@ class Redrives:
             self._done[asked] = mono + REMEMBERED_NS
             return None
         key = replace(message, request=0, begun_ns=0, nonce="")
+        if key in self._preparing and self._preparing[key].is_stale:
+            self._close(key)
         known = self._preparing.get(key)
         wanted, searched_to = page = known.page if known else self._wanted(message, now)
         del wanted[REDRIVEN_LIMIT - len(message.shared) :]
@@ -134,6 +136,10 @@ class Redrives:
     def _close(self, key: RedriveWanted) -> None:
         if key in self._preparing:
             self._dormant += self._preparing.pop(key).close()
+
+    def need(self, family: list[Task]) -> bool:
+        """Return whether a family has to stay in memory for a redrive that is being prepared."""
+        return any(each.has_loaded(family) for each in self._preparing.values())
 
     def deadline(self) -> int:
         """Return when to call `wake`."""

@@ -24,7 +24,7 @@ from protocols.tasks.messages import CALL, DONE
 from protocols.tasks.records import Redriven
 from protocols.tasks.replication.index import Position
 from protocols.tasks.state.steps import call_of, steps_of, weight_of
-from protocols.tasks.state.task import SETTLED, Task
+from protocols.tasks.state.task import LEFT, SETTLED, Task
 
 if TYPE_CHECKING:
     from protocols.tasks.custodian import Custodian
@@ -45,6 +45,7 @@ class Preparation:
         self._custodian, self._store = custodian, custodian.store
         self._portion = portion
         self.page = page
+        self._tops: list[Task] = []
         self._unloaded: list[tuple[str, int]] = []
         self._loaded: dict[Task, int] = {}
         """When each of these tasks had ended, which tells whether it has changed since."""
@@ -55,11 +56,21 @@ class Preparation:
         self._dormant: list[Task] = []
         self.asked_at = 0
 
+    @property
+    def is_stale(self) -> bool:
+        """Whether one of its runs has left memory, as it does when a leadership ends."""
+        return any(task.state == LEFT for task in self._tops)
+
+    def has_loaded(self, family: list[Task]) -> bool:
+        """Return whether it has loaded one of these tasks."""
+        return not self._loaded.keys().isdisjoint(family)
+
     def go_on(self, tops: list[Task], plan: Plan, reopen: Reopen, now: Now) -> bool:
         """Do a further portion, and return whether the rest of the redrive takes only one."""
         if any(task in self._store.unwinding for task in tops):
             return False
         if not self._loaded:
+            self._tops = tops
             self._unloaded = [(task.id, task.partition) for task in tops if task.partition != LOCAL]
         if self._unloaded:
             self._load(now)
@@ -75,18 +86,17 @@ class Preparation:
 
     def _load(self, now: Now) -> None:
         partitions, room = self._custodian.partitions, float(self._portion)
-        loaded: list[Task] = []
-        while self._unloaded and room > 0 and not (loaded and partitions.has_loaded_enough):
+        before = len(self._loaded)
+        while self._unloaded and room > 0:
+            if len(self._loaded) > before and partitions.has_loaded_enough:
+                break
             if not partitions.page_in(*self._unloaded[-1], now, can_wait=True):
                 break
             task, room = self._store.tasks.get(self._unloaded.pop()[0]), room - 1
             if task is not None and task not in self._loaded:
                 self._loaded[task] = task.settled_wall
-                loaded.append(task)
                 self._unloaded += [(child, task.partition) for child in _retried_children(task)]
                 room -= weight_of(task) - 1
-        for task in loaded if self._unloaded or len(self._loaded) > self._portion else ():
-            self._custodian.pager.pin(task, now)
 
     def _plan(self, tops: list[Task], plan: Plan) -> None:
         for task in filter(self._is_unchanged, tops):

@@ -456,6 +456,8 @@ class Pager:
         """Return whether a family is about to change anyway, or is too large to wake often."""
         if self._pinned and any(self._pinned.get(t.id, 0) > now.monotonic_ns for t in family):
             return True
+        if self._custodian.redrives.need(family):
+            return True
         if _is_large(family):
             queued = sum([task.state == ACCEPTED for task in family])
             if len(family) > FAN_OUT_LIMIT or 2 * queued <= len(family):

@@ -7,7 +7,17 @@ import pytest
 from protocols.machine import SECOND_NS
 from protocols.partitions.leader_rows import LeaderRows
 from protocols.partitions.partitions import Partitions
-from protocols.tasks.messages import ANEW, BEGIN, NIL, UNDO, ExportWanted, ForkWanted, Step
+from protocols.tasks import commands, events
+from protocols.tasks.messages import (
+    ANEW,
+    BEGIN,
+    NIL,
+    UNDO,
+    ExportWanted,
+    ForkWanted,
+    RedriveWanted,
+    Step,
+)
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -213,4 +223,22 @@ def test_a_fan_out_continues_as_new(most, run):
     fan = FanOut(CHILDREN, run)
     fan.flow.end(ANEW, "state")
     assert Attempt(fan.made, fan.task).history() == {}
+    assert_bounded(most)
+
+
+@pytest.mark.parametrize("is_leader_replaced", [False, True])
+def test_a_slow_redrive_keeps_the_children_that_it_has_loaded(
+    most, monkeypatch, is_leader_replaced
+):
+    monkeypatch.setattr("protocols.tasks.requests.surveys.OWN_PAGE_NS", SECOND_NS // 8)
+    fan = FanOut(CHILDREN, FAILS, is_keyed=True)
+    fan.fail()
+    fan.run = None
+    if is_leader_replaced:
+        fan.made["a"].receive(fan.made["a"], RedriveWanted(0, (fan.task,)))
+        fan.made.lead("b")
+        fan.made.lead("a")
+    request = fan.made.send("a", commands.RedriveTasks, (fan.task,))
+    fan.made.run(15 * SECOND_NS)
+    assert fan.made.answer("a", request, events.TasksRedriven).tasks == (fan.task,)
     assert_bounded(most)
