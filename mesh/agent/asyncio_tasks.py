@@ -32,6 +32,7 @@ from mesh.agent.fingerprints import of_values
 from mesh.agent.history import Request
 from mesh.agent.notes import NOTE, TASK_END
 from mesh.agent.places import LANE, STEP, TASK_IN_LANE, Branch
+from mesh.agent.shared_locks import watch_locks
 from mesh.local.errors import Refused
 
 if TYPE_CHECKING:
@@ -214,6 +215,7 @@ def watch_tasks(journal: "Journal") -> None:
     except RuntimeError:
         return  # It is trio's, which runs its tasks in a random order on purpose.
     _TASKS.set(Tasks(journal) if journal.mesh_version >= BRANCHES_SINCE else None)
+    watch_locks(journal)
     if loop not in _watched:
         _watched.add(loop)
         # A task factory would be replaced by the next library that sets one.

@@ -154,6 +154,11 @@ class History:
         """Whether an earlier attempt started a task after a step, and this one has not yet."""
         return bool(self._unstarted_tasks.get(place))
 
+    def next_unread(self, released: int) -> str:
+        """The place of the first record after a position that is yet to be asked for, or ""."""
+        places = (each for each in self._unread if self.position(each) >= released)
+        return next((each for each in places if not self.steps[each].is_withdrawn), "")
+
     def next_step_of_a_task(self, released: int) -> str:
         """The place of the first step after a position that a task has yet to ask for, or ""."""
         ends = self._steps_of_tasks

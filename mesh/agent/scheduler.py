@@ -36,6 +36,7 @@ if TYPE_CHECKING:
     from mesh.agent.children import Event
     from mesh.agent.live import LiveBranch
     from mesh.agent.parking import Parking
+    from mesh.agent.shared_locks import Locks
 
 PARK_S = 0.02
 """A handler gives its slot back once it has waited about so long for other tasks."""
@@ -161,6 +162,7 @@ class Scheduler:
         live: the branch whose items the handler is reading while it runs (`mesh.agent.live`).
         tasks: the branches that are asyncio tasks and have not ended, by place.
         joined_by: is set once the handler has started such a task.
+        locks: is set once the handler has asked for an asyncio lock or semaphore.
     """
 
     def __init__(self, history: History, host: Host, listener: Listener, seen: int = 0) -> None:
@@ -181,6 +183,7 @@ class Scheduler:
         self.live: LiveBranch | None = None
         self.tasks: dict[str, Branch] = {}
         self.joined_by: JoinedBy | None = None
+        self.locks: Locks | None = None
         self.activity = 0
         """Grows whenever a wait begins or ends."""
         self._is_free = False
@@ -214,6 +217,10 @@ class Scheduler:
     def is_unwatched(self) -> bool:
         """Whether a branch waits for something that is no step."""
         return any(not (each.blocked or each.is_background) for each in self._elsewhere.values())
+
+    def waits_only_for(self, locks: int) -> bool:
+        """Whether so many waits for locks account for all that the handler waits for."""
+        return not (self.waits or self._busy or self.is_over) and 0 < len(self._elsewhere) <= locks
 
     def has_passed(self, place: str) -> bool:
         """Whether the handler will no longer ask for a record, now that new work may start."""
@@ -522,6 +529,12 @@ class Scheduler:
     def _decide(self) -> None:
         if self._ready or self._heard or self._unstarted or not self.is_unwatched:
             self._listener.goes_on()
+        while self._ready and self._ready[0][2].is_gone:
+            heappop(self._ready)
+        if self.locks and self.locks.hold_up(self._ready[0][0] if self._ready else None):
+            # The time limits for a replay that does not move begin again afterwards.
+            self.activity, self._late = self.activity + 1, ""
+            return
         if self._is_task_late():
             return
         while self._ready:
@@ -532,6 +545,7 @@ class Scheduler:
                     self.released = max(self.released, position)
                 self._release(wait, is_new=position >= self._seen)
                 return
+        self._end_turns_at_locks()
         if self._heard:
             wait = next(iter(self._heard))
             if len(self.waits) == 1 and not wait.needs_order:
@@ -551,6 +565,10 @@ class Scheduler:
             self._listener.is_stuck()
         else:
             self._consider_leaving()
+
+    def _end_turns_at_locks(self) -> None:
+        if self.locks is not None:
+            self.locks.end_turns()
 
     def _start_next(self, after: Wait | None) -> None:
         """Let work start in the order in which it was asked for: not every loop keeps that."""
@@ -733,8 +751,6 @@ class Scheduler:
         """Whether the next end belongs to a task that is still on its way to that step."""
         if not (self._elsewhere and self._waits_for_late) or self.live is not None:
             return False
-        while self._ready and self._ready[0][2].is_gone:
-            heappop(self._ready)
         place = self._history.next_step_of_a_task(self.released)
         if not place or (self._ready and self._ready[0][0] < self._history.position(place)):
             return False
@@ -762,7 +778,7 @@ class Scheduler:
         return bool(below) and all(map(self._is_on_its_way, below))
 
     def _give_up_on_late(self, place: str) -> None:
-        if place == self._history.next_step_of_a_task(self.released):
+        if place == self._late == self._history.next_step_of_a_task(self.released):
             self._waits_for_late = False
             self.dispatch()
 
@@ -875,6 +891,7 @@ class Scheduler:
         if self.error is not None:
             return
         self.error = error
+        self._end_turns_at_locks()
         if self.live is not None:
             self.live.stop(error if wakes else None)
         for wait in tuple(self.waits):
@@ -892,6 +909,7 @@ class Scheduler:
     def let_go(self) -> None:
         """The handler has ended. Tasks that it left running go on, in no particular order."""
         self._is_free = True
+        self._end_turns_at_locks()
         if self.error is None:
             self.dispatch()
 
