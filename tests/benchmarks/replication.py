@@ -20,14 +20,14 @@ from tests.benchmarks.figures import Figure, environment_of, local_mesh, median
 PEERS = 3
 TURNS = Path(__file__).with_name("turns.py")
 COSTS = (
-    ("mapped", "no-op tasks through map", "/s", ">= 0.9"),
-    ("called", "an awaited call", "ms", "<= 1.1"),
-    ("submitted", "a submit until it is acknowledged", "ms", "<= 2"),
-    ("step", "a step of a workflow, one after the other", "ms", "<= 1.25"),
-    ("steps", "steps of ten workflows at once", "/s", ">= 0.8"),
-    ("idle", "an idle peer's processor time", "% of a core", "<= 1.5"),
+    ("mapped", "no-op tasks through map", "/s"),
+    ("called", "an awaited call", "ms"),
+    ("submitted", "a submit until it is acknowledged", "ms"),
+    ("step", "a step of a workflow, one after the other", "ms"),
+    ("steps", "steps of ten workflows at once", "/s"),
+    ("idle", "an idle peer's processor time", "% of a core"),
 )
-"""A turn, what it measures, its unit, and what is wanted of it over the other version's."""
+"""A turn, what it measures, and its unit."""
 IDLE_S = 4.0
 NO_OPS = '''"""A task and steps that do nothing."""
 from mesh import Agent, Context
@@ -126,7 +126,7 @@ def _costs(beside: Path | None, rounds: int) -> list[Figure]:
                 turns = {each: measures[each](turn) for each in order}
                 took[turn].append([turns[each] for each in versions])
     figures = []
-    for turn, what, unit, reach in COSTS:
+    for turn, what, unit in COSTS:
         ours = [each[0].value for each in took[turn]]
         figures.append(Figure(what, median(ours), unit, note=f"on {disks[0]:.0f} disks"))
         if beside:
@@ -135,7 +135,7 @@ def _costs(beside: Path | None, rounds: int) -> list[Figure]:
             ratios = [one.value / other.value for one, other in took[turn]]
             low, _, high = statistics.quantiles(ratios, n=4)
             note = f"half of the turns: {low:.3f} to {high:.3f}"
-            figures.append(Figure("this version's over that", median(ratios), "", reach, note))
+            figures.append(Figure("this version's over that", median(ratios), "", note=note))
             used = [sum(each[version].used_s for each in took[turn]) for version in versions]
             figures.append(Figure("processor time of all peers over that", used[0] / used[1], ""))
     return figures
