@@ -41,7 +41,7 @@ ASKING: dict[str, list[str]] = {
     "electors recover": ["peer-1"],
     "issuer add": ["peer-1"], "issuer ls": [], "decide": ["echo", "text=x"],
     "board put": ["key", "value"], "board get": ["key"], "board delete": ["key"], "board ls": [],
-    "board copy": ["key", "other"], "board export": [], "board import": ["inputs.jsonl"],
+    "board copy": ["key", "other"], "board export": [], "board import": ["entries.jsonl"],
     "board watch": [], "board increment": ["key"], "board add": ["key", "value"],
     "board remove": ["key", "value"], "board set": ["key", "field", "value"],
     "board unset": ["key", "field"], "board append": ["key", "value"],
@@ -100,6 +100,7 @@ class Said:
         monkeypatch.chdir(folder)
         monkeypatch.delenv("MESH_DIR", raising=False)
         (folder / "inputs.jsonl").write_text('{"text": "x"}\n')
+        (folder / "entries.jsonl").write_text('{"key": "k", "value": 1}\n')
 
     def __call__(self, *words: str) -> tuple[int, str]:
         self._monkeypatch.setattr(sys, "argv", ["mesh", *words])

@@ -53,13 +53,13 @@ def test_a_result_is_whole_in_a_pipe_and_harmless_on_a_terminal(
     assert capsys.readouterr().out == f"{shown}\n"
 
 
-def test_json_on_a_terminal_escapes_or_blanks_what_would_drive_it(
+def test_json_on_a_terminal_escapes_what_would_drive_it(
     capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
     value: Any = {"text": "a\x1b[2J\x9b1mb"}
     print_value(value)
-    assert capsys.readouterr().out == '{\n  "text": "a\\u001b[2J 1mb"\n}\n'
+    assert capsys.readouterr().out == '{\n  "text": "a\\u001b[2J\\u009b1mb"\n}\n'
 
 
 def test_a_screen_of_top_holds_no_control_of_anothers_making() -> None:

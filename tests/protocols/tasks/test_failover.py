@@ -495,3 +495,4 @@ def test_results_of_unknown_tasks_are_acknowledged_a_limited_number_at_a_time(mo
             made["b"].receive(made["w"], Results(batch, (outcome,)))
         made.run(SECOND_NS)
         assert acknowledged_by(made, "b") == expected
+    assert not made.blamed
