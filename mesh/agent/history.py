@@ -98,6 +98,8 @@ class History:
         """Tasks with records that this attempt has yet to start, by the step before them."""
         self._steps_of_tasks: deque[str] = deque()
         """The places of the steps of tasks, in the history's order, until they are asked for."""
+        self._unread_runs: OrderedDict[str, str] = OrderedDict()
+        """The first place of each framework's run of which nothing has been asked for yet."""
         self.has_fresh_calls = False
         self._labelled: dict[str, Request] = {}
         """What this attempt has asked for under a name or a key."""
@@ -117,6 +119,8 @@ class History:
                 place = place[: max(place.rfind("!"), place.rfind("#"))].partition("!")[0]
             elif not (is_in_lane(place) or place.startswith(UNDO)):
                 self._unread[place] = None
+            elif is_in_lane(place) and not step.is_withdrawn:
+                self._unread_runs.setdefault(place.partition("@")[0], place)
             tasks = tasks_above(step.place)
             for task in tasks:
                 self._unstarted_tasks.setdefault(task.rpartition("+")[0], set()).add(task)
@@ -156,8 +160,14 @@ class History:
 
     def next_unread(self, released: int) -> str:
         """The place of the first record after a position that is yet to be asked for, or ""."""
-        places = (each for each in self._unread if self.position(each) >= released)
-        return next((each for each in places if not self.steps[each].is_withdrawn), "")
+
+        def is_due(place: str) -> bool:
+            return self.position(place) >= released and not self.steps[place].is_withdrawn
+
+        firsts = (
+            next(filter(is_due, each), "") for each in (self._unread, self._unread_runs.values())
+        )
+        return min(filter(None, firsts), key=self.position, default="")
 
     def next_step_of_a_task(self, released: int) -> str:
         """The place of the first step after a position that a task has yet to ask for, or ""."""
@@ -218,6 +228,8 @@ class History:
                 raise self._elsewhere(request, self._mistaken[request.identity])
             return None
         self.compare(request, step)
+        if self._unread_runs:
+            self._unread_runs.pop(place.partition("@")[0], None)
         if place in self._unread:
             del self._unread[place]
             is_known = step.fingerprint.removeprefix(SENSITIVE_VALUE)

@@ -7,6 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 
 from mesh.agent.loop import LoopHost
+from mesh.integrations.durable import units
 from tests.agent.custody import decode
 from tests.agent.test_asyncio_tasks import awaited, rounds, strict, value_of
 from tests.agent.test_undo_replay import cancel
@@ -120,3 +121,29 @@ def test_undo_steps_behind_a_busy_lock_are_found(loop, monkeypatch, has_later_re
     occupy(loop, lock, 1)
     end = custody.attempt_in_worker(loop)
     assert (end.status, end.error_message, undone) == ("compensated", "", ["HOTEL"])
+
+
+def test_a_framework_run_behind_a_busy_lock_is_not_overtaken(loop):
+    lock = asyncio.Lock()
+
+    async def body(ctx):
+        async def until_answered():
+            await answered.wait()
+
+        async def ask():
+            async with lock:
+                with units.run("run"):
+                    await units.kept("unit", "", lambda: rounds(0))
+            answered.set()
+
+        async def look():
+            await ctx.step(until_answered)
+            return answered.is_set()
+
+        answered = asyncio.Event()
+        return (await ctx.gather(ask(), look()))[1]
+
+    custody = strict(body)
+    assert value_of(custody, loop)
+    occupy(loop, lock, 1)
+    assert value_of(custody, loop)
