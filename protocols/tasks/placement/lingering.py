@@ -8,7 +8,6 @@ that limit, because the process may be kept alive by a handler that waits for th
 Nothing is stored. A new leader finds these attempts in their tasks' histories, and adopts them.
 """
 
-from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 
@@ -37,7 +36,7 @@ class Lingering:
         self._touch = touch
         self.attempts: dict[tuple[bytes, str, int], _Stopped] = {}
         """By peer, task and number."""
-        self._below: Counter[str] = Counter()
+        self._below: dict[str, int] = {}
 
     def add(self, task: Task, attempt: Attempt, now: Now) -> None:
         """Note an attempt that was told to stop, if anything could have to wait for it."""
@@ -47,7 +46,8 @@ class Lingering:
         if matters and key not in self.attempts and len(self.attempts) < LINGERING_LIMIT:
             lineage = tuple([each.id for each in self._store.lineage(task)])
             self.attempts[key] = _Stopped(lineage, mono, mono + left)
-            self._below.update(lineage)
+            for above in lineage:
+                self._below[above] = self._below.get(above, 0) + 1
 
     def beat(self, peer: bytes, beat: Beat, now: int) -> None:
         """Note the attempts that a worker still holds."""
