@@ -5,6 +5,7 @@ or a `Step`, and is sent how that ended. What it returns is the result of its at
 """
 
 from collections.abc import Callable, Generator
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -95,11 +96,21 @@ class Scripts:
                     elif event.retry_ms >= 0:
                         self.mesh.after(event.retry_ms * MILLISECOND_NS, self._wanting(call))
                 case events.SubmissionRefused(request) if request == call.request:
-                    self.mesh.after(max(event.retry_after_ns, 1), self._wanting(call))
+                    if event.kind == "Superseded":
+                        self.mesh.after(0, partial(self._give_up, call))
+                    else:
+                        self.mesh.after(max(event.retry_after_ns, 1), self._wanting(call))
             if call.tasks and all(task in call.ended for task in call.tasks):
                 ended = [call.ended[task] for task in call.tasks]
                 call.tasks = ()
                 self._later(call, [msgspec.msgpack.decode(one.value) for one in ended])
+
+    def _give_up(self, call: _Call) -> None:
+        job = call.job
+        key = (job.custodian, job.task, job.attempt)
+        self.calls.remove(call)
+        if call.peer.machine is call.machine and key in call.peer.running:
+            call.peer.end(key, Outcome(job.task, job.attempt, "cancelled", raw(None), 1000))
 
     def _later(self, call: _Call, answer: Any) -> None:
         self.mesh.after(0, lambda: self._go_on(call, answer))
