@@ -228,6 +228,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("topics", 150300159),
     # A former leader gets a result, and has not noticed that its successor has failed too.
     ("topics", 568271299374),
+    # Leaderships are rebalanced in an idle mesh, which leaves no room for needless timers.
+    ("sixteen-partitions", 1029000986649),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (

@@ -351,7 +351,7 @@ class Attempts:
         for outcome in message.outcomes:
             task = tasks.get(outcome.task)
             if task is None:
-                is_for_another |= self._store.may_lack(outcome.task)
+                is_for_another |= self._store.may_lack(outcome.task, now.monotonic_ns)
                 is_replicated = True  # It may have been paged out before its end was committed.
                 if outcome.status == OK:
                     absent.append(outcome.task)

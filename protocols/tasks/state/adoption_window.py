@@ -4,8 +4,9 @@ While the window is open, this peer neither acknowledges nor refuses results and
 it does not hold, because their workers would then drop what the new leader still needs.
 
 Only time in which this peer runs counts. After a pause, its view of the leaders is out of date, and
-workers' messages may be read before the news. So the window is closed by a timer that ticks, and a
-late tick starts it again.
+workers' messages may be read before the news. So the window is closed by a timer, and a late timer
+starts it again. Noticing every pause takes a timer that ticks, which an idle peer is spared: the
+first message that is held back starts the window again, with ticks.
 """
 
 from protocols.machine import SECOND_NS
@@ -27,6 +28,7 @@ class AdoptionWindow:
         self.lacks_leader = False
         self.due = NEVER
         self._closes_at = 0
+        self._is_ticking = False
 
     @property
     def is_open(self) -> bool:
@@ -35,11 +37,20 @@ class AdoptionWindow:
 
     def restart(self, now: int) -> None:
         """Note that tasks may have just moved to another leader."""
-        self._closes_at, self.due = now + ADOPTION_NS, now + LATE_NS
+        self._closes_at = now + ADOPTION_NS
+        self.due = now + LATE_NS if self._is_ticking else self._closes_at
+
+    def holds_back(self, now: int) -> bool:
+        """Return whether a message about a task that is not here has to stay unanswered."""
+        if self.due != NEVER and not self._is_ticking:
+            self._is_ticking = True
+            self.restart(now)
+        return self.is_open
 
     def wake(self, now: int) -> None:
         """Close the window if its time has passed without a pause."""
         if now - self.due > LATE_NS:
             self.restart(now)
         elif now >= self.due:
-            self.due = min(now + LATE_NS, self._closes_at) if now < self._closes_at else NEVER
+            self._is_ticking = now < self._closes_at
+            self.due = min(now + LATE_NS, self._closes_at) if self._is_ticking else NEVER

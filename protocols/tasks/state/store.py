@@ -160,9 +160,9 @@ class TaskStore:
         """Dead letters; they keep their inputs."""
         self._runs = Shelf(parameters.runs_tasks, parameters.runs_bytes, parameters.runs_age_ns)
 
-    def may_lack(self, task: str) -> bool:
+    def may_lack(self, task: str, now: int) -> bool:
         """Whether another peer may be about to adopt the attempts at a task that is not here."""
-        return self.adoptions.is_open or task in self.frozen
+        return self.adoptions.holds_back(now) or task in self.frozen
 
     def touch(self, task: Task | None) -> None:
         """Mark a task as changed, so that its rows are written with this step if it has any."""

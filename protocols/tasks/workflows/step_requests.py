@@ -141,7 +141,7 @@ class StepRequests:
         task = self._current(link, message, now)
         if task is None:
             self._parked.pop(key, None)
-            self._supersede(link, message)
+            self._supersede(link, message, now)
             return
         places: list[str] | None
         try:
@@ -173,7 +173,7 @@ class StepRequests:
         """Send an attempt one page of its task's recorded steps."""
         task = self._current(link, message, now)
         if task is None:
-            self._supersede(link, message)
+            self._supersede(link, message, now)
             return
         steps = steps_of(task)
         if steps.asked is None:
@@ -203,9 +203,9 @@ class StepRequests:
             return None
         return task if self._worker_versions.admit(task, link, message, now) else None
 
-    def _supersede(self, link: bytes, message: StepsWanted | HistoryWanted) -> None:
+    def _supersede(self, link: bytes, message: StepsWanted | HistoryWanted, now: Now) -> None:
         task = self._store.tasks.get(message.task)
-        if task is None and self._store.may_lack(message.task):
+        if task is None and self._store.may_lack(message.task, now.monotonic_ns):
             return  # its new leader is about to adopt the attempt
         text = "another attempt has taken over, or the task has ended"
         self._refuse(task, link, message, Refused("Superseded", text), -1)

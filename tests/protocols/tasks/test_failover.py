@@ -453,8 +453,9 @@ def test_a_former_leader_does_not_count_a_pause_as_time_for_adoptions(pause_s):
     made.pause("a", is_noticed=False)
     made.run(pause_s * SECOND_NS)
     made.resume("a")
-    made.run(2 * SECOND_NS)
     result = Results(1, (Outcome(task, 1, "failed", raw(None), 1),))
+    made["a"].receive(worker, result)
+    made.run(2 * SECOND_NS)
 
     def is_acknowledged():
         made["a"].receive(worker, result)
