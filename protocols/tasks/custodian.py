@@ -55,6 +55,8 @@ from protocols.tasks.limits.registers import Registers
 from protocols.tasks.limits.schedule_control import ScheduleControl
 from protocols.tasks.limits.schedule_firing import ScheduleFiring
 from protocols.tasks.limits.settlements import UncommittedSettlements
+from protocols.tasks.local_store.interrupted import InterruptedCalls
+from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import (
     ASK,
     Beat,
@@ -76,9 +78,7 @@ from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.recovery import Recovery
 from protocols.tasks.replication.channels import Channels
-from protocols.tasks.replication.interrupted import InterruptedCalls
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.replication.rows import StandbyHas
 from protocols.tasks.skills import Compile
 from protocols.tasks.state.commit_outbox import CustodianOutbox

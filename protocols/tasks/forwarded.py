@@ -14,6 +14,7 @@ from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.addressing import disagreement
 from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.lifecycle.submission import InputRefused, Submissions
+from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import (
     NOT_HERE,
     PENDING,
@@ -23,7 +24,6 @@ from protocols.tasks.messages import (
     SubmitBatch,
 )
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.replication.tombstones import ERASED_KEY
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore

@@ -45,11 +45,11 @@ from protocols.tasks.events import BreakerView, Drained, RosterReceived, TaskVie
 from protocols.tasks.failover import Failover
 from protocols.tasks.following import CLIENTS, Following
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.imports import Imports
 from protocols.tasks.leader_answers import answer_request
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.queries import views_of
 from protocols.tasks.limits.cache import Cache
+from protocols.tasks.local_store.imports import Imports
 from protocols.tasks.messages import AboutAll, AboutOne
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters

@@ -22,6 +22,7 @@ from protocols.tasks.lifecycle.outcomes import LATE, Change, Outcomes, must_comp
 from protocols.tasks.lifecycle.redaction import redacted
 from protocols.tasks.lifecycle.stray_results import StrayResults
 from protocols.tasks.lifecycle.workflow_outcomes import WorkflowOutcomes
+from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import (
     ANEW,
     AWAY,
@@ -62,7 +63,6 @@ from protocols.tasks.placement.scheduler import Pool, Slots
 from protocols.tasks.placement.versions import needed_version
 from protocols.tasks.records import AttemptsRecorded, KeptTask
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.skills import fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.schedule import scheduled_wall_ns

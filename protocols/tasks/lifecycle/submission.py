@@ -46,6 +46,7 @@ from protocols.tasks.lifecycle.addressing import (
 )
 from protocols.tasks.lifecycle.direct import waits_for_peer
 from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.local_store.promotion import Promotion, group_of
 from protocols.tasks.messages import (
     INPUT_LIMIT,
     Question,
@@ -70,7 +71,6 @@ from protocols.tasks.records import (
     WorkflowStatus,
 )
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.promotion import Promotion, group_of
 from protocols.tasks.skills import KnownSkill, fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.mailbox import unread_in_words

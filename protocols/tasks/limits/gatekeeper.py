@@ -20,6 +20,7 @@ from protocols.tasks.limits.cache import Cache, Cached
 from protocols.tasks.limits.rates import Rates
 from protocols.tasks.limits.registers import Registers
 from protocols.tasks.limits.schedule_firing import ScheduleFiring
+from protocols.tasks.local_store import interrupted
 from protocols.tasks.messages import DONE, SwapAnswer
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.placement.exclusive import is_between_steps
@@ -27,7 +28,6 @@ from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.placement.pause import WAITS_FOR
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
-from protocols.tasks.replication import interrupted
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.tasks.state.steps import request_of
 from protocols.tasks.state.store import TaskStore

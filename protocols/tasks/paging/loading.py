@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.ids import LOCAL
+from protocols.tasks.local_store.promotion import group_of
 from protocols.tasks.paging.dormant import DormantTasks
 from protocols.tasks.paging.entries import OTHERS_LIMIT
 from protocols.tasks.paging.large_families import LargeFamily
@@ -22,7 +23,6 @@ from protocols.tasks.recovery import Recovery
 from protocols.tasks.replication.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
 from protocols.tasks.replication.index import PagedOut
 from protocols.tasks.replication.partition import Partition
-from protocols.tasks.replication.promotion import group_of
 from protocols.tasks.replication.snapshots import kept_of
 from protocols.tasks.replication.tables import StoredTask, prefix_of
 from protocols.tasks.state.steps import MAIL

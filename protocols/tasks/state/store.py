@@ -141,7 +141,7 @@ class TaskStore:
         self.reserved: dict[str, None] = {}
         self.adoptions = AdoptionWindow()
         self.interrupted: dict[Task, None] = {}
-        """The calls that are held back after a restart (`replication/interrupted.py`)."""
+        """The calls that are held back after a restart (`local_store/interrupted.py`)."""
         self.tasks: dict[str, Task] = {}
         self.open_tasks = 0
         self.open_bytes = 0

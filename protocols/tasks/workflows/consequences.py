@@ -22,6 +22,7 @@ from protocols.tasks.lifecycle.outcomes import (
     Outcomes,
 )
 from protocols.tasks.lifecycle.stopping import WHY, Stopping
+from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import (
     ANEW,
     ASK,
@@ -35,7 +36,6 @@ from protocols.tasks.messages import (
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.records import StepsRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.mailbox import NAME_LIMIT
 from protocols.tasks.state.people import PLACE, question_of

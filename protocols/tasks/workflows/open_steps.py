@@ -17,10 +17,10 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.events import StepEnded
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import ASK, CLOSE, DONE, NIL, OPEN, RECEIVE, SLEEP, Question, Step
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER, TaskParameters
 from protocols.tasks.records import KeptStep, StepsRecorded
-from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state import mailbox
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.people import PEOPLE

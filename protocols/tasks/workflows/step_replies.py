@@ -8,9 +8,9 @@ Invariants:
 from collections.abc import Iterable
 
 from protocols.tasks.lifecycle.followers import Followers
+from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import BATCH_LIMIT, OPEN, FollowTasks, StepsTold, StepTold
 from protocols.tasks.parameters import PAGE_BYTES
-from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.steps import told_bytes, told_of
 from protocols.tasks.state.task import Task

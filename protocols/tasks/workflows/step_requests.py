@@ -24,6 +24,7 @@ from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.submission import InputRefused, Submissions, key_conflict
 from protocols.tasks.limits.gatekeeper import Gatekeeper
+from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import (
     AWAIT,
     BATCH_LIMIT,
@@ -53,7 +54,6 @@ from protocols.tasks.options import Call, spec_of
 from protocols.tasks.parameters import NEVER, PAGE_BYTES, WANTED_LIMIT, TaskParameters
 from protocols.tasks.placement.gate import Request
 from protocols.tasks.records import KeptStep, StepsRecorded
-from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.steps import (
     OWN_FUNCTION,

@@ -6,9 +6,9 @@ from mesh.core.records import encode_entries
 from mesh.core.waiting_skills import declaration_written
 from protocols.machine import SECOND_NS, Now
 from protocols.partitions.commands import Recover, RetireReplicas
-from protocols.tasks import imports
 from protocols.tasks.commands import FreezeLocalStore
 from protocols.tasks.events import WaitingDeclared
+from protocols.tasks.local_store import imports
 from protocols.tasks.messages import AWAY, ImportChunk
 from tests.core.lone_core import LoneCore
 from tests.protocols.tasks.attempt import Attempt

@@ -6,9 +6,9 @@ from msgspec.structs import replace
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import CancelTasks, EmptyLocalStore, SendToTask
 from protocols.tasks.events import CancelAnswered
+from protocols.tasks.local_store.interrupted import HOLD_NS
 from protocols.tasks.messages import ImportChunk
 from protocols.tasks.records import Frozen, TasksKept
-from protocols.tasks.replication.interrupted import HOLD_NS
 from protocols.wire import encode
 from tests.protocols.members import down
 from tests.protocols.tasks.mesh import echo, raw, spec

@@ -252,7 +252,7 @@ def test_a_keyed_child_of_a_local_run_waits_for_the_partition_of_its_key():
 
 
 def test_an_import_of_many_chunks_goes_on_after_a_lost_chunk_and_a_new_leader(monkeypatch):
-    monkeypatch.setattr("protocols.tasks.imports.IMPORT_CHUNK_BYTES", 100)
+    monkeypatch.setattr("protocols.tasks.local_store.imports.IMPORT_CHUNK_BYTES", 100)
     made = cut_off()
     (task,) = made.submit("c", spec(value="x" * 5000))
     made.run(SECOND_NS)

@@ -29,9 +29,9 @@ import msgspec
 from protocols.machine import SECOND_NS
 from protocols.tasks.ids import HINT_LENGTH, local_hint_in
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.replication.promotion import Promotion
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import CANCELLED, UNDECIDED, Task
 
