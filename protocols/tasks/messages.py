@@ -14,7 +14,6 @@ from mesh.sensitive_spans import SPANS_BYTES
 from mesh.topic_format import TopicEvent
 from protocols.signals import LabelsField
 from protocols.tasks.bounds import Amount, Amounts, Duration
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.rosters import ListWorkers, WorkersListed
 from protocols.trace_context import TRACESTATE_LIMIT
 from protocols.wire import (
@@ -50,8 +49,10 @@ Places = Annotated[tuple[PlaceField, ...], msgspec.Meta(max_length=PLACES_LIMIT)
 WARNINGS_LIMIT = 8
 PARTITIONS_LIMIT = 256
 PartitionField = Annotated[int, msgspec.Meta(ge=0, lt=PARTITIONS_LIMIT)]
-AskedField = Annotated[int, msgspec.Meta(ge=LOCAL, lt=PARTITIONS_LIMIT)]
-"""The partition that the sender thinks the receiver leads. `LOCAL` asks for whatever it has."""
+ANY_PARTITION = -1
+"""Asks a peer for whatever it has, whether or not it leads the task's partition."""
+AskedField = Annotated[int, msgspec.Meta(ge=ANY_PARTITION, lt=PARTITIONS_LIMIT)]
+"""The partition that the sender thinks the receiver leads."""
 LedField = Annotated[tuple[PartitionField, ...], msgspec.Meta(max_length=PARTITIONS_LIMIT)]
 """The partitions that an answer covers."""
 KEEPERS_LIMIT = 16
@@ -352,7 +353,7 @@ class FindTask(Message, frozen=True, array_like=True, tag="tasks.find"):
 
     request: CountField
     task: TaskId
-    partition: AskedField = LOCAL
+    partition: AskedField = ANY_PARTITION
 
 
 class Redirect(Message, frozen=True, array_like=True, tag="tasks.redirect"):
@@ -389,7 +390,7 @@ class CancelTask(Message, frozen=True, array_like=True, tag="tasks.cancel-task")
     """An encoded `Cancelled`."""
     signature: Annotated[bytes, msgspec.Meta(max_length=64)] = b""
     force: bool = False
-    partition: AskedField = LOCAL
+    partition: AskedField = ANY_PARTITION
     gives_up: bool = False
     """Its caller only stops waiting, so a turn goes on for the calls that it has read."""
 
@@ -556,7 +557,7 @@ class FollowTasks(Message, frozen=True, array_like=True, tag="tasks.follow"):
     """Asks a leader to report when these tasks end. It is repeated until the ends arrive."""
 
     tasks: Annotated[tuple[TaskId, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
-    partition: AskedField = LOCAL
+    partition: AskedField = ANY_PARTITION
     round: CountField = 0
 
 
@@ -707,7 +708,7 @@ class AnswerGiven(Message, frozen=True, array_like=True, tag="tasks.answer"):
     credential: Annotated[bytes, msgspec.Meta(max_length=CREDENTIAL_LIMIT)]
     """The credential of the signing peer, which lists its roles."""
     task: TaskId
-    partition: AskedField = LOCAL
+    partition: AskedField = ANY_PARTITION
     proof: Annotated[bytes, msgspec.Meta(max_length=16 * 1024)] = b""
     """The signed part of the answering person's token. Its roles then replace the peer's."""
 
@@ -721,7 +722,7 @@ class MessageGiven(Message, frozen=True, array_like=True, tag="tasks.message"):
     """The idempotency key of the message."""
     name: NameField
     value: msgspec.Raw
-    partition: AskedField = LOCAL
+    partition: AskedField = ANY_PARTITION
     user: NameField = ""
     """Who sends it, which rests on the sender's word."""
 
@@ -869,7 +870,7 @@ class ExportWanted(Message, frozen=True, array_like=True, tag="tasks.export"):
     task: TaskId
     after: CountField = 0
     with_sensitive: bool = False
-    partition: AskedField = LOCAL
+    partition: AskedField = ANY_PARTITION
     version: NameField = ""
     """With `with_sensitive`, a delivery has the input that a move to this version would give it."""
 
@@ -882,7 +883,7 @@ class MoveWanted(Message, frozen=True, array_like=True, tag="tasks.move"):
     version: VersionField
     revision: NameField
     is_dry_run: bool = False
-    partition: AskedField = LOCAL
+    partition: AskedField = ANY_PARTITION
 
 
 class DetailsWanted(Message, frozen=True, array_like=True, tag="tasks.details"):
@@ -893,7 +894,7 @@ class DetailsWanted(Message, frozen=True, array_like=True, tag="tasks.details"):
     place: PlaceField = ""
     after: tuple[CountField, PlaceField] = (0, "")
     """When the last step of the previous page began, and its place."""
-    partition: AskedField = LOCAL
+    partition: AskedField = ANY_PARTITION
     is_for_unread: bool = False
     """It asks for the unread messages instead, whose places are their ids."""
 
@@ -909,7 +910,7 @@ class ForkWanted(Message, frozen=True, array_like=True, tag="tasks.fork"):
     may_repeat: bool = False
     """Whether steps that are not repeatable may run again."""
     is_dry_run: bool = False
-    partition: AskedField = LOCAL
+    partition: AskedField = ANY_PARTITION
     user: NameField = ""
     """The person and the token that ask for it, if a token does."""
 
@@ -943,7 +944,7 @@ class EraseWanted(Message, frozen=True, array_like=True, tag="tasks.erase"):
     task: TaskId
     accepted_wall_ns: CountField = 0
     is_dry_run: bool = False
-    partition: AskedField = LOCAL
+    partition: AskedField = ANY_PARTITION
 
 
 class EraseTold(msgspec.Struct, frozen=True, array_like=True):
