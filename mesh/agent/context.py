@@ -286,8 +286,9 @@ class Context(Publishing):
         Args:
             changes: The options of `Client.options`, except ``principal``, ``patience`` and
                 ``awaited``, which are for clients. ``fresh=True`` starts a new child instead of
-                reusing that of an earlier attempt. Workflows also have ``repeatable`` (see `step`)
-                and ``name``, which identifies a step within its run by name instead of by position.
+                reusing that of an earlier attempt. Workflows also have ``repeatable`` (see `step`),
+                ``undoes`` (see `compensate`) and ``name``, which identifies a step within its run
+                by name instead of by position.
         """
         if changes.get("principal"):
             raise TypeError(

@@ -1,9 +1,10 @@
 """Finds the undo steps that a run must skip, because a fork or its original shares their work.
 
-The leader names the shared steps. `ctx.compensate` does not say which step it undoes, so an undo
-step may belong to any step of its *stretch*: those that its branch has taken since its previous
-undo steps. Results that it is given narrow that down. It is skipped if any step that it may belong
-to is shared, because work that is left can be undone by hand, and a second refund cannot.
+The leader names the shared steps. An undo step belongs to the step that its option ``undoes``
+names, or whose result it is given. Otherwise it may belong to any step of its *stretch*, which are
+those that its branch has taken since its previous undo steps, or to an earlier step that has no
+undo step. It is skipped if any step that it may belong to is shared, because work that is left can
+be undone by hand, and a second refund cannot.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -18,7 +19,7 @@ import msgspec
 from mesh.agent.functions import name_of_function
 from mesh.agent.history import History
 from mesh.agent.notes import ASK, CLOSE, RECEIVE, SLEEP
-from mesh.agent.places import UNDO, Branch
+from mesh.agent.places import UNDO, Branch, named
 from mesh.limits import UNDECODABLE
 from mesh.local.values import KEPT, decode_value, encode_plain
 
@@ -42,12 +43,15 @@ class _Stretch:
     work: dict[str, None] = field(default_factory=dict)
     waits: list[str] = field(default_factory=list)
     undos: int = 0
+    previous: "_Stretch | None" = None
     following: "_Stretch | None" = None
 
 
 class _Undo(NamedTuple):
     call: partial[Any]
+    undoes: str
     stretch: _Stretch
+    shared_before: int
 
 
 class SharedWork:
@@ -63,21 +67,24 @@ class SharedWork:
         self._latest: dict[Branch, _Stretch] = {}
         self._covered: set[str] = set()
         """The steps that an undo step has followed."""
+        self._shared_work: dict[str, None] = {}
+        """The shared steps that may need undoing, in the order in which they were reached."""
         self._registered: dict[object, _Undo] = {}
 
     def waited(self, places: Sequence[str], branch: Branch, above: Iterable[Branch]) -> None:
         """Note that a branch has waited for steps, and with it the branches above it."""
         work = dict.fromkeys(filter(self._is_work, places))
+        self._shared_work |= {place: None for place in work if place in self.places}
         for each in dict.fromkeys((branch, *above)):
             stretch = self._latest.setdefault(each, _Stretch())
             # Mere waiting does not end a stretch that may still get further undo steps.
             if stretch.undos and (work or stretch.undos >= len(stretch.work)):
-                stretch.following = _Stretch()
+                stretch.following = _Stretch(previous=stretch)
                 stretch = self._latest[each] = stretch.following
             stretch.work |= work
             stretch.waits += () if work else places
 
-    def register(self, undo: object, call: partial[Any], branch: Branch) -> None:
+    def register(self, undo: object, call: partial[Any], undoes: str, branch: Branch) -> None:
         """Note that a branch has registered an undo step, as this call."""
         stretch = self._latest.setdefault(branch, _Stretch())
         if not stretch.undos:
@@ -85,28 +92,24 @@ class SharedWork:
             stretch.work = left or stretch.work
             self._covered.update(left)
         stretch.undos += 1
-        self._registered[undo] = _Undo(call, stretch)
+        self._registered[undo] = _Undo(call, undoes, stretch, len(self._shared_work))
 
     def skipped(self, undos: Sequence[object]) -> set[int]:
         """Return the indexes of the undo steps that must not run, and warn of them."""
-        sources, named = self._sources(), set[bytes]()
         shared: dict[int, str] = {}
         doubtful: dict[int, str] = {}
-        for index, (call, stretch) in enumerate(map(self._registered.__getitem__, undos)):
-            given = set(_given_to(call, sources))
-            places = [sources[each] for each in given if sources[each] in stretch.work]
-            # The first undo step to be given an earlier result may be a late one for that step.
-            places = places or [*_around(stretch), *[sources[each] for each in given - named]]
-            named |= given
+        registered = [self._registered[undo] for undo in undos]
+        for index, places in enumerate(self._possible_steps(registered)):
             if not (places and self.places.isdisjoint(places)):
                 found = shared if places and self.places.issuperset(places) else doubtful
-                found[index] = f"{index + 1} ({name_of_function(call.func)})"
+                found[index] = f"{index + 1} ({name_of_function(registered[index].call.func)})"
         others = _first(self._others)
         if doubtful:
             self._history.warn(
                 f"it skipped {_in_words(doubtful)}, which may be for its own work or for work that "
                 f"it shares with task {others} through a fork. If the work is its own, undo it by "
-                "hand. To avoid this, pass each undo step the result of its step"
+                "hand. To avoid this, pass each undo step the result of its step, or name the "
+                "step with ctx.options(undoes=…)"
             )
         if shared:
             self._history.warn(
@@ -115,6 +118,43 @@ class SharedWork:
                 "have failed or been cancelled"
             )
         return {*shared, *doubtful}
+
+    def _possible_steps(self, undos: Sequence[_Undo]) -> list[list[str]]:
+        """Return the places of the steps that each undo step may belong to."""
+        sources, seen, served = self._sources(), set[bytes](), set[str]()
+        possible: list[list[str]] = []
+        guessed: list[tuple[list[str], int]] = []
+        for call, undoes, stretch, shared_before in undos:
+            given = set(_given_to(call, sources))
+            among = self._named(undoes, stretch) if undoes else stretch.work
+            places = [sources[each] for each in given if sources[each] in among]
+            if undoes:
+                places = places or list(among)
+            elif not places:
+                # The first undo step to be given an earlier result may be a late one for that step.
+                places = [*_around(stretch), *[sources[each] for each in given - seen]]
+                guessed.append((places, shared_before))
+                served.update(stretch.work if stretch.undos >= len(stretch.work) else ())
+            seen |= given
+            served.update(places if len(set(places)) == 1 else ())
+            possible.append(places)
+        shared = list(self._shared_work)
+        unserved = next((at for at, place in enumerate(shared) if place not in served), len(shared))
+        for places, shared_before in guessed:
+            if places and unserved < shared_before:
+                places.append(shared[unserved])
+        return possible
+
+    def _named(self, name: str, stretch: _Stretch | None) -> list[str]:
+        """Return the steps with a name: those of the latest stretch that has any, or else all."""
+        steps = self._history.steps
+        if named(name) in steps:
+            return [named(name)]
+        while stretch is not None:
+            if found := [it for it in stretch.work if it in steps and steps[it].label == name]:
+                return found
+            stretch = stretch.previous
+        return [it for it, step in steps.items() if step.label == name and not it.startswith(UNDO)]
 
     def _is_work(self, place: str) -> bool:
         step = self._history.steps.get(place)

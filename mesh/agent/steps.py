@@ -216,6 +216,9 @@ class Steps(Shared):
         registration. A suspension, a crash or an attempt's timeout never triggers them. `go_on`
         discards them together with the history. To undo work with a call or a message, pass that
         method as the function: ``ctx.compensate(ctx.call, "unbook", seat=seat)``.
+
+        A fork has to know which step is undone. Pass the function that step's result, or name the
+        step: ``ctx.options(undoes="book").compensate(unbook, order)``.
         """
         self._workflow("compensate")
         assert self._run is not None, "it is a workflow"
@@ -237,7 +240,8 @@ class Steps(Shared):
             check_undo(function, [*args, *kwargs.values()], Steps)
             returned_by(function)
             undo = partial(self._without_label().step, function)
-        self._run.register(partial(undo, *args, **kwargs), partial(function, *args, **kwargs))
+        call = partial(function, *args, **kwargs)
+        self._run.register(partial(undo, *args, **kwargs), call, self._options.undoes)
 
     if TYPE_CHECKING:
 

@@ -151,13 +151,13 @@ class WorkflowRun:
 
     # Undo steps.
 
-    def register(self, undo: Undo, call: partial[Any]) -> None:
-        """The handler registers an undo step, which makes this call."""
+    def register(self, undo: Undo, call: partial[Any], undoes: str) -> None:
+        """The handler registers an undo step, which makes this call and may name its step."""
         self._journal.check_open("ctx.compensate")
         self._journal.needs_withdrawal("ctx.compensate")
         self._undos.append(undo)
         if self._journal.shared_work is not None:
-            self._journal.shared_work.register(undo, call, self._journal.branch)
+            self._journal.shared_work.register(undo, call, undoes, self._journal.branch)
         if self._journal.scheduler.starts_work:
             self._announce()
 

@@ -61,6 +61,7 @@ class HandlerChanges(Changes, total=False):
     fresh: bool | None
     repeatable: bool | None
     name: str | None
+    undoes: str | None
 
 
 class Backoff(msgspec.Struct, frozen=True):
@@ -138,6 +139,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         name: The name that identifies a step within its run. Only workflows have it.
         tags: Names and values by which tasks can be found later. Children inherit them. In
             ``options(…)`` they are a dict, which is merged over the tags that are already set.
+        undoes: The step that `Context.compensate` registers an undo step for: its `name`, or that
+            of its function or skill. Forks use it to tell shared work from their own.
     """
 
     timeout: float = 0
@@ -166,6 +169,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     depth: int = 0
     name: str = ""
     tags: Tags = ()
+    undoes: str = ""
 
     def over(self, others: "Options") -> "Options":
         """Returns these options, with the values of `others` wherever these have their defaults."""

@@ -123,6 +123,17 @@ async def registers(ctx: Context, how: str, order: str) -> None:
 
 
 @agent.workflow(strict=True)
+async def registers_late(ctx: Context, undoes: list[str]) -> None:
+    await ctx.step(book, "a")
+    await ctx.options(name="b").step(do, "second")
+    ctx.options(undoes=undoes[1]).compensate(unbook, "b")
+    await ctx.options(name="c").call("books", what="c")
+    ctx.options(undoes=undoes[0]).compensate(unbook, "a")
+    ctx.options(undoes=undoes[2]).compensate(unbook, "c")
+    await ctx.receive("end")
+
+
+@agent.workflow(strict=True)
 async def delegates(ctx: Context) -> None:
     ctx.compensate(unbook, "everything")
     await ctx.call("passes_on")
@@ -224,6 +235,26 @@ def test_an_undo_step_that_may_be_for_shared_work_runs_once(
     original = start(mesh, "registers", how=how, order="o-1")
     forked = fork(mesh, original, ":b")
     assert (cancel(mesh, forked), cancel(mesh, original)) == (by_fork, by_original)
+    assert ("undo it by hand" in ended(mesh, forked)["warnings"][0]) == is_in_doubt
+
+
+@pytest.mark.parametrize(
+    ("undoes", "place", "by_fork", "is_in_doubt"),
+    [
+        (["", "", ""], ":b", [], True),
+        (["", "", ""], ":c", [], True),
+        (["book", "b", "books"], ":b", ["c", "b"], False),
+        (["book", "do", "c"], ":c", ["c"], False),
+        (["book", "b", ""], ":c", ["c"], False),
+        (["misspelt", "b", "c"], ":c", ["c"], True),
+    ],
+)
+def test_an_undo_step_that_follows_later_work_never_runs_twice_and_can_name_its_step(
+    mesh, undoes, place, by_fork, is_in_doubt
+):
+    original = start(mesh, "registers_late", undoes=undoes)
+    forked = fork(mesh, original, place)
+    assert (cancel(mesh, forked), cancel(mesh, original)) == (by_fork, ["c", "a", "b"])
     assert ("undo it by hand" in ended(mesh, forked)["warnings"][0]) == is_in_doubt
 
 
