@@ -3,6 +3,7 @@
 The first tier has to stay under five minutes on two cores, including lint. It covers every
 package, and runs tasks, workflows, the blackboard, a vote and a failover on real peers. Neither
 tier includes tests that are marked ``slow``. Modules are named without ``test_`` and ``.py``.
+An entry covers the subfolders that have no entry of their own.
 """
 
 from pathlib import Path
@@ -62,7 +63,10 @@ FIRST_TIER_ONLY = {
 
 def tier_of(module):
     """Return the tier of a test module, given its absolute path."""
-    folder, name = module.parent.relative_to(TESTS).as_posix(), module.stem.removeprefix("test_")
-    if folder in FIRST_TIER_EXCEPT:
-        return 2 if name in FIRST_TIER_EXCEPT[folder].split() else 1
-    return 1 if name in FIRST_TIER_ONLY.get(folder, "").split() else 2
+    name = module.stem.removeprefix("test_")
+    for folder in map(Path.as_posix, module.relative_to(TESTS).parents):
+        if folder in FIRST_TIER_EXCEPT:
+            return 2 if name in FIRST_TIER_EXCEPT[folder].split() else 1
+        if folder in FIRST_TIER_ONLY:
+            return 1 if name in FIRST_TIER_ONLY[folder].split() else 2
+    return 2

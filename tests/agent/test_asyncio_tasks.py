@@ -4,14 +4,14 @@ import asyncio
 import threading
 from asyncio import as_completed as imported_early
 from contextlib import suppress
-from typing import Any
 
 import anyio
 import pytest
 
-from mesh.agent import Context, Refused
+from mesh.agent import Refused
 from mesh.agent.loop import LoopHost
-from tests.agent.custody import Custody, decode, refusal_of
+from tests.agent.custody import decode, refusal_of
+from tests.agent.strict_runs import awaited, rounds, strict, value_of
 
 NAMES = "abcdef"
 
@@ -21,33 +21,6 @@ def loop():
     host = LoopHost("asyncio")
     threading.Thread(target=host.run, daemon=True).start()
     return host
-
-
-def strict(body):
-    async def flow(ctx: Context) -> Any:
-        return await body(ctx)
-
-    custody = Custody(flow, upper=lambda text: text.upper(), never=Custody.OPEN)
-    custody.become(flow, strict=True)
-    return custody
-
-
-def value_of(custody, loop):
-    end = custody.attempt_in_worker(loop)
-    assert (end.status, end.workflow.warnings) == ("ok", []), end
-    return decode(end.value)
-
-
-def awaited(custody, loop):
-    end = custody.attempt_in_worker(loop)
-    assert end.status == "away", end
-    return sorted(decode(end.value))
-
-
-async def rounds(count):
-    """Takes longer than the scheduler's own rounds, as I/O does."""
-    for _ in range(count * 100):
-        await asyncio.sleep(0)
 
 
 async def gather(work):

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.agent.test_retention import known, schema_of
+from tests.agent.skill_schemas import known, schema_of
 
 
 def test_a_leader_reads_that_a_skill_asks_for_an_index():

@@ -12,7 +12,7 @@ from mesh.agent import Agent
 from mesh.agent.signature import InvalidInput, InvalidOutput
 from mesh.core.schemas import compile_schema
 from mesh.testing import LocalMesh
-from tests.agent.test_signature import read, signature_of, write
+from tests.agent.signatures import read, signature_of, write
 
 
 class Author(BaseModel):

@@ -4,27 +4,12 @@ from datetime import timedelta
 
 import pytest
 
-from mesh.agent import Agent, Context
-from mesh.core.schemas import compile_schema
 from mesh.local.discovery import PeerEntry
 from mesh.runtime.process.peer import core_settings
 from protocols.machine import SECOND_NS
-from protocols.tasks.skills import KnownSkill, SkillSpec
+from tests.agent.skill_schemas import known, schema_of
 
 DAY_MS = 24 * 3600 * 1000
-
-
-def schema_of(**options):
-    agent = Agent("a")
-
-    @agent.workflow(**options)
-    async def flow(ctx: Context) -> None: ...
-
-    return agent.skills["flow", "1"].declaration().input_schema.encode()
-
-
-def known(schema):
-    return KnownSkill(SkillSpec("flow", "1", schema, b"{}"), compile_schema)
 
 
 @pytest.mark.parametrize("retention", ["7d", "6d24h", 7 * 86400, 7 * 86400.0, timedelta(days=7)])

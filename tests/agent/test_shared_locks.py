@@ -9,8 +9,7 @@ import pytest
 from mesh.agent.loop import LoopHost
 from mesh.integrations.durable import units
 from tests.agent.custody import decode
-from tests.agent.test_asyncio_tasks import awaited, rounds, strict, value_of
-from tests.agent.test_undo_replay import cancel
+from tests.agent.strict_runs import awaited, cancel, rounds, strict, value_of
 
 each_gather = pytest.mark.parametrize("has_tasks", [True, False])
 

@@ -7,11 +7,11 @@ import msgspec
 import numpy as np
 import pytest
 
-from mesh.agent import Agent, Context, Result
-from mesh.agent.agent import Skill
-from mesh.agent.signature import InvalidInput, InvalidOutput, Signature
+from mesh.agent import Context, Result
+from mesh.agent.signature import InvalidInput, InvalidOutput
 from mesh.limits import ITEMS_LIMIT
 from mesh.local.values import encode_plain
+from tests.agent.signatures import read, signature_of, write
 
 
 @dataclasses.dataclass
@@ -27,21 +27,6 @@ class Point(msgspec.Struct):
 
 class Options(TypedDict, total=False):
     depth: int
-
-
-def signature_of(function: Any) -> Signature:
-    agent = Agent("test")
-    agent.skill(function)
-    skill: Skill = function.__mesh_skill__
-    return skill.signature
-
-
-def read(function: Any, **inputs: Any) -> dict[str, Any]:
-    return signature_of(function).read_input(encode_plain(inputs))
-
-
-def write(function: Any, value: Any) -> Any:
-    return msgspec.msgpack.decode(signature_of(function).write_output(value))
 
 
 def search(ctx: Context, query: str, limit: int = 5) -> list[Passage]:

@@ -26,17 +26,25 @@ from pydantic import (
 
 from mesh import Sensitive
 from mesh.agent import Agent
-from mesh.agent.redaction import Redactor, SensitiveValues, using
 from mesh.agent.signature import InvalidInput, InvalidOutput, returned_by
-from mesh.core.schemas import compile_schema
 from mesh.local.board_requests import Edits, Entry, checked, typed
-from mesh.local.codec import encode_arguments, encode_value
-from mesh.local.conversion import convert, read_sent
+from mesh.local.conversion import convert
 from mesh.local.sensitive import Marks
 from mesh.local.streams import StreamReader
 from mesh.local.values import decode_value, encode_inputs, encode_plain, made_plain
 from mesh.testing import LocalMesh
-from tests.agent.test_signature import signature_of
+from tests.agent.round_trips import (
+    PRIVATE_WAYS,
+    as_input,
+    as_message,
+    as_result,
+    as_step,
+    function_of,
+    redactor,
+)
+from tests.agent.signatures import signature_of
+
+__all__ = ["redactor"]  # A fixture that every test here uses.
 
 T = TypeVar("T")
 BERLIN = ZoneInfo("Europe/Berlin")
@@ -44,50 +52,11 @@ SATURDAY = datetime.datetime(2026, 3, 28, 9, tzinfo=BERLIN)
 NAMES = [f"n{number:02}" for number in range(40)]
 
 
-@pytest.fixture(autouse=True)
-def redactor():
-    with using(SensitiveValues()):
-        yield Redactor()
-
-
-def function_of(hint):
-    def echo(value):
-        return value
-
-    echo.__annotations__ = {"value": hint, "return": hint}
-    return echo
-
-
-def as_step(value, hint):
-    _, write, read = returned_by(function_of(hint))
-    return read(decode_value(write(value)))
-
-
-def as_result(value, hint):
-    compiled = signature_of(function_of(hint))
-    plain = decode_value(compiled.write_output(value))
-    assert compile_schema(compiled.output_schema.encode())(plain) is None
-    return compiled.read_output(plain)
-
-
-def as_input(value, hint):
-    compiled = signature_of(function_of(hint))
-    raw = encode_inputs({"value": value})
-    assert compile_schema(compiled.input_schema.encode())(decode_value(raw)) is None
-    return compiled.read_input(raw)["value"]
-
-
-def as_message(value, hint):
-    at_the_peer = decode_value(encode_arguments({"value": value}))
-    return read_sent(encode_value(at_the_peer["value"]), hint)
-
-
 def as_entry(value, hint):
     (edit,) = Edits().put("k", checked(value, hint)).edits
     return typed(Entry(key="k", type="register", value=edit["value"]), hint)
 
 
-PRIVATE_WAYS = [as_step, as_result, as_input, as_message]
 every_way = pytest.mark.parametrize("way", [*PRIVATE_WAYS, as_entry])
 REFUSALS = (InvalidOutput, InvalidInput, TypeError, msgspec.ValidationError)
 

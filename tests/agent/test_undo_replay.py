@@ -10,13 +10,7 @@ import trio
 from mesh.agent import Context
 from mesh.local.messages import JobEnd
 from tests.agent.custody import Custody, decode
-
-
-def cancel(custody: Custody) -> None:
-    """What the leader does when a run with undo steps is cancelled."""
-    opened = [step for step in custody.steps.values() if step.state == "open"]
-    for step in sorted(opened, key=lambda step: step.place != "undo"):
-        custody.withdraw(step.place, step.kind, step.label)
+from tests.agent.strict_runs import cancel
 
 
 async def undone(custody: Custody) -> JobEnd:

@@ -9,7 +9,7 @@ from protocols.blobs.records import HeldBlob
 from protocols.partitions.store import Row
 from protocols.voting.ledger import Acquire, Ledger, Renew
 from protocols.wire import encode
-from tests.backup.test_backup_files import BLOB, SECTIONS, written
+from tests.backup.backup_files import BLOB, SECTIONS, written
 
 
 def applied(ledger, time_ms, *actions):

@@ -13,7 +13,7 @@ from mesh.runtime.backups.descriptions import Captured, Cut, Source
 from mesh.runtime.membership.absentees import absentees
 from mesh.runtime.upgrades.versions import VersionService
 from protocols.identity import text_id
-from tests.backup.test_backup_files import MESH
+from tests.backup.backup_files import MESH
 from tests.tokens.rig import TokenMesh
 
 ANNA, BERT, GATEWAY = b"a" * 32, b"b" * 32, b"g" * 32

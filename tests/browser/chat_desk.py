@@ -19,7 +19,8 @@ from test_support_desk import embed, route_of
 from tests.browser.chromium import press
 from tests.gateway.serving import served
 from tests.models.scripted import ScriptedModel
-from tests.processes.rig import PATIENCE_S, ROOT, local_mesh
+from tests.processes.rig import PATIENCE_S, local_mesh
+from tests.support.paths import ROOT
 
 
 class Desk:

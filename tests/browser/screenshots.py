@@ -12,7 +12,8 @@ from playwright.sync_api import Browser
 from mesh import Client
 from tests.browser.chat_desk import Desk, conversation, send
 from tests.browser.chromium import chromium, visit
-from tests.processes.rig import ROOT, local_mesh, until
+from tests.processes.rig import local_mesh, until
+from tests.support.paths import ROOT
 from tests.web.serving import NEWSROOM, served
 
 SECTIONS = ("questions", "schedules", "activity", "mesh", "decisions", "blackboard")

@@ -11,7 +11,7 @@ from mesh.agent.vault import BadSecrets, read_sources
 from mesh.cli import input_files
 from mesh.client.outcome import Outcome
 from mesh.runtime.process import launcher
-from tests.cli.test_every_verb import Said
+from tests.cli.verbs import Said
 
 DOCUMENTED = range(5)
 SAMPLES = [

@@ -8,7 +8,7 @@ import pytest
 
 from mesh.cli.stories import ballot_lines, ballot_of, ballot_story
 from mesh.telemetry import finding
-from tests.cli.test_stories import story
+from tests.cli.task_story import story
 from tests.telemetry import recorded
 
 BALLOT = recorded.TRACE + "0" * 32

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from tests.cli.test_loading import PROGRAM, python
+from tests.cli.loaded_modules import PROGRAM, python
 from tests.processes.fleet import first_line, invite
 from tests.processes.rig import PATIENCE_S, local_mesh
 

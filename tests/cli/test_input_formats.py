@@ -11,7 +11,7 @@ from pydantic import BaseModel
 
 from mesh.agent.signature import InvalidInput
 from mesh.cli.input_formats import check_with_formats
-from tests.agent.test_signature import read, signature_of
+from tests.agent.signatures import read, signature_of
 
 
 @dataclasses.dataclass

@@ -1,37 +1,19 @@
 """A verb loads what it needs and no more, and is the same verb as where all are loaded."""
 
-import subprocess
-import sys
-
 import pytest
 import typer
 
 from mesh.cli.app import app
 from mesh.cli.commands import command_line
 from mesh.cli.verbs import MESH, Group
+from tests.cli.loaded_modules import PROGRAM, python
 
-PROGRAM = """\
-import sys
-from mesh.cli import main
-try:
-    main()
-finally:
-    print("\\nloaded:", *sys.modules)
-"""
 HEAVY = {
     "anyio", "asyncio", "cryptography", "importlib.metadata", "jsonschema_rs", "logging",
     "markdown_it", "pydantic", "pygments", "rich", "sqlite3", "structlog", "tempfile", "tomllib",
     "trio", "zmq", "mesh.agent", "mesh.core", "mesh.runtime", "mesh.storage", "protocols",
     "simulations",
 }  # fmt: skip
-
-
-def python(*words):
-    """Exit status, output and modules of a process that ends by telling those."""
-    done = subprocess.run([sys.executable, "-c", *words], capture_output=True, text=True)
-    out, told, modules = done.stdout.rpartition("\nloaded:")
-    assert told, done.stderr
-    return done.returncode, out + done.stderr, set(modules.split())
 
 
 def mesh(*words):

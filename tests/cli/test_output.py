@@ -11,9 +11,7 @@ import pytest
 
 from mesh.cli.output import fail, line_of, plain, print_json, print_table, print_value
 from mesh.cli.top import drawn
-
-HOSTILE = "a\x1b[2Jb\x9b31mc\rd\x07e\u202ef"
-HARMLESS = "a [2Jb 31mc d e f"
+from tests.cli.hostile_text import HARMLESS, HOSTILE
 
 
 def test_control_characters_become_spaces_and_text_stays() -> None:

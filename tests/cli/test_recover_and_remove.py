@@ -9,7 +9,7 @@ import typer
 
 from mesh.local.leaving import few_peers_warning
 from mesh.runtime.process import launcher
-from tests.cli.test_output import HARMLESS, HOSTILE
+from tests.cli.hostile_text import HARMLESS, HOSTILE
 
 recover = importlib.import_module("mesh.cli.recover")
 remove = importlib.import_module("mesh.cli.remove")

@@ -1,28 +1,7 @@
 """What `mesh why` prints of a task's story."""
 
-from typing import Any
-
 from mesh.cli.stories import task_lines
-
-
-def story(*peers: str) -> dict[str, Any]:
-    """A task of peer-1 with an attempt at each of these peers, and one child at peer-1."""
-    attempt = {"lot": None, "started": 1.0, "ended": 2.0, "status": "ok", "message": ""}
-    return {
-        "task": "t1",
-        "skill": "nest@1",
-        "state": "done",
-        "custodian": "peer-1",
-        "parent": None,
-        "accepted": 1.0,
-        "settled": 2.0,
-        "producer": peers[-1],
-        "incomplete": False,
-        "error": None,
-        "lots": [],
-        "history": [{**attempt, "attempt": n, "peer": peer} for n, peer in enumerate(peers, 1)],
-        "children": ["t2"],
-    }
+from tests.cli.task_story import story
 
 
 def test_the_story_of_a_workflow_tells_its_steps_and_the_size_of_its_history() -> None:

@@ -13,14 +13,7 @@ from mesh.client import Client
 from mesh.local.errors import NoPeer, nobody_answers
 from mesh.runtime.process import converging, launcher
 from mesh.storage.folder import MeshFolder
-from tests.cli.test_every_verb import USAGE, Said
-
-
-@pytest.fixture
-def said(
-    monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str], tmp_path: Path
-) -> Said:
-    return Said(monkeypatch, capsys, tmp_path)
+from tests.cli.verbs import USAGE, Said
 
 
 @pytest.fixture(scope="module")

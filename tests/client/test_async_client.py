@@ -1,6 +1,5 @@
 """The client for coroutines, under both event loops, against real local servers."""
 
-from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -12,12 +11,6 @@ from mesh.client import transport as transport_module
 from tests.client import stations
 from tests.client.gates import gated_peer
 from tests.local.fake_peer import FakePeer, running_peer
-
-
-@pytest.fixture
-def peer(tmp_path: Path) -> Iterator[FakePeer]:
-    with gated_peer(tmp_path) as running:
-        yield running
 
 
 @pytest.mark.parametrize("backend", ["asyncio", "trio"])

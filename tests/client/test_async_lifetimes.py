@@ -3,7 +3,6 @@
 import asyncio
 import gc
 import traceback
-from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import anyio
@@ -13,17 +12,11 @@ from mesh.client import AsyncClient, ConnectionLost, NoPeer, TaskFailed
 from mesh.client import transport as transport_module
 from mesh.local.values import decode_value
 from protocols.tasks.commands import CancelTasks
-from tests.client.gates import gated_peer
+from tests.client.interruptions import once_accepted
 from tests.local.fake_peer import FakePeer, running_peer
-from tests.processes.rig import PATIENCE_S, until
+from tests.processes.rig import until
 
 both = pytest.mark.parametrize("backend", ["asyncio", "trio"])
-
-
-@pytest.fixture
-def peer(tmp_path: Path) -> Iterator[FakePeer]:
-    with gated_peer(tmp_path) as running:
-        yield running
 
 
 # Where they are opened and closed.
@@ -143,15 +136,6 @@ def test_a_mistake_is_named(peer: FakePeer, backend: str) -> None:
 
 def cancelled(peer: FakePeer) -> list[str]:
     return [each.task for each in peer.driver.commands if isinstance(each, CancelTasks)]
-
-
-async def once_accepted(peer: FakePeer, client: AsyncClient, act: Callable[[], object]) -> None:
-    """Acts when the client has heard that its first task is accepted."""
-    with anyio.fail_after(PATIENCE_S):
-        while not peer.driver.tasks:  # noqa: ASYNC110 - the peer has a thread of its own
-            await anyio.sleep(0.005)
-        await client.task(next(iter(peer.driver.tasks)))  # answered after the submission
-    act()
 
 
 @both

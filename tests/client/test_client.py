@@ -18,12 +18,6 @@ from tests.local.fake_peer import FakePeer, running_peer
 
 
 @pytest.fixture
-def peer(tmp_path: Path) -> Iterator[FakePeer]:
-    with gated_peer(tmp_path) as running:
-        yield running
-
-
-@pytest.fixture
 def client(peer: FakePeer) -> Iterator[Client]:
     with Client(address=peer.socket) as connected:
         yield connected

@@ -1,49 +1,15 @@
 """A client that is interrupted anywhere, by Ctrl-C or the handler of a signal, and used on."""
 
-import signal
-import threading
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from mesh.client import Client, ConnectionLost
-from protocols.tasks.commands import CancelTasks
 from tests.client.gates import gated_peer
+from tests.client.interruptions import Interrupted, cancelled, interrupt, signalled
 from tests.local.fake_peer import FakePeer
-
-
-class Interrupted(Exception):
-    """What a handler raises."""
-
-
-@contextmanager
-def signalled(handler: Callable[[], object], when: Callable[[], object]) -> Iterator[None]:
-    """Has the main thread interrupted by a signal as soon as `when` holds."""
-    main, is_over = threading.main_thread().ident, threading.Event()
-    assert main is not None
-
-    def watch() -> None:
-        while not is_over.wait(0.05):
-            if when():
-                signal.pthread_kill(main, signal.SIGUSR1)
-                return
-
-    before = signal.signal(signal.SIGUSR1, lambda number, frame: handler())
-    thread = threading.Thread(target=watch)
-    thread.start()
-    try:
-        yield
-    finally:
-        is_over.set()
-        thread.join()
-        signal.signal(signal.SIGUSR1, before)
-
-
-def interrupt() -> None:
-    raise Interrupted
 
 
 @pytest.fixture
@@ -56,10 +22,6 @@ def peers(tmp_path: Path) -> Iterator[tuple[FakePeer, FakePeer]]:
 def client(peers: tuple[FakePeer, FakePeer]) -> Iterator[Client]:
     with Client(address=[peer.socket for peer in peers]) as connected:
         yield connected
-
-
-def cancelled(peer: FakePeer) -> list[str]:
-    return [each.task for each in peer.driver.commands if isinstance(each, CancelTasks)]
 
 
 def test_an_interrupted_call_is_stopped_and_never_made_again(

@@ -16,9 +16,8 @@ from mesh.local.messages import Accepted, Answer
 from protocols.errors import Refused
 from protocols.tasks.commands import CancelTasks
 from tests.client.gates import gated_peer
-from tests.client.test_async_lifetimes import once_accepted
-from tests.client.test_drawn_keys import Talk
-from tests.client.test_interruptions import Interrupted, cancelled, interrupt, signalled
+from tests.client.interruptions import Interrupted, cancelled, interrupt, once_accepted, signalled
+from tests.client.scripted_core import Talk
 from tests.processes.rig import PATIENCE_S, until
 
 FOR_EVER = 10**9
@@ -29,12 +28,6 @@ from mesh.client import Client
 client = Client(address=sys.argv[1])
 client.call("sleep", seconds=30)
 """
-
-
-@pytest.fixture
-def peer(tmp_path):
-    with gated_peer(tmp_path) as running:
-        yield running
 
 
 def refuse_cancels(peer, count, kind="Busy"):

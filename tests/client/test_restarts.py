@@ -15,7 +15,7 @@ from mesh.local.discovery import RESTART_S, RESTARTING_FILE, STARTING_S, is_rest
 from mesh.runtime.process import launcher
 from mesh.storage.lock import FolderLock
 from tests.processes.rig import finish, until
-from tests.processes.test_supervision import created, served
+from tests.processes.supervised import created, served
 
 
 def test_the_wait_for_a_restart_is_limited(tmp_path):

@@ -25,7 +25,7 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.trust import Trust
 from protocols.versions import FIRST_VERSION, ActiveVersion
 from protocols.wire import encode
-from tests.conformance.test_blackboard import GENERATION, MESH, READER, WALL_MS, WRITER, segments
+from tests.conformance.board_segments import GENERATION, MESH, READER, WALL_MS, WRITER, segments
 from tests.protocols.blackboard.boards import chain_of
 
 FROZEN = Path(__file__).with_name("blackboard_disk.json")

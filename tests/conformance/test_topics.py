@@ -9,7 +9,7 @@ from protocols.tasks.topics import requests
 from protocols.tasks.topics.log import Event, Log, LogHead, partition_of_topic
 from protocols.tasks.topics.subscription import Progress, Subscription
 from protocols.wire import encode
-from tests.properties.test_subscription import EMPTY
+from tests.properties.empty_rows import EMPTY
 
 DATA, MISSED = msgspec.Raw(b"\x80"), Missed(1, 2, 3, 4, 5)
 PROGRESS = Progress(

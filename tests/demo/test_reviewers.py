@@ -9,6 +9,7 @@ from mesh.demo.review.evidence import review_evidence
 from mesh.demo.review.exposure import review_exposure
 from mesh.demo.review.idiom import review_idiom
 from tests.demo.trees import BRANCHY, finding, sample
+from tests.support.paths import ROOT
 
 
 def about(rule: str, line: int, path: str = "a.py", message: str = "") -> Finding:
@@ -227,7 +228,7 @@ def test_a_changed_file_is_looked_at_again(tmp_path: Path) -> None:
 
 
 def test_the_reviewers_can_judge_whatever_the_analysers_find(tmp_path: Path) -> None:
-    root = sample(tmp_path, (Path(__file__).parents[2] / "mesh/demo/analysers.py").read_text())
+    root = sample(tmp_path, (ROOT / "mesh/demo/analysers.py").read_text())
     found = [each for scan in ANALYSERS.values() for each in scan(root, "a.py").findings]
     assert found
     for each in found:

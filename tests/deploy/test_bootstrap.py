@@ -19,7 +19,7 @@ from protocols.credentials import decode_chain
 from protocols.identity import peer_of_text
 from protocols.invitations.token import Token, encode_token
 from protocols.wire import encode
-from tests.cli.test_every_verb import Said
+from tests.cli.verbs import Said
 from tests.deploy.secrets_api import check_store, make_account, make_server
 
 USAGE, TIMED_OUT = 2, 4

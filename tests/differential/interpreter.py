@@ -19,7 +19,7 @@ from mesh.local.streams import Restart
 from tests.differential import programs as op
 from tests.differential.outside import Outside, Trace
 from tests.differential.values import VALUES
-from tests.properties.test_values_round_trip import spelt
+from tests.properties.typed_values import spelt
 
 RUNS: dict[int, Outside] = {}
 """The runs of the mesh that is under way, by number."""

@@ -9,16 +9,7 @@ from zoneinfo import ZoneInfo
 
 from pydantic import SecretStr
 
-from tests.properties.test_values_round_trip import (
-    Colour,
-    Data,
-    Keyed,
-    Model,
-    Named,
-    Packed,
-    Row,
-    Strict,
-)
+from tests.properties.typed_values import Colour, Data, Keyed, Model, Named, Packed, Row, Strict
 
 WORDS = frozenset(["ash", "birch", "cedar", "elm", "fir", "larch", "oak", "pine"])
 MOMENT = datetime.datetime(2026, 3, 28, 9, tzinfo=ZoneInfo("Europe/Berlin"))

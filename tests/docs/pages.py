@@ -22,7 +22,8 @@ from pathlib import Path
 
 import msgspec
 
-ROOT = Path(__file__).resolve().parents[2]
+from tests.support.paths import ROOT
+
 LANGUAGES = ("sh", "console", "python", "toml", "json", "text", "yaml", "ini", "dockerfile", "js")
 READY_S = 60
 """How long a second terminal may take until what waits for it goes on."""

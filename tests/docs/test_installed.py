@@ -7,8 +7,9 @@ import sys
 
 import pytest
 
-from tests.docs.pages import ROOT, run
+from tests.docs.pages import run
 from tests.released.release import install
+from tests.support.paths import ROOT
 from tests.tidy.tree import PACKAGES, modules, parsed
 
 NOT_IN_A_WHEEL = re.compile(

@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.docs.pages import LANGUAGES, ROOT, blocks, run, script
+from tests.docs.pages import LANGUAGES, blocks, run, script
+from tests.support.paths import ROOT
 
 PAGES = sorted([ROOT / "README.md", ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md")])
 NOTES = ("second terminal:", "exits ", "not run:", "downloads:")

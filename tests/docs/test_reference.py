@@ -13,7 +13,7 @@ from mesh.cli.app import app
 from mesh.client import Client
 from mesh.local.async_board import AsyncBoard
 from mesh.local.board import Board
-from tests.docs.pages import ROOT
+from tests.support.paths import ROOT
 
 PAGE = (ROOT / "docs" / "reference" / "cli.md").read_text()
 EVERYWHERE = {"--json", "--dir", "--url", "--help"}

@@ -3,7 +3,7 @@
 import ast
 import re
 
-from tests.docs.pages import ROOT
+from tests.support.paths import ROOT
 
 STRONG, DECIDE, ELECTORS = "strong", "decide", "electors"
 SOURCES = {

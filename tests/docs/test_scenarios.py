@@ -15,7 +15,7 @@ from simulations.clients.tasks import Load
 from simulations.clients.voting import VotingLoad
 from simulations.scenario import Rates, Scenario
 from simulations.schedule import KINDS
-from tests.docs.pages import ROOT
+from tests.support.paths import ROOT
 
 PAGE = (ROOT / "docs" / "reference" / "scenarios.md").read_text(encoding="utf-8")
 OF_EVERY_FAULT = {"at_ms", "draw", "times", "every_ms"}

@@ -10,7 +10,7 @@ from mesh.gateway.app import application
 from mesh.gateway.openapi import OPERATIONS
 from mesh.gateway.state import Gateway, Settings
 from tests.gateway.events import ASYNC, go, open_question, refusal, start, stream
-from tests.gateway.remote.test_tunnel import status_of
+from tests.gateway.remote.websocket import status_of
 from tests.gateway.serving import served
 from tests.processes.rig import until
 

@@ -12,6 +12,7 @@ import pytest
 
 from mesh.gateway.openapi import document
 from tests.gateway.events import open_question
+from tests.support.paths import ROOT
 
 JSON = "application/json"
 USE_THE_CLIENT = """
@@ -153,7 +154,7 @@ def test_a_generated_client_works(tools, gateway, http, mint, tmp_path):
 
 
 def test_the_reference_lists_every_route():
-    page = (Path(__file__).parents[2] / "docs/reference/http.md").read_text()
+    page = (ROOT / "docs/reference/http.md").read_text()
     paths = described()["paths"]
     routes = [f"`{method.upper()} {path}`" for path in paths for method in paths[path]]
     assert [route for route in routes if route not in page] == []

@@ -17,16 +17,7 @@ from mesh.runtime.workers.attempts import RunningJob, log_event, outcome_of
 from protocols.tasks.events import RunJob
 from protocols.tasks.messages import Outcome
 from tests.local.fake_peer import FakePeer, running_peer
-from tests.local.test_local_server import Wire
-
-NO_VALUES = {
-    "text that is not UTF-8": b"\xa2\xff\xff",
-    "a map with a list for a key": b"\x81\x91\x01\x02",
-    "a map with nil for a key": b"\x81\xc0\x02",
-    "an unknown extension": b"\xc7\x01\x05a",
-    "more than one value": b"\x01\x02",
-    "nesting without end": b"\x91" * 5000 + b"\x01",
-}
+from tests.local.raw_client import NO_VALUES, Wire
 
 
 @pytest.mark.parametrize("data", NO_VALUES.values(), ids=NO_VALUES)

@@ -14,9 +14,8 @@ from mesh.local import json_lines
 from mesh.local.codec import ProtocolError
 from mesh.local.json_lines import LineReader, pack_line
 from mesh.local.messages import Answer, LocalJob, Register, Run, Submit
-from tests.local.fake_peer import FakePeer, running_peer
-from tests.local.test_hostile_values import NO_VALUES
-from tests.local.test_worker_host import until
+from tests.local.fake_peer import FakePeer, running_peer, until
+from tests.local.raw_client import NO_VALUES
 
 HELLO = {"type": "hello", "role": "client"}
 

@@ -21,7 +21,6 @@ from mesh.local.messages import (
     Attached,
     EventSeen,
     Hello,
-    LocalMessage,
     Ping,
     Pong,
     Refused,
@@ -30,41 +29,12 @@ from mesh.local.messages import (
     SkillDeclaration,
     Submit,
     Watch,
-    Welcome,
 )
 from mesh.runtime.local_server.connection import LINGER_S, Flusher, LocalConnection
 from mesh.runtime.probe import agent as probe_agent
 from protocols.errors import ConfigurationError
 from tests.local.fake_peer import FakeDriver, FakePeer, make_peer, running_peer
-
-
-class Wire:
-    """A client that speaks the protocol by hand."""
-
-    def __init__(self, path: Path, role: str = "client", hello: bool = True) -> None:
-        self.sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
-        self.sock.settimeout(60)
-        self.sock.connect(str(path))
-        self._unpacker = for_local()
-        self._received: list[LocalMessage] = []
-        if hello:
-            self.send(Hello(role=role))
-            assert isinstance(self.receive(), Welcome)
-
-    def send(self, *messages: LocalMessage) -> None:
-        self.sock.sendall(b"".join(pack(message) for message in messages))
-
-    def receive(self) -> LocalMessage:
-        while not self._received:
-            data = self.sock.recv(1 << 16)
-            if not data:
-                raise EOFError
-            self._received += self._unpacker.feed(data)
-        return self._received.pop(0)
-
-    def submit(self, request: int, skill: str, *inputs: Any, keys: tuple[str, ...] = ()) -> None:
-        encoded = [encode_value(value) for value in inputs]
-        self.send(Submit(request=request, skill=skill, inputs=encoded, keys=list(keys)))
+from tests.local.raw_client import Wire
 
 
 @pytest.fixture

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from mesh.client import Client, TaskFailed
-from tests.local.fake_peer import FakePeer, running_peer
-from tests.local.test_worker_host import until
+from tests.local.fake_peer import FakePeer, running_peer, until
+from tests.support.paths import ROOT
 
-EXAMPLES = Path(__file__).resolve().parents[2] / "docs" / "examples"
+EXAMPLES = ROOT / "docs" / "examples"
 NODE = shutil.which("node")
 NC = """
 import socket, sys

@@ -8,8 +8,7 @@ import trio
 
 from mesh.client import Client, TaskFailed
 from mesh.runtime.workers import replacing
-from tests.local.fake_peer import FakePeer, running_peer
-from tests.local.test_worker_host import until
+from tests.local.fake_peer import FakePeer, running_peer, until
 
 AGENT = """
 import os, time

@@ -1,7 +1,5 @@
 """Inline handlers, lazy workers and agent files, behind a real socket."""
 
-import time
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -10,7 +8,7 @@ import trio
 from mesh import Agent
 from mesh.client import Client, TaskFailed
 from mesh.runtime import probe
-from tests.local.fake_peer import FakePeer, running_peer
+from tests.local.fake_peer import FakePeer, running_peer, until
 
 INLINE = """
 import trio
@@ -62,13 +60,6 @@ async def needs_asyncio() -> str:
     await asyncio.sleep(0)
     return "from a worker, for the peer runs trio"
 """
-
-
-def until(condition: Callable[[], object]) -> None:
-    ends = time.monotonic() + 10
-    while not condition():
-        assert time.monotonic() < ends
-        time.sleep(0.005)
 
 
 def processes(peer: FakePeer) -> list[str]:

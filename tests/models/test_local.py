@@ -16,9 +16,10 @@ from mesh.models.bounds import prompt_bound
 from mesh.models.hosting import LocalServer
 from mesh.models.server import LOG_LIMIT
 from mesh.models.weights import choose
-from tests.docs.pages import ROOT, run
+from tests.docs.pages import run
 from tests.models.tiny import hub, write_tiny_model
 from tests.processes.rig import until
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.processes
 BRIEF = {"temperature": 0, "max_tokens": 5}

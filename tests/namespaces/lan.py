@@ -12,7 +12,8 @@ from typing import IO
 import pytest
 
 from tests.namespaces.network import BRIDGE, add_host, add_switch, ip, lose_packets
-from tests.processes.rig import ROOT, LocalMesh, Ran, finish, start_cli
+from tests.processes.rig import LocalMesh, Ran, finish, start_cli
+from tests.support.paths import ROOT
 
 SUBNET = "10.77.0"
 HINT = (

@@ -11,7 +11,7 @@ import pytest
 
 from mesh.local.errors import MeshError
 from tests.namespaces.lan import Host, Lan, lan
-from tests.namespaces.test_three_hosts import HEAL_S, found, sees, view
+from tests.namespaces.lan_mesh import HEAL_S, found, sees, view
 from tests.processes.accusations import accusations
 from tests.processes.rig import RUNNING, until
 

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
+from tests.namespaces.five_hosts import NAMES, joined
 from tests.namespaces.lan import lan
-from tests.namespaces.test_failover import NAMES, joined
-from tests.namespaces.test_three_hosts import HEAL_S, sees
+from tests.namespaces.lan_mesh import HEAL_S, sees
 from tests.processes.keepers import until_copying
 
 KEYS = 48

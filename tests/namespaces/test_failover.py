@@ -1,17 +1,15 @@
 """Hosts that lead partitions are lost for good, or cut off, and their tasks go on at others."""
 
-import contextlib
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
 
 import pytest
 
-from mesh.client import Client
-from tests.namespaces.lan import Lan, lan
-from tests.namespaces.test_three_hosts import HEAL_S, found, sees, view
+from tests.namespaces.five_hosts import NAMES, Network, joined
+from tests.namespaces.lan import lan
+from tests.namespaces.lan_mesh import HEAL_S, sees
 from tests.processes.keepers import (
-    KEPT,
     TAKEN_S,
     assert_pages_ran_once,
     assert_ran_once,
@@ -21,48 +19,12 @@ from tests.processes.keepers import (
     until_ended,
     until_kept,
 )
-from tests.processes.rig import RUNNING, until
+from tests.processes.rig import until
 
-NAMES = ("anna", "bert", "carl", "dora", "emil")
 PAGES = 4
 TASKS = 1_000
 
 pytestmark = [pytest.mark.slow, pytest.mark.namespaces]
-
-
-class Network:
-    """Five hosts, a peer on each, and whoever is left of them to be asked."""
-
-    def __init__(self, made: Lan) -> None:
-        self.lan = made
-        self.by_name = {host.mesh.path.name: host for host in made.hosts}
-
-    def client(self) -> Client:
-        """Of the last host that is there: anna's tasks are the ones that are lost."""
-        name, host = list(self.by_name.items())[-1]
-        return host.mesh.client(name)
-
-    def lose(self, name: str) -> None:
-        self.by_name.pop(name).lose()
-
-
-@contextlib.contextmanager
-def joined(made: Lan) -> Iterator[Network]:
-    """The peers of all hosts, as one mesh."""
-    with contextlib.ExitStack() as ends:
-        for host in made.hosts:
-            RUNNING.append(host.mesh)
-            ends.callback(RUNNING.remove, host.mesh)
-            ends.callback(host.mesh.down)
-            ends.callback(host.stop)
-        found(made, "--agents", KEPT)
-        others = ["alive"] * (len(made.hosts) - 1)
-        until(
-            lambda: all(list(view(host).values()) == others for host in made.hosts),
-            "all to see all",
-            HEAL_S,
-        )
-        yield Network(made)
 
 
 @pytest.fixture

@@ -10,11 +10,11 @@ import pytest
 
 from mesh.client import Client
 from tests.namespaces.lan import Host, Lan, lan
+from tests.namespaces.lan_mesh import HEAL_S, all_see_all, found, sees
 from tests.processes.rig import RUNNING, until
 
 WINDOW = 600
 """More tasks than two peers have slots for, so the auction has to give some to each."""
-HEAL_S = 60.0
 
 pytestmark = [pytest.mark.slow, pytest.mark.namespaces]
 
@@ -30,32 +30,6 @@ def network(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lan]:
             ends.callback(host.stop)
         found(made)
         yield made
-
-
-def found(network: Lan, *options: str) -> None:
-    """One host founds the mesh; the others join over the network."""
-    anna, *others = network.hosts
-    anna.run("init", "--name", "anna", *options)
-    anna.serve()
-    for host in others:
-        token = anna.run("invite").row["token"]
-        host.run("join", token, "--name", host.mesh.path.name, *options)
-        host.serve()
-
-
-def view(host: Host) -> dict[str, str]:
-    """The other members' states, as this host's peer sees them."""
-    status = host.mesh.status(host.mesh.path.name)
-    return {member["name"]: member["state"] for member in status.get("members", ())}
-
-
-def sees(host: Host, **states: str) -> bool:
-    seen = view(host)
-    return all(seen.get(name) == state for name, state in states.items())
-
-
-def all_see_all(network: Lan) -> bool:
-    return all(list(view(host).values()) == ["alive", "alive"] for host in network.hosts)
 
 
 def test_three_hosts_that_joined_by_hand_are_one_mesh(network: Lan) -> None:

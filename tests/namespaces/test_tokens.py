@@ -8,9 +8,9 @@ import msgspec
 import pytest
 
 from mesh.local.messages import Hello
+from tests.namespaces.five_hosts import NAMES, joined
 from tests.namespaces.lan import lan
-from tests.namespaces.test_failover import NAMES, joined
-from tests.namespaces.test_three_hosts import HEAL_S
+from tests.namespaces.lan_mesh import HEAL_S
 from tests.processes.rig import until
 
 pytestmark = [pytest.mark.slow, pytest.mark.namespaces]

@@ -6,7 +6,7 @@ import select
 import subprocess
 from collections.abc import Iterator
 
-from tests.processes.rig import AGENTS, STARTING_S, LocalMesh, start_cli
+from tests.processes.rig import AGENTS, STARTING_S, LocalMesh, start_cli, until
 
 FLEET = str(AGENTS / "fleet.py")
 
@@ -40,3 +40,9 @@ def working(token: str, *words: str) -> Iterator["subprocess.Popen[str]"]:
     with started(token, *words) as worker:
         first_line(worker)
         yield worker
+
+
+def began(folder, count=1):
+    """Wait for attempts of `held`, and return their processes."""
+    until(lambda: len(list(folder.glob("began-*"))) >= count, f"{count} attempts")
+    return [int(mark.name.split("-")[1]) for mark in folder.glob("began-*")]

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes.rig import ROOT
+from tests.support.paths import ROOT
 
 APART = ("unshare", "--user", "--map-root-user", "--mount")
 HINT = (

@@ -12,7 +12,8 @@ from typing import Any
 from mesh.local.ask import NoAnswer, QuestionRefused, ask
 from mesh.runtime.process import launcher
 from mesh.storage.founding import FoundingSettings
-from tests.processes.rig import PATIENCE_S, POLL_S, ROOT, RUNNING, LocalMesh, until
+from tests.processes.rig import PATIENCE_S, POLL_S, RUNNING, LocalMesh, until
+from tests.support.paths import ROOT
 
 ANSWER_S = 5.0
 SETTLE_S = 4 * PATIENCE_S

@@ -22,8 +22,8 @@ from mesh.runtime.process.converging import wait_converged
 from mesh.runtime.process.serve_file import Serving, command
 from mesh.storage.folder import MeshFolder
 from mesh.storage.founding import FoundingSettings
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).resolve().parent.parent.parent
 AGENTS = Path(__file__).resolve().parent / "agents"
 CREW = str(AGENTS / "crew.py")
 TRIO_CREW = str(AGENTS / "trio_crew.py")

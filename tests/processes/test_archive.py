@@ -1,10 +1,7 @@
 """`mesh history` with real peers, and with a folder or a real S3 server on loopback."""
 
-import os
 import shutil
-import socket
 import subprocess
-import urllib.request
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -14,10 +11,10 @@ import pytest
 from mesh.archive.files import Archive
 from mesh.client import Client
 from tests.archive.scripted import plainly
-from tests.processes.rig import LocalMesh, finish, local_mesh, until
+from tests.processes.object_store import MINIO, minio
+from tests.processes.rig import AGENTS, LocalMesh, finish, local_mesh, until
 
-CLERK = str(Path(__file__).parent / "agents" / "clerk.py")
-MINIO = os.environ.get("MESH_MINIO") or shutil.which("minio")
+CLERK = str(AGENTS / "clerk.py")
 
 
 def stamped(client: Client, count: int) -> list[str]:
@@ -93,46 +90,6 @@ def test_the_archive_goes_on_after_the_mesh_is_recovered_from_an_older_copy(tmp_
 
 
 @contextmanager
-def minio(folder: Path, port: int) -> Iterator[None]:
-    """Serve a folder until the block ends, and then kill the server."""
-    settings = {
-        "MINIO_ROOT_USER": "archiver", "MINIO_ROOT_PASSWORD": "only-for-tests",
-        "MINIO_BROWSER": "off", "MINIO_UPDATE": "off", "HOME": str(folder.parent),
-    }  # fmt: skip
-    command = [MINIO, "server", "--quiet", "--address", f"127.0.0.1:{port}", str(folder)]
-    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-
-    def is_ready() -> bool:
-        try:
-            with opener.open(f"http://127.0.0.1:{port}/minio/health/cluster", timeout=5):
-                return True
-        except OSError:
-            return False
-
-    with subprocess.Popen(command, env=settings, stdout=subprocess.DEVNULL) as server:
-        try:
-            until(is_ready, "the S3 server to be ready")
-            yield
-        finally:
-            server.kill()
-
-
-@pytest.fixture
-def port(monkeypatch: pytest.MonkeyPatch) -> int:
-    """A free port on loopback, which the environment names as the only S3 server."""
-    with socket.create_server(("127.0.0.1", 0)) as listener:
-        number = listener.getsockname()[1]
-    for name in list(os.environ):
-        if name.startswith("AWS_") or name.lower().endswith("_proxy"):
-            monkeypatch.delenv(name)
-    monkeypatch.setenv("AWS_ENDPOINT_URL", f"http://127.0.0.1:{number}")
-    monkeypatch.setenv("AWS_ALLOW_HTTP", "true")
-    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "archiver")
-    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "only-for-tests")
-    return number
-
-
-@contextmanager
 def following(mesh: LocalMesh, target: str) -> Iterator["subprocess.Popen[str]"]:
     with mesh.start_cli("history", "archive", target, "--follow", "--every", "0.2") as archiver:
         try:
@@ -146,7 +103,7 @@ def following(mesh: LocalMesh, target: str) -> Iterator["subprocess.Popen[str]"]
     MINIO is None, reason="S3 is not tested without MinIO: CONTRIBUTING.md says how to get it"
 )
 def test_a_bucket_has_each_run_once_although_everything_is_killed(
-    tmp_path: Path, port: int
+    tmp_path: Path, s3_port: int
 ) -> None:
     target, data, copy = "s3://history/mesh", tmp_path / "s3", tmp_path / "copy"
     (data / "history").mkdir(parents=True)
@@ -158,7 +115,7 @@ def test_a_bucket_has_each_run_once_although_everything_is_killed(
 
     with local_mesh(tmp_path, 3, [CLERK]) as mesh, ExitStack() as stack:
         client = stack.enter_context(mesh.client(mesh.names()[1]))
-        with minio(data, port):
+        with minio(data, s3_port):
             one, other = (stack.enter_context(following(mesh, target)) for _ in range(2))
             tasks = stamped(client, 300)
             until(lambda: archived() == sorted(tasks), "the first runs to be archived")
@@ -167,7 +124,7 @@ def test_a_bucket_has_each_run_once_although_everything_is_killed(
         assert any("s3://history/mesh cannot be used" in line for line in one.stderr)
         assert "Check that the server" in mesh.cli("history", "archive", target, expect=1).err
         mesh.kill(mesh.names()[0])
-        with minio(data, port):
+        with minio(data, s3_port):
             tasks += stamped(client, 300)
             other.kill()
             tasks += stamped(client, 300)

@@ -17,10 +17,11 @@ from mesh.client import Refused
 from mesh.runtime.backups.source import SPOOLS_LIMIT
 from protocols.backups import PIECE_BYTES
 from protocols.tasks.replication.channels import INCOMING, OUTGOING
-from tests.processes.rig import LocalMesh, local_mesh, until
-from tests.processes.test_archive import CLERK, MINIO, minio, port  # noqa: F401
+from tests.processes.object_store import MINIO, minio
+from tests.processes.rig import AGENTS, LocalMesh, local_mesh, until
 
-DEPOSITOR = str(Path(__file__).parent / "agents" / "depositor.py")
+CLERK = str(AGENTS / "clerk.py")
+DEPOSITOR = str(AGENTS / "depositor.py")
 
 
 @pytest.fixture(scope="module")
@@ -147,10 +148,10 @@ def test_a_schedule_outlasts_a_broken_target_and_deletes_old_backups(mesh, tmp_p
 @pytest.mark.skipif(
     MINIO is None, reason="S3 is not tested without MinIO: CONTRIBUTING.md says how to get it"
 )
-def test_backups_in_a_bucket(mesh, tmp_path: Path, port: int) -> None:  # noqa: F811
+def test_backups_in_a_bucket(mesh, tmp_path: Path, s3_port: int) -> None:
     (tmp_path / "s3" / "vault").mkdir(parents=True)
     target = "s3://vault/mesh"
-    with minio(tmp_path / "s3", port):
+    with minio(tmp_path / "s3", s3_port):
         newest = [mesh.cli("backup", target, "--keep", "1").row["backup"] for _ in range(2)][-1]
         assert mesh.cli("backup", target, "--list").row["backup"] == newest
         assert {name.rpartition(".")[0] for name in backup_store(target).names("data")} == {newest}

@@ -145,12 +145,6 @@ def client(request, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client
         yield connected
 
 
-@pytest.fixture
-def ledger(tmp_path: Path) -> Path:
-    (tmp_path / "ledger").touch()
-    return tmp_path / "ledger"
-
-
 @pytest.mark.parametrize("skill", ["without_undo", "in_handler", "in_branch"])
 def test_no_step_begins_after_a_cancel_that_came_while_the_loop_was_blocked(client, ledger, skill):
     run = client.submit(skill, ledger=str(ledger))

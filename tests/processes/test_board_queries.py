@@ -10,7 +10,7 @@ import psutil
 import pytest
 
 from mesh.client import AsyncClient, Refused
-from tests.client.test_interruptions import signalled
+from tests.client.interruptions import signalled
 from tests.processes.rig import LANES, LocalMesh, local_mesh, until
 
 pytestmark = [pytest.mark.processes, pytest.mark.slow]

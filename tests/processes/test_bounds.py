@@ -3,15 +3,14 @@
 import json
 import signal
 from contextlib import ExitStack
-from pathlib import Path
 
 import pytest
 
 from mesh import AsyncClient, Restart
 from tests.processes.keepers import TAKEN_S, lose, marks, row, until_kept
-from tests.processes.rig import local_mesh, until
+from tests.processes.rig import AGENTS, local_mesh, until
 
-BOUNDED = str(Path(__file__).parent / "agents" / "bounded.py")
+BOUNDED = str(AGENTS / "bounded.py")
 BUDGET = {"tokens": 2_000}
 ENDED_S = 150
 

@@ -13,9 +13,8 @@ from mesh.runtime.access.worker_token import read_token
 from mesh.runtime.transport.address import Address
 from mesh.storage import authorities
 from protocols.identity import peer_of_text
-from tests.processes.fleet import first_line, invite, started, working
+from tests.processes.fleet import began, first_line, invite, started, working
 from tests.processes.rig import local_mesh, until
-from tests.processes.test_remote_workers import began
 
 pytestmark = pytest.mark.slow
 

@@ -11,16 +11,8 @@ from pathlib import Path
 import pytest
 
 from mesh.client import Client, NoPeer
-from tests.processes.rig import (
-    CREW,
-    PATIENCE_S,
-    ROOT,
-    LocalMesh,
-    finish,
-    local_mesh,
-    until,
-    until_done,
-)
+from tests.processes.rig import CREW, PATIENCE_S, LocalMesh, finish, local_mesh, until, until_done
+from tests.support.paths import ROOT
 
 
 @pytest.fixture(scope="module")

@@ -1,7 +1,6 @@
 """Two hosts with 400 ms of round trip between them, imitated by proxies on loopback."""
 
 import contextlib
-import math
 import socket
 from functools import partial
 
@@ -10,8 +9,8 @@ import trio
 
 from mesh.runtime.process.serve_file import Serving
 from tests.processes.rig import LocalMesh, start_serving, until
+from tests.processes.slow_proxy import proxy
 
-ROUND_TRIP_S = 0.4
 AGENT = """
 from mesh import Agent
 
@@ -21,35 +20,6 @@ agent = Agent("far")
 def double(number: int) -> int:
     return 2 * number
 """
-
-
-async def carry(source, target):
-    send, receive = trio.open_memory_channel(math.inf)
-
-    async def read():
-        with send, contextlib.suppress(trio.BrokenResourceError):
-            async for data in source:
-                send.send_nowait((trio.current_time() + ROUND_TRIP_S / 2, data))
-
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(read)
-        with contextlib.suppress(trio.BrokenResourceError):
-            async for due, data in receive:
-                await trio.sleep_until(due)
-                await target.send_all(data)
-            await target.send_eof()
-        nursery.cancel_scope.cancel()
-
-
-async def proxy(port, near):
-    await trio.sleep(ROUND_TRIP_S)  # TCP's own handshake
-    with contextlib.suppress(OSError):
-        async with (
-            await trio.open_tcp_stream("127.0.0.1", port) as far,
-            trio.open_nursery() as both,
-        ):
-            both.start_soon(carry, near, far)
-            both.start_soon(carry, far, near)
 
 
 async def far_away(nursery):

@@ -1,52 +1,18 @@
 """A disk that is full: the peer stops with a clear error, and keeps what it acknowledged."""
 
-import socket
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
-from mesh.local.codec import encode_value, for_local, pack
-from mesh.local.messages import Accepted, Hello, Submit
 from mesh.runtime.process import launcher
-from tests.processes.rig import (
-    PATIENCE_S,
-    ROOT,
-    RUNNING,
-    LocalMesh,
-    until,
-    until_done,
-)
+from tests.processes.filling import submit_until_it_breaks
+from tests.processes.rig import PATIENCE_S, RUNNING, LocalMesh, until, until_done
+from tests.support.paths import ROOT
 
 PAGES = 400
 """1.6 MB: what the peers need, and a few dozen tasks."""
-BLOB = 20_000
-
-
-def submit_until_it_breaks(address: Path) -> list[str]:
-    """One task after the other, each acknowledged before the next; the ids of those that were."""
-    accepted: list[str] = []
-    with socket.socket(socket.AF_UNIX) as raw:
-        raw.settimeout(PATIENCE_S)
-        raw.connect(str(address))
-        raw.sendall(pack(Hello(role="client", name="test")))
-        unpacker = for_local()
-        while True:
-            number = len(accepted)
-            value = encode_value({"number": number, "blob": "x" * BLOB})
-            before = number
-            try:
-                raw.sendall(pack(Submit(request=1 + number, skill="echo", inputs=[value])))
-                while len(accepted) == before:
-                    data = raw.recv(1 << 18)
-                    if not data:
-                        return accepted
-                    for message in unpacker.feed(data):
-                        if isinstance(message, Accepted):
-                            accepted += message.tasks
-            except (BrokenPipeError, ConnectionResetError):
-                return accepted
 
 
 @pytest.mark.slow

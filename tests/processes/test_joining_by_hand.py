@@ -16,16 +16,8 @@ import pytest
 
 from mesh.runtime.process.serve_file import read_serve_file
 from protocols.invitations.token import decode_token
-from tests.processes.rig import (
-    PATIENCE_S,
-    ROOT,
-    RUNNING,
-    LocalMesh,
-    Ran,
-    finish,
-    start_cli,
-    until,
-)
+from tests.processes.rig import PATIENCE_S, RUNNING, LocalMesh, Ran, finish, start_cli, until
+from tests.support.paths import ROOT
 
 DONE, FAILED, USAGE, NO_PEER = range(4)
 PAGE = ROOT / "docs" / "how-to" / "many-hosts.md"

@@ -1,20 +1,25 @@
 """`mesh mcp` on real peers, as the official SDK's client sees it."""
 
-import contextlib
-import functools
 import json
-import signal
 import sys
 from urllib.parse import urlsplit
 
 import anyio
 import pytest
 
-from tests.processes.rig import AGENTS, PATIENCE_S, ROOT, finish, local_mesh, start_cli, until
-
-OFFICE = str(AGENTS / "office.py")
-MODES = ["auto", "legacy"]
-"""The newest version of the protocol, and those with a handshake."""
+from tests.processes.mcp_client import (
+    MODES,
+    OFFICE,
+    connect,
+    error,
+    on_asyncio,
+    served,
+    tools_of,
+    unknown,
+    value,
+)
+from tests.processes.rig import PATIENCE_S, local_mesh, until
+from tests.support.paths import ROOT
 
 
 @pytest.fixture(scope="module")
@@ -23,40 +28,10 @@ def office(tmp_path_factory):
         yield mesh
 
 
-@contextlib.contextmanager
-def served(mesh, *words, **environ):
-    process = start_cli(
-        "mcp", "--http", "--port", "0", "--json", "--dir", str(mesh.path), *words, environ=environ
-    )
-    try:
-        yield json.loads(process.stdout.readline() or pytest.fail(process.stderr.read()))
-    finally:
-        process.send_signal(signal.SIGTERM)
-        ran = finish(process)
-    assert (ran.status, ran.out) == (0, ""), ran.err
-    assert "Traceback" not in ran.err
-
-
 @pytest.fixture(scope="module")
 def url(office):
     with served(office, "--skill", "[!v]*", "--budget", "tokens=100") as told:
         yield told["url"]
-
-
-def on_asyncio(test):
-    """Under trio the SDK's HTTP client leaves generators unclosed, which is a warning."""
-
-    @functools.wraps(test)
-    def run(**fixtures):
-        anyio.run(functools.partial(test, **fixtures))
-
-    return run
-
-
-def connect(server, **how):
-    from mcp import Client
-
-    return Client(server, read_timeout_seconds=2 * PATIENCE_S, **how)
 
 
 def over_stdio(mesh, *words, **how):
@@ -65,31 +40,6 @@ def over_stdio(mesh, *words, **how):
     args = ["-m", "mesh.cli", "mcp", "--dir", str(mesh.path), *words]
     command = StdioServerParameters(command=sys.executable, args=args, cwd=ROOT)
     return connect(stdio_client(command, sys.__stderr__), **how)
-
-
-async def value(client, tool, /, **inputs):
-    result = await client.call_tool(tool, inputs)
-    assert not result.is_error, result.content
-    return result.structured_content
-
-
-async def error(client, tool, /, **inputs):
-    result = await client.call_tool(tool, inputs)
-    assert result.is_error, result.content
-    return result.content[0].text
-
-
-async def unknown(client, tool):
-    from mcp import MCPError
-
-    with pytest.raises(MCPError) as raised:
-        await client.call_tool(tool, {})
-    assert raised.value.code == -32602
-    return str(raised.value)
-
-
-async def tools_of(client):
-    return {tool.name: tool for tool in (await client.list_tools()).tools}
 
 
 def status_code(url, padding=0, **headers):

@@ -44,12 +44,6 @@ def client(till):
         yield client.options(deadline=2 * PATIENCE_S)
 
 
-@pytest.fixture
-def ledger(tmp_path):
-    (tmp_path / "ledger").touch()
-    return tmp_path / "ledger"
-
-
 def half_way(client, tool, ledger):
     """A call that its server has begun, and the pids that it noted."""
     handle = client.submit(tool, ledger=str(ledger))

@@ -8,10 +8,9 @@ import psutil
 import pytest
 
 from mesh.runtime.process import launcher
+from tests.processes.filling import submit_until_it_breaks, submit_until_refused
 from tests.processes.mounts import python, require_mounts, run_read_only, start_on_small_disk
 from tests.processes.rig import PATIENCE_S, RUNNING, LocalMesh, until, until_done
-from tests.processes.test_full_disk import submit_until_it_breaks
-from tests.processes.test_quota import submit_until_refused
 
 pytestmark = [pytest.mark.slow, pytest.mark.mounts]
 

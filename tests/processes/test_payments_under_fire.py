@@ -19,7 +19,7 @@ import pytest
 
 from mesh.client import Client, MeshError
 from tests.namespaces.lan import Host, Lan, lan
-from tests.namespaces.test_three_hosts import all_see_all, found
+from tests.namespaces.lan_mesh import all_see_all, found
 from tests.processes.agents.payments import INSTALMENTS, lines_of
 from tests.processes.keepers import KEPT, until_copying, until_kept
 from tests.processes.rig import AGENTS, RUNNING, until

@@ -1,26 +1,11 @@
 """Real peers near their disk quota: they warn, then refuse, lose nothing, and recover."""
 
 import contextlib
-import random
 from pathlib import Path
 
-import pytest
-
-from mesh.local.errors import Refused
 from mesh.telemetry.prometheus import MeshCollector, text
+from tests.processes.filling import PAYLOAD, submit_until_refused
 from tests.processes.rig import RUNNING, LocalMesh, until, until_done
-
-PAYLOAD = random.Random(1).randbytes(100_000).hex()  # The store cannot compress this.
-
-
-def submit_until_refused(client, most=2000):
-    """Submit delayed tasks. Return their ids, and the refusal that ended it."""
-    accepted = []
-    with pytest.raises(Refused) as refused:  # noqa: PT012
-        for number in range(most):
-            options = client.options(key=f"job-{number}", delay=3600)
-            accepted.append(options.submit("echo", number=number, payload=PAYLOAD).id)
-    return accepted, refused.value
 
 
 def space_findings(mesh):

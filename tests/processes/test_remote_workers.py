@@ -17,9 +17,9 @@ from mesh.runtime.access.worker_token import read_token
 from mesh.runtime.remote.wire import SILENT_BEATS
 from mesh.runtime.transport.address import Address
 from protocols.identity import Ed25519Keyring
-from tests.processes.fleet import first_line, invite, started, working
+from tests.processes.fleet import began, first_line, invite, started, working
 from tests.processes.rig import PATIENCE_S, finish, local_mesh, until
-from tests.processes.test_far_hosts import proxy
+from tests.processes.slow_proxy import proxy
 
 
 @pytest.fixture(scope="module")
@@ -31,18 +31,6 @@ def mesh(tmp_path_factory):
 @pytest.fixture(scope="module")
 def token(mesh):
     return invite(mesh)
-
-
-@pytest.fixture
-def client(mesh):
-    with mesh.client() as client:
-        yield client
-
-
-def began(folder, count=1):
-    """Wait for attempts of `held`, and return their processes."""
-    until(lambda: len(list(folder.glob("began-*"))) >= count, f"{count} attempts")
-    return [int(mark.name.split("-")[1]) for mark in folder.glob("began-*")]
 
 
 def until_gone(pid):

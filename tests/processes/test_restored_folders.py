@@ -31,7 +31,7 @@ from protocols.versions import NEWEST_VERSION
 from simulations.keyrings import real_keyrings
 from simulations.replica_disks import image_of, replicas_in
 from simulations.world import World
-from tests.backup.test_backup_files import SECTIONS, begun
+from tests.backup.backup_files import SECTIONS, begun
 from tests.processes.agents import bank
 from tests.processes.rig import LocalMesh, finish, start_cli
 from tests.protocols.blackboard.board_values import edit

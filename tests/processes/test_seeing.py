@@ -17,7 +17,8 @@ import pytest
 from mesh.cli.doctor.doctor import examine
 from mesh.cli.stories import spent
 from mesh.telemetry import finding
-from tests.processes.rig import PATIENCE_S, ROOT, LocalMesh, start_cli, until
+from tests.processes.rig import PATIENCE_S, LocalMesh, start_cli, until
+from tests.support.paths import ROOT
 
 
 @pytest.mark.slow

@@ -3,7 +3,7 @@
 import pytest
 
 from tests.processes.rig import AGENTS, PATIENCE_S, finish, local_mesh, start_cli
-from tests.telemetry.test_prometheus import samples
+from tests.telemetry.samples import samples
 
 
 @pytest.fixture(scope="module")

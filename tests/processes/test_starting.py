@@ -13,7 +13,8 @@ import pytest
 from mesh.client import Refused
 from mesh.runtime.process import launcher
 from mesh.runtime.transport.sockets import Address
-from tests.processes.rig import PATIENCE_S, ROOT, LocalMesh, local_mesh, until
+from tests.processes.rig import PATIENCE_S, LocalMesh, local_mesh, until
+from tests.support.paths import ROOT
 
 FAILED, USAGE = 1, 2
 

@@ -1,8 +1,5 @@
 """What a supervisor sees of `mesh serve`: its probes, its metrics and its exit statuses."""
 
-import contextlib
-import http.client
-import json
 import re
 import signal
 import socket
@@ -14,40 +11,11 @@ import pytest
 from mesh.client import transport
 from mesh.local.errors import NoPeer
 from mesh.storage.stamp import STAMP_FILE
-from tests.processes.rig import LocalMesh, finish, local_mesh, start_cli, until
-from tests.telemetry.test_monitoring_files import MONITORING
+from tests.processes.rig import finish, local_mesh, until
+from tests.processes.supervised import created, served, start
+from tests.support.paths import MONITORING
 
 pytestmark = pytest.mark.slow
-
-
-def created(tmp_path, peers=1, agents=()):
-    mesh = LocalMesh(tmp_path / "mesh")
-    mesh.create(peers, agents)
-    return mesh
-
-
-def start(mesh, monitor="127.0.0.1:0"):
-    return start_cli("serve", "--dir", str(mesh.path), "--name", "peer-1", "--monitor", monitor)
-
-
-@contextlib.contextmanager
-def served(mesh):
-    """Yield the process of peer-1, and a function that gets a path from its monitoring port."""
-
-    def get(path):
-        with contextlib.closing(http.client.HTTPConnection("127.0.0.1", port, timeout=40)) as link:
-            link.request("GET", path)
-            response = link.getresponse()
-            return response.status, response.read().decode()
-
-    with start(mesh) as process:
-        try:
-            line = process.stdout.readline()
-            assert line, process.stderr.read()
-            port = json.loads(line)["monitor_port"]
-            yield process, get
-        finally:
-            process.kill()
 
 
 def test_a_peer_without_a_quorum_is_live_and_ready_and_a_hung_one_is_not(tmp_path):

@@ -2,11 +2,10 @@
 
 import sqlite3
 from contextlib import closing
-from pathlib import Path
 
-from tests.processes.rig import LocalMesh, until
+from tests.processes.rig import AGENTS, LocalMesh, until
 
-AGENT = str(Path(__file__).parent / "agents" / "indexed.py")
+AGENT = str(AGENTS / "indexed.py")
 RUNS = 1700
 
 

@@ -20,12 +20,6 @@ def mesh(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LocalMesh]:
         yield mesh
 
 
-@pytest.fixture
-def client(mesh: LocalMesh) -> Iterator[Client]:
-    with mesh.client() as client:
-        yield client
-
-
 def question_of(client: Client, task: str) -> dict[str, Any]:
     found: list[dict[str, Any]] = []
 

@@ -14,7 +14,7 @@ from protocols.blackboard.keys import COUNTER, SET
 from protocols.blackboard.ops import DELETE, PUT, Op
 from protocols.errors import Refused
 from protocols.wire import encode
-from tests.properties.test_board_values import SMALL, SYNC, WRITERS, everybody_hears_everybody
+from tests.properties.board_writers import SMALL, SYNC, WRITERS, everybody_hears_everybody
 from tests.protocols.blackboard.board_values import KEY, Writer, edit, live_of, supersedes
 
 LIARS = 2

@@ -11,11 +11,10 @@ from protocols.blackboard.crdts import read
 from protocols.blackboard.keys import TYPES
 from protocols.blackboard.ops import Op
 from protocols.errors import Refused
+from tests.properties.board_writers import SMALL, SYNC, WRITERS, everybody_hears_everybody
 from tests.protocols.blackboard.board_values import Writer, edit, live_of, register_of
 
-WRITERS = 3
 KEYS = ("default/a", "default/b")
-SMALL = st.integers(0, 3)
 EDITS = st.one_of(
     st.builds(lambda v: edit("put", v), SMALL),
     st.builds(lambda v: edit("put", v, type="multivalue"), SMALL),
@@ -32,9 +31,6 @@ EDITS = st.one_of(
 WRITE = st.tuples(
     st.just("write"), st.integers(0, WRITERS - 1), st.sampled_from(KEYS),
     st.lists(EDITS, min_size=1, max_size=3), st.integers(0, 30),
-)  # fmt: skip
-SYNC = st.tuples(
-    st.just("sync"), st.integers(0, WRITERS - 1), st.integers(0, WRITERS - 1), SMALL
 )  # fmt: skip
 STEPS = st.lists(st.one_of(WRITE, SYNC), max_size=40)
 
@@ -56,13 +52,6 @@ def play(steps: list[Any]) -> tuple[list[Writer], list[Op]]:
             _, number, other, order = step
             writers[number].sync_from(writers[other], order)
     return writers, every
-
-
-def everybody_hears_everybody(writers: list[Writer]) -> None:
-    for _ in range(2):
-        for one in writers:
-            for other in writers:
-                one.sync_from(other)
 
 
 @settings(max_examples=40)

@@ -1,7 +1,5 @@
 """A subscription's rows, compared with plain lists under any order of progress and retention."""
 
-from types import SimpleNamespace
-
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -9,8 +7,8 @@ from protocols.tasks.messages import NIL
 from protocols.tasks.replication.rows import PartitionRows
 from protocols.tasks.topics.log import Event, Log, LogHead
 from protocols.tasks.topics.subscription import WAITING, Progress, Subscription
+from tests.properties.empty_rows import EMPTY
 
-EMPTY = SimpleNamespace(last_commit=0, get=lambda key: None, scan=lambda *limits: [])
 ACTIONS = st.tuples(st.sampled_from(["take", "take", "finish", "drop"]), st.integers(0, 5))
 
 

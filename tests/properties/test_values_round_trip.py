@@ -1,73 +1,39 @@
 """A value of any supported type arrives unchanged, and alike in every process."""
 
-import dataclasses
 import datetime
 import decimal
-import enum
 import os
 import pathlib
 import pickle
 import subprocess
 import sys
 import uuid
-from typing import Any, Generic, Literal, NamedTuple, TypeVar
+from typing import Any, Literal
 from zoneinfo import ZoneInfo
 
-import msgspec
 import pytest
 from hypothesis import Phase, example, given, settings
 from hypothesis import seed as hypothesis_seed
 from hypothesis import strategies as st
-from pydantic import BaseModel, ConfigDict, Field, SecretStr
-from typing_extensions import TypedDict
+from pydantic import SecretStr
 
 from mesh.agent.signature import returned_by
 from mesh.local.values import encode_inputs
-from tests.agent.test_unchanged_values import (
-    PRIVATE_WAYS,
-    as_input,
-    as_step,
-    function_of,
-    redactor,  # noqa: F401  # a fixture
+from tests.agent.round_trips import PRIVATE_WAYS, as_input, as_step, function_of, redactor
+from tests.properties.typed_values import (
+    Colour,
+    Data,
+    Keyed,
+    Model,
+    Named,
+    Packed,
+    Row,
+    Strict,
+    spelt,
 )
+from tests.support.paths import ROOT
 
-T = TypeVar("T")
-
-
-class Colour(enum.Enum):
-    RED = "red"
-    GREEN = "green"
-    BLUE = "blue"
-
-
-@dataclasses.dataclass(frozen=True)
-class Data(Generic[T]):
-    item: T
-
-
-class Packed(msgspec.Struct, Generic[T], frozen=True, rename="camel", tag=True):
-    the_item: T
-
-
-class Row(msgspec.Struct, Generic[T], frozen=True, array_like=True):
-    item: T
-
-
-class Named(NamedTuple, Generic[T]):
-    item: T
-
-
-class Keyed(TypedDict, Generic[T]):
-    item: T
-
-
-class Model(BaseModel, Generic[T]):
-    item: T = Field(serialization_alias="Item")
-
-
-class Strict(BaseModel, Generic[T]):
-    model_config = ConfigDict(strict=True)
-    content: T = Field(validation_alias="given")
+__all__ = ["redactor"]  # A fixture that every test here uses.
 
 
 ZONES = st.sampled_from([
@@ -150,27 +116,6 @@ def typed_values(draw):
     return draw(st.lists(members, max_size=2)), list[Data[hint] | Strict[int]]
 
 
-def spelt(value: Any, order=sorted) -> Any:
-    """Everything that a handler can observe of a value, written without the mesh's help."""
-    if isinstance(value, set | frozenset):
-        return isinstance(value, set), order(repr(spelt(each, order)) for each in value)
-    if isinstance(value, datetime.datetime):
-        return value.isoformat(), getattr(value.tzinfo, "key", None)
-    if isinstance(value, SecretStr):
-        return "secret", value.get_secret_value()
-    if isinstance(value, dict):
-        parts = list(value.items())
-    elif isinstance(value, list | tuple):
-        parts = list(value)
-    elif isinstance(value, msgspec.Struct):
-        parts = msgspec.structs.astuple(value)
-    elif isinstance(value, BaseModel | Data):
-        parts = [each for name, each in vars(value).items() if not name.startswith("__")]
-    else:
-        return repr(value)
-    return type(value).__name__, [spelt(each, order) for each in parts]
-
-
 @settings(max_examples=100)
 @given(typed_values())
 @example(((Colour.RED, Model[Colour](item=Colour.BLUE)), tuple[Colour, Model[Colour]]))
@@ -213,7 +158,7 @@ def test_another_hash_seed_gives_the_same_bytes_and_the_same_order(run_seed):
             subprocess.run(
                 [sys.executable, "-c", program],
                 env={**os.environ, "PYTHONHASHSEED": hash_seed},
-                cwd=pathlib.Path(__file__).parents[2],
+                cwd=ROOT,
                 capture_output=True,
                 check=True,
             ).stdout

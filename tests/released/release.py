@@ -18,7 +18,8 @@ import tempfile
 from pathlib import Path
 from typing import NamedTuple
 
-ROOT = Path(__file__).resolve().parents[2]
+from tests.support.paths import ROOT
+
 KEPT = ROOT / ".released"
 PROGRAMS = Path(__file__).resolve().parent / "programs"
 LONGEST_S = 600

@@ -5,6 +5,7 @@ They are the agents of the release's own tests, with a scripted model that count
 
 import shutil
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -25,7 +26,8 @@ from tests.released.release import (
 pytestmark = pytest.mark.processes
 CLERKS = ("pydantic_ai", "openai_agents", "langgraph", "langgraph_async")
 STRICT = [name + kind for name in CLERKS[:3] for kind in ("", "_chat")]
-SOURCE = "tests/integrations/frameworks/clerks.py"
+SOURCE = Path("tests", "integrations", "frameworks", "clerks.py")
+"""Where the releases have the clerks in their own trees."""
 
 
 def script(body):

@@ -8,7 +8,8 @@ import tomllib
 
 import pytest
 
-from tests.released.release import ROOT, Version, install
+from tests.released.release import Version, install
+from tests.support.paths import ROOT
 
 EXTRAS = ("demo", "telemetry", "vectors")
 SHOUT = """\

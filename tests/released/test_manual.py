@@ -3,7 +3,8 @@
 import pytest
 
 from tests.docs import pages
-from tests.released.release import RELEASES, ROOT
+from tests.released.release import RELEASES
+from tests.support.paths import ROOT
 
 PAGES = [
     pytest.param(release, name, id=f"{release.name}-{name}")

@@ -26,7 +26,8 @@ from tests.released.flows import (
     open_question,
     result_of,
 )
-from tests.released.release import LAST_WITH_SHARDS, ROOT, SECOND, at_hand, mesh_folder, socket_of
+from tests.released.release import LAST_WITH_SHARDS, SECOND, at_hand, mesh_folder, socket_of
+from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.processes
 HOSTS = ("anna", "bert", "carl")

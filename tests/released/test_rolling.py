@@ -14,7 +14,7 @@ from tests.processes.rig import until
 from tests.released.bank import BANK, Bank
 from tests.released.flows import AGENT, EXPECTED, PATIENCE_S, Runs
 from tests.released.release import THIRD, at_hand, mesh_folder, socket_of
-from tests.upgrades.test_hosts import result_of
+from tests.upgrades.rolling_work import result_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 

@@ -13,14 +13,12 @@ import subprocess
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
 
 import trio
 
 from protocols.gossip.commands import Contact
 from tests.runtime.transport_rig import Authority, Neighbour
-
-ROOT = Path(__file__).resolve().parent.parent.parent
+from tests.support.paths import ROOT
 
 
 async def serve(seed: int) -> None:

@@ -19,8 +19,8 @@ from mesh.runtime.transport.tcp_statistics import TcpConnection
 from mesh.runtime.transport.zap import HANDSHAKE_DOMAIN, AdmittedPeers, ZapHandler
 from protocols.wire import encode_frame
 from tests.runtime.curve import new_curve_keys
+from tests.runtime.intrusion import MALLORY, admitted, pair, still_serves
 from tests.runtime.strangers import Stranger, newcomer
-from tests.runtime.test_hostile_bytes import MALLORY, admitted, pair, still_serves
 from tests.runtime.transport_rig import HOST, PATIENCE_S, Neighbour, eventually, pack
 
 ENDLESS_BYTES = 100 * 1024 * 1024

@@ -1,14 +1,14 @@
 """The names of events that can be asked for are those that there are."""
 
 import re
-from pathlib import Path
 
 import pytest
 
 from mesh.runtime.event_kinds import GROUPS, KINDS, check_kind
 from protocols.errors import Refused
+from tests.support.paths import ROOT
 
-PAGE = Path(__file__).resolve().parents[2] / "docs" / "reference" / "events.md"
+PAGE = ROOT / "docs" / "reference" / "events.md"
 
 
 def test_every_event_of_the_reference_may_be_asked_for() -> None:

@@ -6,7 +6,7 @@ from mesh.limits import DRAWN_MARK
 from mesh.local.messages import Submit
 from protocols.tasks import events
 from protocols.tasks.ids import hint_for
-from tests.runtime.test_task_service import ONE, Service
+from tests.runtime.scripted_service import ONE, Service
 
 
 def offered(*each):

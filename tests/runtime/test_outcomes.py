@@ -11,7 +11,7 @@ from mesh.local.messages import SettledTask
 from mesh.runtime.local_server.outcomes import KEEPER_S, RETURN_S, OutcomeService
 from protocols.errors import Refused
 from protocols.tasks import commands, events
-from tests.runtime.test_task_service import settled, view
+from tests.runtime.scripted_service import settled, view
 
 
 class Core:

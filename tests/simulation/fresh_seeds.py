@@ -21,8 +21,8 @@ from mesh.cli.sim import INTERRUPTED, outcome_lines, plan_file, save_plan, stops
 from simulations.plan import draw
 from simulations.scenario import SCENARIOS
 from simulations.sweep import WorkerDied, run_all
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
 SEEDS = 2_000
 PROGRESS_EVERY_S = 10
 

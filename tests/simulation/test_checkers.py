@@ -1,6 +1,5 @@
 """Every checker catches what it is there for."""
 
-from collections.abc import Callable
 from contextlib import nullcontext
 from functools import partial
 
@@ -13,7 +12,6 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.events import LeadershipStarted
 from protocols.partitions.routes import Generation
 from protocols.signals import MemberDown, SlotsGranted
-from protocols.tasks.commands import TaskSpec
 from protocols.tasks.events import (
     AttemptsFailed,
     AttemptsStarted,
@@ -30,7 +28,7 @@ from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import JobKey, Outcome, Rejected, Results, ResultsAck
 from protocols.wire import encode
 from simulations.adversaries.latecomer import Latecomer
-from simulations.agents import WRONG, ModelledSkill, answer
+from simulations.agents import WRONG, answer
 from simulations.checkers.accepted import AcceptedTasksEnd
 from simulations.checkers.acknowledged import AcknowledgedResultsCount
 from simulations.checkers.answers import ENDED_ATTEMPT, PATIENCE_NS, RequestsAreAnswered
@@ -57,39 +55,15 @@ from simulations.observations import (
     Sent,
     WrongAnswer,
 )
-from simulations.world import Checker, Violation, World
+from simulations.world import Violation, World
+from tests.simulation.stage import INPUT, SPEC, Stage
 
-INPUT = {"index": 7}
 RIGHT = answer("work", INPUT)
-SPEC = TaskSpec(skill="work", input=msgspec.Raw(encode(INPUT)))
-SKILL = ModelledSkill("work", slots=2)
 
 
 def settled(state: str = "done", value: object = RIGHT, producer: bytes = b"") -> TasksSettled:
     raw = msgspec.Raw(encode(value) if state == "done" else b"")
     return TasksSettled((Settled("t", state, raw, "", "", 1, False, producer, -1, 0),))
-
-
-class Stage:
-    """Two peers that run, and a checker that is told what did not happen."""
-
-    def __init__(self, make: Callable[[], Checker]) -> None:
-        self.world = World(1, 2)
-        self.one, self.two = self.world.peers
-        for peer in self.world.peers:
-            peer.start((SKILL,))
-        assert self.world.run_until(self.world.promises.is_led, 10 * SECOND_NS, SECOND_NS)
-        self.world.run(SECOND_NS)
-        self.world.requests[1] = (SPEC,)
-        self.checker = make()
-
-    def tell(self, *events: msgspec.Struct) -> None:
-        for event in events:
-            assert isinstance(event, self.checker.hears), "it would never hear of it"
-            self.checker.event(self.world, self.one, event)
-
-    def finish(self) -> None:
-        self.checker.finish(self.world)
 
 
 ACCEPTED = TasksAccepted(1, ("t",), "work", "")

@@ -23,7 +23,7 @@ from simulations.checkers.children import CLAIM_NS, FOLLOWED_NS, ChildrenFollow
 from simulations.observations import ChildTold, JobFinished, JobHanded, RedriveAsked, Sent
 from simulations.programs import BROKEN, CREW, FLOW, LEAF, RELAY, encoded
 from simulations.world import Violation
-from tests.simulation.test_checkers import INPUT, SKILL, Stage
+from tests.simulation.stage import INPUT, SKILL, Stage
 
 
 def settled(task: str, state: str, value: object = None) -> TasksSettled:

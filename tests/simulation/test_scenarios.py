@@ -20,6 +20,7 @@ from simulations.plan import Plan, draw, save
 from simulations.run import Run
 from simulations.scenario import SCENARIOS, Scenario
 from tests.simulation.regressions import BRIEF_SEEDS, LOADS_THEN, SEEDS, SEEDS_WITHOUT_PAGING
+from tests.support.paths import ROOT
 
 BRIEF_RUNS = int(os.environ.get("MESH_SIM_SEEDS", "144"))
 PARTS = 36
@@ -106,7 +107,7 @@ def digest_in_another_process(name: str, seed: int, hash_seed: str, folder: Path
 @pytest.mark.parametrize("name", ["everything-at-once", "workflows", "partitions-growing"])
 def test_the_same_seed_gives_the_same_trace_in_another_process_and_folder(name, run_seed, tmp_path):
     # The errors of real handlers have tracebacks, which name the folder that the code is in.
-    root, elsewhere = Path(__file__).parents[2], tmp_path / "elsewhere"
+    root, elsewhere = ROOT, tmp_path / "elsewhere"
     elsewhere.symlink_to(root)
     first = digest_in_another_process(name, run_seed, "1", root)
     assert first == digest_in_another_process(name, run_seed, "2", elsewhere)

@@ -22,6 +22,7 @@ from simulations.plan import Plan, load
 from simulations.scenario import SCENARIOS
 from simulations.schedule import Crash, Pause
 from simulations.world import Checker, Violation, World
+from tests.support.paths import ROOT
 
 QUIET = """
 name = "quiet"
@@ -363,7 +364,7 @@ def test_other_verbs_do_not_load_the_simulator() -> None:
 
 
 def test_the_scenario_of_the_how_to_page_holds(mesh: Mesh) -> None:
-    page = Path(__file__).parents[2] / "docs" / "how-to" / "simulate.md"
+    page = ROOT / "docs" / "how-to" / "simulate.md"
     [toml] = re.findall(r"```toml\n(.*?)```", page.read_text(encoding="utf-8"), re.DOTALL)
     Path("two-of-five.toml").write_text(toml, encoding="utf-8")
     ended = mesh("run", "two-of-five.toml", "--duration", "9", "--json")

@@ -23,8 +23,8 @@ from mesh.local.discovery import (
 from mesh.storage.folder import MeshFolder
 from mesh.storage.lock import FolderLock
 from protocols.errors import ConfigurationError
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).resolve().parent.parent.parent
 CURVE = bytes(32)
 
 

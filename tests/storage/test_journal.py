@@ -12,38 +12,14 @@ from mesh.core.records import StepRecord
 from mesh.storage import database
 from mesh.storage import journal as journal_module
 from mesh.storage.errors import StorageFailed
-from mesh.storage.journal import Durability, Journal
+from mesh.storage.journal import Journal
 from protocols.errors import ConfigurationError, StorageCorrupt
-
-MESH = b"m" * 32
-PEER = b"p" * 32
+from tests.storage.journals import MESH, PEER, edit, open_journal, records, stored
 
 
 @pytest.fixture
 def path(tmp_path: Path) -> Path:
     return tmp_path / "journal.db"
-
-
-def open_journal(path: Path, durability: Durability = "process") -> Journal:
-    return Journal(path, MESH, PEER, durability)
-
-
-def records(first: int, *data: bytes, sync: bool = False) -> tuple[StepRecord, ...]:
-    return tuple(StepRecord(first + i, each, sync) for i, each in enumerate(data))
-
-
-def stored(path: Path) -> list[bytes]:
-    journal = open_journal(path)
-    found = list(journal.read())
-    journal.close()
-    return found
-
-
-def edit(path: Path, sql: str, *parameters: object) -> None:
-    connection = sqlite3.connect(path)
-    with connection:
-        connection.execute(sql, parameters)
-    connection.close()
 
 
 def test_what_was_appended_is_read_in_order(path: Path) -> None:

@@ -15,10 +15,10 @@ import pytest
 from mesh.core.records import StepRecord
 from mesh.storage.errors import StorageFailed
 from mesh.storage.journal import Journal
+from tests.support.paths import ROOT
 
 MESH = b"m" * 32
 PEER = b"p" * 32
-ROOT = Path(__file__).resolve().parent.parent.parent
 KILLS = 12
 
 

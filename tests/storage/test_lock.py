@@ -14,8 +14,8 @@ from mesh.local.discovery import LOCK_FILE, running_pid
 from mesh.storage import lock as lock_module
 from mesh.storage.lock import FolderLock
 from protocols.errors import ConfigurationError
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).resolve().parent.parent.parent
 CHILD = """
 import sys
 from pathlib import Path

@@ -11,7 +11,7 @@ from mesh.storage.founding import found_partitions
 from mesh.storage.missed_recovery import Recovery, note_recovery, retire_superseded
 from protocols.errors import ConfigurationError
 from protocols.partitions.routes import FIRST_GENERATION, Generation
-from tests.storage.test_founding import copy_of, folder_of, stored
+from tests.storage.founded_folders import copy_of, folder_of, stored
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from mesh.storage.journal import CHECKPOINT_MINIMUM
-from tests.benchmarks.overwrites import BATCH, Overwriting
+from tests.support.overwriting import BATCH, Overwriting
 
 KEYS = 200
 WRITES = 20_000

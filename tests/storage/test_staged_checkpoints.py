@@ -9,7 +9,7 @@ from mesh.storage import journal as journal_module
 from mesh.storage.errors import StorageFailed
 from mesh.storage.journal import Journal, checkpoint_rows
 from protocols.errors import StorageCorrupt
-from tests.storage.test_journal import MESH, PEER, edit, open_journal, records, stored
+from tests.storage.journals import MESH, PEER, edit, open_journal, records, stored
 
 
 @pytest.fixture(autouse=True)

@@ -33,8 +33,8 @@ from tests.storage.opened_store import (
     put,
     rows_of,
 )
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
 ROWS = {b"key-%03d" % number: b"value-%03d" % number for number in range(400)}
 KILLS = 6
 

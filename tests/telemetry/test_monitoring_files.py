@@ -6,14 +6,13 @@ import re
 import shutil
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 
 from mesh.cli.output import USAGE
 from mesh.local.exit_statuses import NEEDS_REPAIR
+from tests.support.paths import MONITORING
 
-MONITORING = Path(__file__).resolve().parents[2] / "docs" / "deploy" / "monitoring"
 UNIT = MONITORING.parent / "mesh.service"
 PROMTOOL = os.environ.get("MESH_PROMTOOL", "promtool")
 

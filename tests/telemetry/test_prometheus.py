@@ -4,21 +4,11 @@ import urllib.request
 from pathlib import Path
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 
 from mesh.telemetry import prometheus
 from mesh.telemetry.prometheus import MeshCollector, Server, Spent
 from tests.telemetry import recorded
-
-
-def samples(text: str) -> dict[tuple[str, str, str], float]:
-    """By name, peer, and the other label's value."""
-    found = {}
-    for family in text_string_to_metric_families(text):
-        for sample in family.samples:
-            others = [value for key, value in sample.labels.items() if key != "peer"]
-            found[sample.name, sample.labels["peer"], "".join(others)] = sample.value
-    return found
+from tests.telemetry.samples import samples
 
 
 def test_the_past_is_counted_where_that_is_asked(tmp_path: Path) -> None:

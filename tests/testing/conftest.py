@@ -1,17 +1,5 @@
 """What tests of the simulated mesh share."""
 
-import pytest
+from tests.support.local_mesh_fixtures import _an_empty_diary, agent
 
-from mesh.agent import Agent
-from tests.testing.agents import diary
-
-
-@pytest.fixture(autouse=True)
-def _an_empty_diary() -> None:
-    diary.clear()
-
-
-@pytest.fixture
-def agent() -> Agent:
-    """An agent without skills, for a test that declares its own."""
-    return Agent("shop")
+__all__ = ["_an_empty_diary", "agent"]

@@ -11,7 +11,7 @@ from mesh.agent.memory import NAME_BYTES, OPERATIONS_LIMIT, PAGE_ITEMS
 from mesh.integrations.durable import units
 from mesh.testing import replay
 from tests.differential.values import VALUES
-from tests.properties.test_values_round_trip import spelt
+from tests.properties.typed_values import spelt
 from tests.testing.agents import diary
 from tests.testing.workflow_rig import do_if_repaired, ended, local_mesh, repair, result
 

@@ -11,6 +11,7 @@ from mesh import Agent, Context, NoRetry, Refused, Sensitive, TaskFailed, Unansw
 from mesh.telemetry.step_titles import title_of
 from mesh.testing import replay
 from protocols.tasks.actors.calls import ActorCalls
+from tests.testing.desk import ending, said, waiting_turn
 from tests.testing.workflow_rig import (
     DAY_S,
     answer,
@@ -24,7 +25,6 @@ from tests.testing.workflow_rig import (
     restart_all,
     result,
     state,
-    until_suspended,
 )
 
 
@@ -50,22 +50,6 @@ def desk(agent):
         return await ctx.memory.read("said")
 
     return desk
-
-
-def said(mesh, user="ann"):
-    return mesh.client.call("transcript", user=user)
-
-
-def waiting_turn(mesh, skill="say", **inputs):
-    run = mesh.client.submit(skill, user="ann", **inputs)
-    mesh.run_until(lambda: any(each["task"] == run.id for each in mesh.questions()))
-    until_suspended(mesh, run)
-    return run
-
-
-def ending(mesh, run):
-    told = ended(mesh, run)
-    return told["state"], told["error"] and told["error"]["kind"]
 
 
 # Declaring.

@@ -3,7 +3,8 @@
 import pytest
 
 from mesh import Context
-from tests.testing.test_actors import desk, ending, said, steer, waiting_turn
+from tests.testing.desk import ending, said, waiting_turn
+from tests.testing.test_actors import desk, steer
 from tests.testing.workflow_rig import answer, ended, local_mesh, restart_all
 
 __all__ = ["desk", "steer"]

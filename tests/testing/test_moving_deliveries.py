@@ -2,7 +2,7 @@
 
 from mesh import Agent, Context
 from mesh.testing import LocalMesh
-from tests.testing.test_topic_changes import stop
+from tests.testing.subscribers import stop
 
 
 def test_a_stranded_delivery_is_named_and_gets_the_new_fields_when_it_is_moved():

@@ -8,12 +8,7 @@ import pytest
 from mesh import Agent, Context, NoRetry, Refused, Sensitive
 from mesh.testing import LocalMesh, replay
 from mesh.topic_format import BATCH_EVENTS, EVENT_BYTES, SKILL_SUBSCRIPTIONS_LIMIT
-from tests.testing.test_topics import drained, listening, numbers, publish
-
-
-def stop(mesh, peer):
-    mesh.kill(peer)
-    mesh.run(10)
+from tests.testing.subscribers import drained, listening, numbers, publish, stop
 
 
 def test_a_subscriber_that_was_away_gets_what_is_kept_and_is_told_of_the_rest():

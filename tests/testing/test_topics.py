@@ -6,30 +6,7 @@ import pytest
 
 from mesh import Agent, Context, NoRetry, Refused
 from mesh.testing import LocalMesh
-
-
-def listening(name="billing", **options):
-    agent, seen = Agent(name), []
-
-    @agent.subscribe("orders", name=name, **options)
-    @agent.skill(name=name, slots=16)
-    async def listen(ctx: Context, n: int) -> None:
-        seen.append((n, ctx.event))
-
-    return agent, seen
-
-
-def numbers(seen):
-    return sorted(n for n, _ in seen)
-
-
-def publish(mesh, each, key=""):
-    return mesh.client.publish_many("orders", [{"n": n} for n in each], keys=[key] * len(each))
-
-
-def drained(mesh, lag=0):
-    mesh.run_until(lambda: {row["lag"] for row in mesh.client.topics("orders")} == {lag}, 300)
-    return mesh.client.topics("orders")[0]
+from tests.testing.subscribers import drained, listening, numbers, publish
 
 
 def test_each_subscription_gets_each_id_once_with_the_fields_that_it_takes():

@@ -4,7 +4,8 @@ import re
 from functools import cache
 from pathlib import Path
 
-from tests.tidy.tree import PACKAGES, ROOT, modules, name_of, tracked
+from tests.support.paths import ROOT
+from tests.tidy.tree import PACKAGES, modules, name_of, tracked
 
 LINK = re.compile(r"(?<!\!)\[[^\]]*\]\(([^)\s]+)(?:\s+\"[^\"]*\")?\)|!\[[^\]]*\]\(([^)\s]+)\)")
 FENCE = re.compile(r"^(```|~~~).*?^\1", re.MULTILINE | re.DOTALL)

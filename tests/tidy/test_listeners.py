@@ -1,9 +1,10 @@
 """A part of a peer is told the events that it names in `hears`, and no others."""
 
 import ast
-from pathlib import Path
 
-RUNTIME = Path(__file__).resolve().parents[2] / "mesh" / "runtime"
+from tests.support.paths import ROOT
+
+RUNTIME = ROOT / "mesh" / "runtime"
 
 
 def kinds_looked_for(notify: ast.FunctionDef) -> set[str]:

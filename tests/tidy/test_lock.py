@@ -9,7 +9,8 @@ from importlib.metadata import packages_distributions
 
 import pytest
 
-from tests.tidy.tree import PACKAGES, ROOT, modules, parsed
+from tests.support.paths import ROOT
+from tests.tidy.tree import PACKAGES, modules, parsed
 
 NEEDS = {
     "mesh/integrations/a2a/": "a2a",

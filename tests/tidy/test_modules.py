@@ -2,7 +2,8 @@ import importlib
 import re
 from pathlib import PurePosixPath
 
-from tests.tidy.tree import PACKAGES, ROOT, modules
+from tests.support.paths import ROOT
+from tests.tidy.tree import PACKAGES, modules
 
 BANNED_NAMES = {"utils", "util", "helpers", "helper", "common", "misc", "manager", "managers"}
 

@@ -7,7 +7,7 @@ from tests.tiers import FIRST_TIER_EXCEPT, FIRST_TIER_ONLY, TESTS, tier_of
 
 def test_the_tiers_name_only_folders_and_modules_that_exist():
     for folder, names in (*FIRST_TIER_EXCEPT.items(), *FIRST_TIER_ONLY.items()):
-        found = {file.stem.removeprefix("test_") for file in (TESTS / folder).glob("test_*.py")}
+        found = {file.stem.removeprefix("test_") for file in (TESTS / folder).rglob("test_*.py")}
         assert found, folder
         assert set(names.split()) - found == set(), folder
 

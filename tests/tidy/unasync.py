@@ -9,7 +9,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.tidy.tree import ROOT
+from tests.support.paths import ROOT
 
 SOURCES = (
     "mesh/client/async_batches.py",

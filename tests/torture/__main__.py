@@ -18,6 +18,7 @@ from pathlib import Path
 
 import msgspec
 
+from tests.support.paths import ROOT
 from tests.torture import report, sandbox
 from tests.torture.history import HISTORY
 from tests.torture.nemesis import FAULTS, PLANS
@@ -49,7 +50,7 @@ def _run_plans(given: argparse.Namespace, parser: argparse.ArgumentParser) -> in
     if lacking := sandbox.missing():
         print("This machine cannot run the hosts:", *lacking, sep="\n- ", file=sys.stderr)
         return 2
-    out = given.out or sandbox.ROOT / "build" / "torture" / time.strftime("%Y%m%d-%H%M%S")
+    out = given.out or ROOT / "build" / "torture" / time.strftime("%Y%m%d-%H%M%S")
     if out.exists() and (not out.is_dir() or any(out.iterdir())):
         parser.error(f"{out} is in use: name a new or empty folder with --out")
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))

@@ -16,7 +16,8 @@ from typing import Any
 
 import psutil
 
-ROOT = Path(__file__).resolve().parents[2]
+from tests.support.paths import ROOT
+
 SCRATCH = Path("/run")
 """Inside the sandbox, an empty file system in memory."""
 PACKAGES = {

@@ -1,39 +1,24 @@
 """For each kind of violation a small history that has it, and histories that must pass."""
 
-import itertools
-
 import pytest
 
 from tests.torture.agents import RATE_TURNS, RATE_WINDOW_S, SUBSCRIPTIONS, TOPIC
 from tests.torture.checker import GUARANTEES, check
-from tests.torture.history import SCHEDULE, Event, Execution, History, Operation, Request, Schedule
-
-NUMBERS = itertools.count()
-FINISHED = Event("finished", 100)
-
-
-def operation(name="op", time=0, **more):
-    return Operation(name, "order", time, **more)
-
-
-def request(action, time, name="op", host="h1", outcome="ok", **more):
-    return Request(next(NUMBERS), name, action, host, time, time + 0.5, outcome=outcome, **more)
+from tests.torture.history import SCHEDULE, Event, History, Operation, Request, Schedule
+from tests.torture.sample_histories import (
+    ACCEPTED,
+    DONE,
+    FINISHED,
+    acknowledged,
+    ended,
+    operation,
+    ran,
+    request,
+)
 
 
 def refused(action, time, error, **more):
     return request(action, time, outcome="refused", error=error, **more)
-
-
-def acknowledged(time=1, task="T", copies=3, **more):
-    return request("submit", time, task=task, copies=copies, **more)
-
-
-def ran(what="work", time=2, nonce="a", name="op", task="T", **more):
-    return Execution(name, what, time, nonce, task, **more)
-
-
-def ended(time=9, nonce="a", name="op", host="h1", **result):
-    return request("read", time, name, host, state="done", result={"nonce": nonce, **result})
 
 
 def tick(due, time=None, task="", nonce="a"):
@@ -73,8 +58,6 @@ def kinds(records):
     return {violation.kind for violation in check(History(records))}
 
 
-ACCEPTED = [operation(), acknowledged(), FINISHED]
-DONE = [*ACCEPTED, ran(), ended()]
 ALONE = [operation(), acknowledged(copies=1), FINISHED]
 AWAITED = [operation(keyed=False, awaited=True), acknowledged(copies=1), FINISHED]
 ADDED = counted("a", 1, sent=2, over=5)

@@ -10,7 +10,7 @@ from tests.torture.history import HISTORY, LEDGER, Event, Execution
 from tests.torture.maintenance import Maintenance
 from tests.torture.nemesis import FAULTS, MAINTENANCE, OPENINGS, Nemesis
 from tests.torture.run import SETTINGS
-from tests.torture.test_checker import ACCEPTED, DONE, ended, ran
+from tests.torture.sample_histories import ACCEPTED, DONE, ended, ran
 
 
 @pytest.fixture

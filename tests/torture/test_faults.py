@@ -17,6 +17,7 @@ import pytest
 
 from tests.namespaces.network import add_switch
 from tests.processes.rig import until
+from tests.support.paths import ROOT
 from tests.torture import sandbox
 from tests.torture.disk import Disk, DiskError
 from tests.torture.host import SWITCH, Host
@@ -178,7 +179,7 @@ def test_an_interrupted_sandbox_leaves_no_process_mount_or_loop_device(tmp_path,
             return False
 
     command = command_of(start_a_sandbox, tmp_path)
-    with subprocess.Popen(command, cwd=sandbox.ROOT, stdout=subprocess.PIPE) as parent:
+    with subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE) as parent:
         try:
             parent.stdout.readline()
             inside = psutil.Process(parent.pid).children(recursive=True)

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 from mypy import api
 
-ROOT = Path(__file__).resolve().parents[2]
+from tests.support.paths import ROOT
+
 BEFORE = """
 from mesh import AsyncClient, Client
 from tests.typing.calls import certain, length, retrieve

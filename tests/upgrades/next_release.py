@@ -8,8 +8,8 @@ from importlib.metadata import distribution
 from pathlib import Path
 
 from protocols.versions import NEWEST_VERSION
+from tests.support.paths import ROOT
 
-ROOT = Path(__file__).resolve().parents[2]
 NEXT_RELEASE, NEXT_VERSION = "99.0.0", NEWEST_VERSION + 1
 MESSAGE, RECORD = "next.greeting", "next.greeted"
 

@@ -3,11 +3,10 @@
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from mesh.local.errors import NoPeer
 from mesh.runtime.installed import installed_version
 from protocols.versions import NEWEST_VERSION
 from tests.processes.rig import STARTING_S, LocalMesh, finish, start_cli, until
@@ -17,24 +16,11 @@ from tests.upgrades.next_release import (
     has_new_record,
     make_next_release,
 )
+from tests.upgrades.rolling_work import SOURCE, result_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
 
 THIS = {}
-SOURCE = """
-from mesh import Agent, Context
-
-agent = Agent("shop")
-
-@agent.skill
-async def price(n: int) -> int:
-    return n * 2
-
-@agent.workflow
-async def order(ctx: Context, n: int) -> int:
-    await ctx.sleep(0.05)
-    return await ctx.call("price", n=n)
-"""
 
 
 class Host(LocalMesh):
@@ -100,15 +86,6 @@ def hosts(tmp_path):
         until(lambda: made[0].status("anna").get("alive") == 3, "all to meet")
         made[0].run("upgrade", "status", "--wait")
         yield made
-
-
-def result_of(handle):
-    """Wait for an accepted task. On a busy machine, a restart can outlast a single wait."""
-    ends = time.monotonic() + STARTING_S
-    while time.monotonic() < ends:
-        with suppress(NoPeer):
-            return handle.result(timeout=STARTING_S)
-    raise AssertionError("the client's peer has not come back")
 
 
 @contextmanager

@@ -10,7 +10,7 @@ import trio
 from mesh.runtime.process import launcher
 from mesh.runtime.upgrades.rejoining import REJOIN_S, Rejoining
 from tests.processes.rig import STARTING_S, local_mesh, until
-from tests.upgrades.test_hosts import SOURCE
+from tests.upgrades.rolling_work import SOURCE
 
 
 async def test_a_member_that_stays_away_is_expected_only_for_a_while(autojump_clock):

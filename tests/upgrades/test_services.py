@@ -12,7 +12,7 @@ from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.reloads import FILES_LIMIT, ReloadReceived, ReloadRequest
 from protocols.signals import MemberUp
-from tests.upgrades.test_barrier import FINAL, NEW, NEXT, Pair
+from tests.upgrades.version_pair import FINAL, NEW, NEXT, Pair
 
 PEER = bytes(32)
 ROW = {"target": "shop.py", "replaced": True, "error": "", "kept": []}

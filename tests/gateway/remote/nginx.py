@@ -9,7 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.processes.rig import ROOT, until
+from tests.processes.rig import until
+from tests.support.paths import ROOT
 
 NGINX = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin")
 needs_nginx = pytest.mark.skipif(NGINX is None, reason="needs nginx: apt install nginx")

@@ -8,8 +8,9 @@ import pytest
 
 from mesh.cli.verbs import MESH, Group
 from mesh.local import discovery
-from tests.cli.test_every_verb import NAMED, Said
-from tests.processes.rig import ROOT, until
+from tests.cli.verbs import NAMED, Said
+from tests.processes.rig import until
+from tests.support.paths import ROOT
 
 
 def remote_commands(group=MESH, before=""):

@@ -8,27 +8,18 @@ import sys
 
 import anyio
 import pytest
-from websockets.exceptions import ConnectionClosed, InvalidStatus
-from websockets.sync.client import connect as open_websocket
+from websockets.exceptions import ConnectionClosed
 
 from mesh.client import AsyncClient, Client, Forbidden, NoPeer, Refused, Unauthorized
 from mesh.client.remote.handshake import opening, tunnel_uri
 from mesh.gateway import limits, tunnel, websocket_guard
 from mesh.local import messages
 from mesh.local.codec import for_local, pack
-from mesh.local.tunnel import PATH, PIECE_LIMIT, SUBPROTOCOL
+from mesh.local.tunnel import PATH, PIECE_LIMIT
 from tests.gateway.remote.certificates import self_signed
+from tests.gateway.remote.websocket import bare, status_of
 from tests.gateway.serving import served
 from tests.processes.rig import PATIENCE_S, until
-
-
-def bare(gateway, token, subprotocol=SUBPROTOCOL):
-    return open_websocket(
-        gateway.url.replace("http", "ws") + PATH,
-        additional_headers={"Authorization": f"Bearer {token}"} if token else {},
-        subprotocols=[subprotocol],
-        proxy=None,
-    )
 
 
 def heard(websocket):
@@ -37,14 +28,6 @@ def heard(websocket):
     with contextlib.suppress(ConnectionClosed):
         while True:
             yield from unpacker.feed(websocket.recv(PATIENCE_S))
-
-
-def status_of(*arguments):
-    try:
-        with bare(*arguments):
-            return 101
-    except InvalidStatus as error:
-        return error.response.status_code
 
 
 @pytest.mark.slow

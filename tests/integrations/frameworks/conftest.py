@@ -1,5 +1,7 @@
 import pytest
 
+from tests.models.scripted import ScriptedModel
+
 
 @pytest.fixture(scope="package", autouse=True)
 def nothing_is_uploaded_or_skipped():
@@ -9,3 +11,9 @@ def nothing_is_uploaded_or_skipped():
         patch.setenv("LANGCHAIN_TRACING_V2", "false")
         patch.setenv("PYDANTIC_AI_REQUIRE_CONFORMANCE_EXTRAS", "1")
         yield
+
+
+@pytest.fixture
+def model():
+    with ScriptedModel([]) as model:
+        yield model

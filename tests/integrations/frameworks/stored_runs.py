@@ -32,8 +32,8 @@ from mesh.integrations.openai_agents import run_agent, run_agent_streamed
 from mesh.integrations.pydantic_ai import MeshDurability
 from mesh.local.messages import KeptStep
 from tests.integrations.frameworks.attempts import AWAY, Workflow
-from tests.integrations.frameworks.test_openai_agents import Calling
-from tests.integrations.frameworks.test_pydantic_ai import agent_of, output
+from tests.integrations.frameworks.pydantic_agent import agent_of, output
+from tests.integrations.frameworks.sdk_model import Calling
 
 FILE = Path(__file__).with_suffix(".json")
 

@@ -38,7 +38,7 @@ from tests.integrations.frameworks.chatbots import (
     sdk_stream,
 )
 from tests.integrations.frameworks.turns import Turn
-from tests.models.scripted import Hold, Reply, ScriptedModel
+from tests.models.scripted import Hold, Reply
 
 LOOK, PAY = Reply(calls=[("look", {"what": "seen"})]), Reply(calls=[("pay", {"what": "paid"})])
 each_bot = pytest.mark.parametrize("bot", BOTS)
@@ -81,12 +81,6 @@ class Chat:
         *earlier, last = said(self.model.requests.pop())
         assert last == "next"
         return earlier
-
-
-@pytest.fixture
-def model():
-    with ScriptedModel([]) as model:
-        yield model
 
 
 @pytest.fixture

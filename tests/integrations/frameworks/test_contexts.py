@@ -26,8 +26,8 @@ from mesh.integrations.langgraph import MeshSaver, run_graph
 from mesh.integrations.openai_agents import run_agent
 from protocols.tasks.marks import CONTEXT_CHANGES
 from tests.integrations.frameworks.attempts import Workflow
-from tests.integrations.frameworks.test_graph_threads import SAVER
-from tests.integrations.frameworks.test_subgraphs import make_strict
+from tests.integrations.frameworks.graph_threads import SAVER
+from tests.integrations.frameworks.graphs import make_strict
 from tests.integrations.frameworks.tool_rounds import (
     FRAMEWORKS,
     Rounds,

@@ -3,7 +3,6 @@
 import re
 import sys
 from dataclasses import make_dataclass
-from pathlib import Path
 from typing import TypedDict
 
 import openai
@@ -18,7 +17,7 @@ from mesh.agent import Refused
 from mesh.integrations.durable.conversations import INTERRUPTED, NOT_STARTED
 from mesh.integrations.langgraph import MeshSaver
 from tests.integrations.frameworks.chatbots import said
-from tests.integrations.frameworks.test_graph_threads import (
+from tests.integrations.frameworks.graph_threads import (
     CONFIG,
     SAVER,
     Conversation,
@@ -28,8 +27,9 @@ from tests.integrations.frameworks.test_graph_threads import (
     streaming,
 )
 from tests.models.scripted import Reply, ScriptedModel
+from tests.support.paths import ROOT
 
-MANUAL = Path(__file__).parents[3] / "docs/how-to/langgraph-chatbots.md"
+MANUAL = ROOT / "docs/how-to/langgraph-chatbots.md"
 
 
 @pytest.fixture

@@ -14,7 +14,7 @@ from mesh.agent.redaction import Redactor
 from mesh.client import TaskFailed
 from mesh.integrations.langgraph import MeshStore, store_actor
 from tests.integrations.frameworks.attempts import AWAY, Workflow
-from tests.integrations.frameworks.test_langgraph import beside, workflow_of
+from tests.integrations.frameworks.graphs import beside, workflow_of
 from tests.integrations.frameworks.turns import Turn
 
 STORE = MeshStore(mesh.Agent("a"))

@@ -4,7 +4,6 @@ import asyncio
 import itertools
 from typing import Annotated, TypedDict
 
-import msgspec
 import pytest
 from langchain_core.language_models import BaseChatModel
 from langchain_core.language_models.chat_models import generate_from_stream
@@ -14,7 +13,6 @@ from langgraph.channels import DeltaChannel
 from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.config import get_stream_writer
 from langgraph.func import entrypoint
-from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 from langgraph.types import Command, Interrupt, interrupt
 
@@ -23,11 +21,17 @@ from mesh.agent import Refused, current_context
 from mesh.integrations.langgraph import MeshSaver, run_graph, stream_graph
 from mesh.integrations.langgraph.actor_memory import OwnMemory
 from tests.integrations.frameworks.attempts import AWAY
-from tests.integrations.frameworks.test_langgraph import Named, Unnamed, asks_twice, beside
+from tests.integrations.frameworks.graph_threads import (
+    CONFIG,
+    SAVER,
+    Conversation,
+    chain,
+    invoking,
+    listed,
+    streaming,
+)
+from tests.integrations.frameworks.graphs import Named, Unnamed, asks_twice, beside
 from tests.integrations.frameworks.turns import Turn
-
-SAVER = MeshSaver(mesh.Agent("a").actor("chat", key="user"))
-CONFIG = {"configurable": {"thread_id": "ada"}}
 
 
 class Counting(BaseChatModel):
@@ -52,11 +56,6 @@ class Counting(BaseChatModel):
         return {"messages": [self.invoke(state["messages"])]}
 
 
-def chain(*nodes, state=MessagesState, saver=SAVER):
-    named = [(f"node{number}", each) for number, each in enumerate(nodes)]
-    return StateGraph(state).add_sequence(named).add_edge(START, "node0").compile(saver)
-
-
 def simple(value):
     """Leaves out the ids and times that differ between two runs."""
     match value:
@@ -73,37 +72,9 @@ def simple(value):
     return value.partition(":")[0] if isinstance(value, str) else value
 
 
-def invoking(input):
-    return lambda graph: graph.ainvoke(input, CONFIG)
-
-
-def streaming(input, **options):
-    return lambda graph: listed(graph.astream(input, CONFIG, **options))
-
-
-async def listed(chunks):
-    return [each async for each in chunks]
-
-
 async def history(graph, **which):
     states = graph.aget_state_history(CONFIG, **which)
     return [(each.values, each.next, each.metadata["step"]) async for each in states]
-
-
-class Conversation:
-    def __init__(self, graph):
-        self.graph, self.last = graph, None
-
-    def turn(self, action):
-        self.last = Turn(lambda ctx: action(self.graph), self.last)
-        return self.last
-
-    def do(self, action):
-        return self.turn(action).run()
-
-    @property
-    def size(self):
-        return len(msgspec.msgpack.encode([each for each in self.last.memory.values() if each]))
 
 
 def compare(build, *actions, lost=1):

@@ -5,11 +5,9 @@ import itertools
 from typing import TypedDict
 
 import pytest
-from langchain_core.messages import AIMessage
 from langchain_core.tools import tool
 from langgraph.checkpoint.memory import InMemorySaver
-from langgraph.graph import START, MessagesState, StateGraph
-from langgraph.prebuilt import ToolNode
+from langgraph.graph import START, StateGraph
 from langgraph.types import Command, RetryPolicy, interrupt
 from pydantic import BaseModel, field_validator
 
@@ -19,20 +17,7 @@ from mesh.core.schemas import compile_schema
 from mesh.integrations.langgraph import MeshSaver, run_graph
 from mesh.integrations.langgraph.interrupts import INVALID_ANSWERS_LIMIT, UNUSED_ANSWERS_LIMIT
 from tests.integrations.frameworks.attempts import AWAY, Workflow
-from tests.integrations.frameworks.test_langgraph import State, beside, workflow_of
-
-
-def calling(tools, *calls, wrap=lambda node: node, **skills):
-    """A workflow whose `ToolNode` makes these calls, and that returns what they gave."""
-    made = [{"id": f"c{n}", "name": name, "args": args} for n, (name, args) in enumerate(calls)]
-    builder = StateGraph(MessagesState).add_node("tools", wrap(ToolNode(tools)))
-    graph = builder.add_edge(START, "tools").compile(checkpointer=MeshSaver())
-
-    async def body(ctx):
-        state = await run_graph(graph, {"messages": [AIMessage("", tool_calls=made)]})
-        return [each.content for each in state["messages"][1:]]
-
-    return Workflow(body, **skills)
+from tests.integrations.frameworks.graphs import State, beside, calling, workflow_of
 
 
 class Turns:

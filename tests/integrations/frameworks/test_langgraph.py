@@ -2,10 +2,8 @@
 
 import asyncio
 import base64
-import dataclasses
 import itertools
 import json
-import operator
 from typing import Annotated, TypedDict
 
 import msgpack
@@ -27,32 +25,15 @@ from mesh.agent.spending import Spending
 from mesh.core.schemas import compile_schema
 from mesh.integrations.langgraph import MeshSaver, run_graph
 from tests.integrations.frameworks.attempts import AWAY, Workflow
-
-
-@dataclasses.dataclass
-class Named:
-    text: str
-
-
-@dataclasses.dataclass
-class Unnamed:
-    text: str
-
-
-class State(TypedDict, total=False):
-    said: Annotated[list, operator.add]
-    named: Named
-
-
-def beside(*nodes, **how):
-    builder = StateGraph(State)
-    for number, node in enumerate(nodes):
-        builder.add_node(f"node{number}", node).add_edge(START, f"node{number}")
-    return builder.compile(**{"checkpointer": MeshSaver(), **how})
-
-
-def workflow_of(graph, **skills):
-    return Workflow(lambda ctx: run_graph(graph, {"said": []}), **skills)
+from tests.integrations.frameworks.graphs import (
+    Named,
+    State,
+    Unnamed,
+    as_subgraph,
+    asks_twice,
+    beside,
+    workflow_of,
+)
 
 
 def test_the_saver_conforms_and_a_later_attempt_reads_the_same():
@@ -77,14 +58,6 @@ def test_the_saver_conforms_and_a_later_attempt_reads_the_same():
     assert [(each.passed, each.failures) for each in results] == [(True, [])] * 8
     workflow.become(read)
     assert workflow.run() == written
-
-
-def asks_twice(state):
-    return {"said": [interrupt("first"), interrupt({"question": "second"})]}
-
-
-def as_subgraph(node):
-    return beside(node, checkpointer=None)
 
 
 def invoked_in_a_thread(node):

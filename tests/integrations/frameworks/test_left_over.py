@@ -13,10 +13,18 @@ from langgraph.types import CachePolicy, Command, RetryPolicy, interrupt
 from mesh.agent import WorkflowChanged
 from mesh.agent.history import History
 from mesh.integrations.langgraph import MeshSaver
-from tests.integrations.frameworks.test_interrupts import calling
-from tests.integrations.frameworks.test_langgraph import State, as_subgraph, beside, workflow_of
-from tests.integrations.frameworks.test_subgraphs import in_a_node, make_strict, upper
-from tests.integrations.frameworks.test_task_calls import running, shout
+from tests.integrations.frameworks.graphs import (
+    State,
+    as_subgraph,
+    beside,
+    calling,
+    in_a_node,
+    make_strict,
+    running,
+    shout,
+    upper,
+    workflow_of,
+)
 
 
 def bidding(bought):

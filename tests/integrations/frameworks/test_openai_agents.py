@@ -1,7 +1,6 @@
 """Agents of OpenAI's SDK, replayed."""
 
 import asyncio
-import json
 from contextlib import suppress
 
 import pytest
@@ -9,7 +8,6 @@ from agents import (
     Agent,
     GuardrailFunctionOutput,
     InputGuardrail,
-    Model,
     ModelBehaviorError,
     ModelResponse,
     RunContextWrapper,
@@ -24,29 +22,7 @@ from pydantic import BaseModel
 from mesh.agent import Refused
 from mesh.integrations.openai_agents import run_agent, run_agent_streamed
 from tests.integrations.frameworks.attempts import Workflow
-
-
-class Calling(Model):
-    """Makes its calls at once, and then says what they gave."""
-
-    def __init__(self, *calls):
-        self.calls = {f"{call[0]}{number}": call for number, call in enumerate(calls)}
-        self.asked = 0
-
-    async def get_response(self, input, **_):
-        self.asked += 1
-        told = [each for each in input if "output" in each and each["call_id"] in self.calls]
-        output = [
-            {"type": "function_call", "call_id": id, "name": name, "arguments": json.dumps(given)}
-            for id, (name, given) in self.calls.items()
-        ]
-        if told or not output:
-            text = {"type": "output_text", "text": " ".join(each["output"] for each in told)}
-            output = [{"type": "message", "id": "m", "role": "assistant", "content": [text]}]
-        return ModelResponse(Response.construct(output=output).output, Usage(requests=1), None)
-
-    def stream_response(self, *_, **__):
-        raise AssertionError("it does not stream")
+from tests.integrations.frameworks.sdk_model import Calling
 
 
 def workflow_of(agent, **how):

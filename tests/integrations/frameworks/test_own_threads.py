@@ -13,10 +13,15 @@ from langgraph.types import Command, interrupt
 
 from mesh.agent import Refused
 from mesh.integrations.langgraph import MeshSaver
-from tests.integrations.frameworks.test_interrupts import calling
-from tests.integrations.frameworks.test_langgraph import State, beside, workflow_of
-from tests.integrations.frameworks.test_subgraphs import make_strict, upper
-from tests.integrations.frameworks.test_task_calls import running
+from tests.integrations.frameworks.graphs import (
+    State,
+    beside,
+    calling,
+    make_strict,
+    running,
+    upper,
+    workflow_of,
+)
 
 
 def asking(checkpointer):

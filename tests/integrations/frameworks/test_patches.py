@@ -7,7 +7,7 @@ import pytest
 
 from mesh.integrations.durable.extras import needs_extra
 from mesh.patching import Library, UnsupportedRelease
-from tests.tidy.tree import ROOT
+from tests.support.paths import ROOT
 
 CASES = [
     ("langgraph", "langgraph", "langgraph.pregel._runner:PregelRunner", "commit"),

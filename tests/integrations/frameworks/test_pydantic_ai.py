@@ -3,7 +3,7 @@
 import asyncio
 
 import pytest
-from pydantic_ai import Agent, ModelHTTPError, ModelResponse, RunContext, TextPart, ToolCallPart
+from pydantic_ai import Agent, ModelHTTPError, ModelResponse, RunContext, TextPart
 from pydantic_ai.exceptions import ModelRetry, UnexpectedModelBehavior
 from pydantic_ai.models.fallback import FallbackModel
 from pydantic_ai.models.function import FunctionModel
@@ -12,23 +12,7 @@ import mesh
 from mesh.agent import current_context
 from mesh.integrations.pydantic_ai import MeshDurability
 from tests.integrations.frameworks.attempts import AWAY, Workflow
-
-
-def agent_of(*calls, asked=None, name="clerk"):
-    """One that makes these calls at once, and then says what it was told last."""
-
-    async def respond(messages, info):
-        if asked is not None:
-            asked.append(name)
-        if calls and len(messages) == 1:
-            return ModelResponse([ToolCallPart(*call) for call in calls])
-        return ModelResponse([TextPart(" ".join(str(p.content) for p in messages[-1].parts))])
-
-    return Agent(FunctionModel(respond), name=name, capabilities=[MeshDurability()])
-
-
-async def output(agent, prompt="go"):
-    return (await agent.run(prompt)).output
+from tests.integrations.frameworks.pydantic_agent import agent_of, output
 
 
 def test_parallel_tools_call_skills_and_agents_and_go_on_from_any_step():

@@ -13,16 +13,10 @@ from mesh.integrations.durable.failures import status_of
 from mesh.models import ModelRefused
 from tests.integrations.frameworks.attempts import Workflow
 from tests.integrations.frameworks.endpoints import FRAMEWORKS
-from tests.models.scripted import Reply, ScriptedModel
+from tests.models.scripted import Reply
 
 pytestmark = pytest.mark.parametrize("ask", FRAMEWORKS)
 LENGTHS = ("max_tokens", "max_completion_tokens")
-
-
-@pytest.fixture
-def model():
-    with ScriptedModel([]) as model:
-        yield model
 
 
 @pytest.fixture

@@ -15,54 +15,22 @@ from langgraph.types import interrupt
 from mesh.agent import WorkflowChanged
 from mesh.integrations.langgraph.subgraphs import Subgraphs
 from tests.integrations.frameworks.attempts import AWAY
-from tests.integrations.frameworks.test_interrupts import calling
-from tests.integrations.frameworks.test_langgraph import as_subgraph, beside, workflow_of
+from tests.integrations.frameworks.graphs import (
+    as_subgraph,
+    beside,
+    calling,
+    in_a_node,
+    make_strict,
+    racing,
+    upper,
+    workflow_of,
+)
 
 ASKING = as_subgraph(lambda state: {"said": [interrupt(state["said"][0])]})
 
 
-def upper(text, about):
-    return text.upper()
-
-
 async def ask(name):
     return (await ASKING.ainvoke({"said": [name]}))["said"][-1]
-
-
-def racing(start):
-    """Runs `start` for "a" and "b" concurrently. "a" is first only the first time."""
-    firsts = itertools.chain("a", itertools.repeat("b"))
-
-    async def both():
-        first, has_ended = next(firsts), asyncio.Event()
-
-        async def one(name):
-            if name != first:
-                await has_ended.wait()
-            try:
-                return await start(name)
-            finally:
-                has_ended.set()
-
-        results = await asyncio.gather(one("a"), one("b"), return_exceptions=True)
-        for each in results:
-            if isinstance(each, Exception):
-                raise each
-        return results
-
-    return both
-
-
-def in_a_node(function):
-    async def node(state):
-        return {"said": await function()}
-
-    return workflow_of(beside(node))
-
-
-def make_strict(workflow):
-    workflow.become(workflow.skill.function, strict=True)
-    return workflow
 
 
 def test_concurrent_subgraphs_of_a_node_keep_their_checkpoints():

@@ -14,9 +14,14 @@ from langgraph.types import Send, interrupt
 from mesh.agent import WorkflowChanged
 from mesh.integrations.langgraph import MeshSaver, run_graph
 from tests.integrations.frameworks.attempts import Workflow
-from tests.integrations.frameworks.test_langgraph import State, beside, workflow_of
-from tests.integrations.frameworks.test_subgraphs import make_strict, upper
-from tests.integrations.frameworks.test_task_calls import running
+from tests.integrations.frameworks.graphs import (
+    State,
+    beside,
+    make_strict,
+    running,
+    upper,
+    workflow_of,
+)
 
 
 def remembering(asks):

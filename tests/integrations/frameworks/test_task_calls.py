@@ -18,17 +18,14 @@ from pydantic import BaseModel, computed_field
 from mesh.agent import WorkflowChanged
 from mesh.integrations.langgraph import MeshSaver, run_graph, saver
 from tests.integrations.frameworks.attempts import Workflow
-from tests.integrations.frameworks.test_subgraphs import in_a_node, make_strict, racing, upper
-
-
-def running(function):
-    flow = entrypoint(checkpointer=MeshSaver())(function)
-    return Workflow(lambda ctx: run_graph(flow, {}))
-
-
-@task
-async def shout(name):
-    return name.upper()
+from tests.integrations.frameworks.graphs import (
+    in_a_node,
+    make_strict,
+    racing,
+    running,
+    shout,
+    upper,
+)
 
 
 @pytest.mark.parametrize("where", ["entrypoint", "node"])

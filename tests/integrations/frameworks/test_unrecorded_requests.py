@@ -20,7 +20,7 @@ from mesh.integrations.langgraph import MeshSaver, run_graph
 from mesh.integrations.openai_agents import run_agent
 from tests.integrations.frameworks.attempts import Workflow
 from tests.integrations.frameworks.endpoints import FRAMEWORKS, client_of
-from tests.integrations.frameworks.test_openai_agents import Calling
+from tests.integrations.frameworks.sdk_model import Calling
 from tests.models.scripted import ScriptedModel
 
 

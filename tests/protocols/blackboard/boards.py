@@ -10,7 +10,7 @@ import msgspec
 from mesh.core.schemas import compile_schema
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.commands import Edit, Once, WriteBoard
-from protocols.blackboard.messages import Push
+from protocols.blackboard.messages import AskDelta, BoardDigest, Push
 from protocols.blackboard.parameters import BoardParameters
 from protocols.blackboard.records import RECORDS
 from protocols.blackboard.segments import op_hash
@@ -216,3 +216,13 @@ def told(peer: Peer, kind: type[msgspec.Struct]) -> list[msgspec.Struct]:
 
 def pushed(boards: Boards) -> Push:
     return next(each for each in boards.sent if isinstance(each, Push))
+
+
+def open_session(boards: Boards, asker: Peer, asked: Peer) -> int:
+    """The number of the session in which a peer asks another."""
+    vector = asked.board.digest().vector
+    effects = asker.board.receive(
+        asked.peer, asked.peer, BoardDigest(vector, (), b"", False), boards.now
+    )
+    wants = [message for to, message in asker.absorb(effects) if to == asked.peer]
+    return next(each.session for each in wants if isinstance(each, AskDelta))

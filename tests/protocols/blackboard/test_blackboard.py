@@ -9,7 +9,6 @@ from protocols.blackboard.edits import CELLS_LIMIT
 from protocols.blackboard.events import BoardWritten, GenerationBegun, WriterForked
 from protocols.blackboard.keys import SET
 from protocols.blackboard.messages import (
-    AskDelta,
     BoardDigest,
     Delta,
     Described,
@@ -31,7 +30,7 @@ from protocols.blackboard.segments import (
 from protocols.blackboard.version_vectors import INTERVALS_LIMIT
 from protocols.errors import Refused
 from protocols.wire import encode
-from tests.protocols.blackboard.boards import Boards, Peer, pushed, told
+from tests.protocols.blackboard.boards import Boards, Peer, open_session, pushed, told
 from tests.protocols.members import down
 
 
@@ -368,16 +367,6 @@ def test_a_false_superseder_hides_nothing_for_long(is_head_shown: bool, has_gaps
     boards.wait(60)
     assert boards.value(five, "a") == 1
     assert boards.are_equal
-
-
-def open_session(boards: Boards, asker: Peer, asked: Peer) -> int:
-    """The number of the session in which a peer asks another."""
-    vector = asked.board.digest().vector
-    effects = asker.board.receive(
-        asked.peer, asked.peer, BoardDigest(vector, (), b"", False), boards.now
-    )
-    wants = [message for to, message in asker.absorb(effects) if to == asked.peer]
-    return next(each.session for each in wants if isinstance(each, AskDelta))
 
 
 def test_what_coded_symbols_cannot_tell_all_hashes_do(monkeypatch: pytest.MonkeyPatch) -> None:

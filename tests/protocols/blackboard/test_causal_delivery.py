@@ -21,8 +21,7 @@ from protocols.blackboard.version_vectors import Reach
 from protocols.errors import Malformed
 from protocols.identity import Ed25519Keyring
 from protocols.wire import encode
-from tests.protocols.blackboard.boards import MESH, WALL_S, Boards, Peer
-from tests.protocols.blackboard.test_blackboard import open_session
+from tests.protocols.blackboard.boards import MESH, WALL_S, Boards, Peer, open_session
 
 KEY = "default/k"
 

@@ -9,7 +9,7 @@ from protocols.partitions.layout import log_key, read_replicas
 from protocols.partitions.recovery import Condition
 from protocols.partitions.store import Change, ChangeRows, Write
 from tests.protocols.partitions.cluster import Cluster, id_of
-from tests.protocols.partitions.test_surveys import refound_copies, survey
+from tests.protocols.partitions.surveying import refound_copies, survey
 
 
 def damage(peer, partition=0):

@@ -11,20 +11,12 @@ from mesh.runtime.local_server.partition_rows import (
     wanted_voters,
 )
 from protocols.identity import text_id
-from protocols.partitions.commands import RequestReports
-from protocols.partitions.events import LeaderReported, ReplicasCompared
+from protocols.partitions.events import ReplicasCompared
 from protocols.partitions.layout import read_replicas
 from protocols.partitions.reports import ComparisonWanted
 from protocols.partitions.store import Change, ChangeRows, Write
 from tests.protocols.partitions.cluster import Cluster, id_of, name_of
-
-
-def report_at(cluster, name, *comparisons):
-    request = len(cluster[name].saw(LeaderReported)) + 1
-    cluster.submit(name, RequestReports(request, comparisons))
-    cluster.run(0.3)
-    answers = [each for each in cluster[name].saw(LeaderReported) if each.request == request]
-    return next((report for answer in answers for report in answer.reports), None)
+from tests.protocols.partitions.surveying import report_at
 
 
 def row_at(cluster, name, route, alive):

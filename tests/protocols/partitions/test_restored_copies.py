@@ -9,8 +9,7 @@ from protocols.partitions.events import BackupSuperseded
 from protocols.partitions.layout import read_founding, read_origin, read_replicas
 from protocols.partitions.store import DropSpace
 from tests.protocols.partitions.cluster import Cluster, id_of
-from tests.protocols.partitions.test_reports import report_at
-from tests.protocols.partitions.test_surveys import refound_copies, survey
+from tests.protocols.partitions.surveying import refound_copies, report_at, survey
 
 
 def back_up(cluster, name="a"):

@@ -12,7 +12,7 @@ from protocols.partitions.recovery import Condition
 from protocols.partitions.store import Change, ChangeRows, Write
 from protocols.raft.messages import Append
 from tests.protocols.partitions.cluster import Cluster, id_of, name_of
-from tests.protocols.partitions.test_surveys import survey
+from tests.protocols.partitions.surveying import survey
 
 
 def stop_with_a_retired_replica():

@@ -1,34 +1,12 @@
 """Finding the partitions that have lost their majority, and recovering them from any peer."""
 
-import random
-
-from protocols.partitions.commands import Recover, RetireReplicas, SurveyReplicas
-from protocols.partitions.events import PartitionRecovered, ReplicasSurveyed
-from protocols.partitions.recovery import LostPartition, lost_partitions
-from protocols.partitions.refounding import refound
+from protocols.partitions.commands import Recover, RetireReplicas
+from protocols.partitions.events import PartitionRecovered
+from protocols.partitions.recovery import LostPartition
 from protocols.partitions.routes import peer_of
 from simulations.store import SimulatedStore
-from tests.protocols.partitions.cluster import Cluster, id_of, name_of
-
-
-def survey(cluster, name):
-    cluster[name].events.clear()
-    cluster.submit(name, SurveyReplicas(7))
-    cluster.run(0.1)
-    answers = cluster[name].saw(ReplicasSurveyed)
-    assert {each.peer for each in answers} == {peer.id for peer in cluster.running()}
-    return lost_partitions(1, [replica for each in answers for replica in each.replicas])
-
-
-def refound_copies(cluster, names, only=None):
-    stores = {id_of(name): cluster[name].store for name in names}
-    for store in stores.values():
-        store.open()
-    writes = refound(stores, stores, random.Random(cluster.rng.random()))
-    for peer, write in (writes or {}).items():
-        if only is None or name_of(peer) in only:
-            stores[peer].apply(write)
-    return writes is not None
+from tests.protocols.partitions.cluster import Cluster, name_of
+from tests.protocols.partitions.surveying import refound_copies, survey
 
 
 def test_a_partition_with_a_majority_is_not_lost():

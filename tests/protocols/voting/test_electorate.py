@@ -16,6 +16,7 @@ from protocols.voting.records import ElectorateRecord
 from protocols.voting.votes import FINALISE, VOTE_DOMAIN, Proof, Vote, digest_of
 from protocols.wire import encode
 from tests.protocols.members import down, up
+from tests.protocols.voting.electorates import NOW, epoch, machine
 from tests.protocols.voting.machines import (
     BALLOT_MESH,
     KEYRINGS,
@@ -29,23 +30,7 @@ from tests.protocols.voting.machines import (
     signer,
 )
 
-NOW = BallotMesh(1).now
 UNSIGNED = bundle(5, 2)[:-1] + bytes([bundle(5, 2)[-1] ^ 1])
-
-
-def machine(index: int, n: int = 4) -> Ballots:
-    """One that knows n electors and sees all of them, and one more peer."""
-    made = Ballots(signer(index), BALLOT_MESH, 1)
-    made.submit(AdoptElectorate(bundle(n)), NOW)
-    for other in range(n + 1):
-        if other != index:
-            made.submit(up(signer(other).peer), NOW)
-    return made
-
-
-def epoch(made: Ballots) -> int:
-    assert made.electorate is not None
-    return made.electorate.epoch
 
 
 @pytest.mark.parametrize("index", [0, 4], ids=["an elector", "no elector"])
@@ -236,14 +221,14 @@ def test_who_decided_once_cannot_name_electors_any_more() -> None:
     """An early elector that lies was a quorum of its own, when the mesh was that one peer."""
     founder, unsettled = KEYRINGS[0], bundle_of([5, 6, 7], epoch=4)
     payload = encode(Block(9, bytes(32), 1, b"", (), unsettled))
-    for epoch, is_believed in ((1, False), (3, True)):
+    for number, is_believed in ((1, False), (3, True)):
         mesh = LogMesh(1, outsiders=7)
         elector = mesh.peers[1]
         elector.submit(FollowElectorate(bundle_of([1, 2, 3, 4], epoch=2)))
-        vote = Vote(epoch, instance_of(epoch, 9), 1, FINALISE, digest_of(payload))
+        vote = Vote(number, instance_of(number, 9), 1, FINALISE, digest_of(payload))
         signature = founder.sign(VOTE_DOMAIN, encode(vote))
         proof = Proof(1, FINALISE, vote.digest, ((0, signature),))
-        shown = LogBlock(payload, proof, bundle_of([0], epoch))
+        shown = LogBlock(payload, proof, bundle_of([0], number))
         elector.hear(founder.peer, shown)
         assert (ElectorateSettled(unsettled) in elector.events) is is_believed
 

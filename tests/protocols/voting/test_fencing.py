@@ -18,8 +18,8 @@ from protocols.voting.blocks import (
 from protocols.voting.electorate import make_recovery
 from protocols.voting.ledger import Acquire
 from protocols.wire import encode
+from tests.protocols.voting.electorates import recovery_of, told
 from tests.protocols.voting.machines import KEYRINGS, LOG_ROOT, LogMesh, bundle_of, put
-from tests.protocols.voting.test_recovery import recovery_of, told
 
 
 def token(mesh, place):

@@ -16,6 +16,7 @@ from protocols.voting.messages import LogBlock, LogProof, LogProposal, LogSeen, 
 from protocols.voting.readmission import HEIGHTS_LEFT, LEFT_NS
 from protocols.voting.votes import FINALISE
 from tests.protocols.members import up
+from tests.protocols.voting.electorates import is_waiting
 from tests.protocols.voting.machines import KEYRINGS, LogMesh, LogPeer, bundle_of, get, put
 
 SIGNED = (LogVote, LogProposal)
@@ -23,10 +24,6 @@ SIGNED = (LogVote, LogProposal)
 
 def of(elector: LogPeer, kind: type) -> list[Any]:
     return [event for event in elector.events if isinstance(event, kind)]
-
-
-def is_waiting(elector: LogPeer) -> bool:
-    return elector.machine.abstention[0]
 
 
 def write(mesh: LogMesh, place: int, request: int) -> None:

@@ -8,17 +8,17 @@ import pytest
 from protocols.effects import Emit, Persist, Send
 from protocols.errors import Refused
 from protocols.voting.blocks import Block, decode_block
-from protocols.voting.commands import FollowElectorate, ProposeElectorate, PutInOrder
+from protocols.voting.commands import ProposeElectorate, PutInOrder
 from protocols.voting.electorate import RecoveryRoll, Root, make_recovery, open_bundle
 from protocols.voting.events import ElectorateHeard, ElectorateSettled
 from protocols.voting.messages import RollShown
 from protocols.voting.records import ElectorateRecord, LogVoteRecord
 from protocols.wire import encode
 from tests.protocols.members import up
+from tests.protocols.voting.electorates import NOW, epoch, is_waiting, machine, recovery_of, told
 from tests.protocols.voting.machines import (
     BALLOT_MESH,
     KEYRINGS,
-    LOG_ROOT,
     LogMesh,
     LogPeer,
     bundle_of,
@@ -26,14 +26,6 @@ from tests.protocols.voting.machines import (
     put,
     signer,
 )
-from tests.protocols.voting.test_electorate import NOW, epoch, machine
-from tests.protocols.voting.test_log_readmission import is_waiting
-
-
-def recovery_of(places: list[int], by: LogPeer, number: int = 17) -> bytes:
-    """A list that takes over where somebody's log ends."""
-    peers = tuple(KEYRINGS[place].peer for place in places)
-    return make_recovery(LOG_ROOT, number, peers, by.machine.height, by.machine.head)
 
 
 def filled(mesh: LogMesh, heights: int, by: int = 0) -> None:
@@ -41,12 +33,6 @@ def filled(mesh: LogMesh, heights: int, by: int = 0) -> None:
     for height in range(first, first + heights):
         mesh.peers[by].put(10_000 + height, put("a", str(height).encode()))
         mesh.run(1)
-
-
-def told(mesh: LogMesh, places: list[int], bundle: bytes) -> None:
-    for place in places:
-        elector = mesh.peers[place]
-        elector.submit(FollowElectorate(bundle))
 
 
 def back(mesh: LogMesh, place: int) -> None:

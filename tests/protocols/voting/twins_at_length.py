@@ -8,7 +8,7 @@ import argparse
 import sys
 import time
 
-from tests.protocols.voting.test_twins import play, sampled
+from tests.protocols.voting.twins import play, sampled
 
 
 def main() -> int:

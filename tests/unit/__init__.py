@@ -1,0 +1,1 @@
+"""Tests of single packages, in folders that mirror the source."""
