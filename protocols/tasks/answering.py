@@ -1,40 +1,67 @@
-"""Answers the requests that `requests/` sends: about one task, and about all that are here."""
+"""Finds the task that a request names, and passes the request to the operation that it is for."""
 
-from msgspec.structs import replace
-
-from protocols.errors import Malformed
-from protocols.identity import Keyring
 from protocols.machine import Now
 from protocols.tasks import messages
-from protocols.tasks.cancelling import judged
-from protocols.tasks.custodian import Custodian
+from protocols.tasks.actors.calls import ActorCalls
+from protocols.tasks.cancelling import Cancels
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.erasure import Erasure
+from protocols.tasks.lifecycle.queries import Queries
+from protocols.tasks.limits.schedule_control import ScheduleControl
 from protocols.tasks.messages import (
     KEEPERS_LIMIT,
     NOT_HERE,
     PENDING,
-    AboutAll,
     AboutOne,
     Redirect,
     TaskFound,
 )
+from protocols.tasks.paging.loading import Loader
+from protocols.tasks.paging.pager import Pager
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.schedule import is_schedule
+from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import Task
 from protocols.tasks.stored.mail import stored_mailbox
 from protocols.tasks.stored.reading import peek
-
-Survey = messages.TasksTold | messages.RedriveTold | messages.QuestionsFound | messages.KeeperFound
+from protocols.tasks.workflows.answers import Answers
+from protocols.tasks.workflows.run_requests import RunRequests
 
 
 class Answering:
     """Answers for one custodian."""
 
-    def __init__(self, keyring: Keyring, leaders: Leaders, custodian: Custodian) -> None:
-        self._keyring = keyring
+    def __init__(
+        self,
+        leaders: Leaders,
+        store: TaskStore,
+        partitions: LedPartitions,
+        actor_calls: ActorCalls,
+        schedules: ScheduleControl,
+        loader: Loader,
+        pager: Pager,
+        queries: Queries,
+        answers: Answers,
+        run_requests: RunRequests,
+        erasure: Erasure,
+        cancels: Cancels,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._store = store
+        self._partitions = partitions
+        self._actor_calls = actor_calls
+        self._schedules = schedules
+        self._loader = loader
+        self._pager = pager
+        self._queries = queries
+        self._answers = answers
+        self._run_requests = run_requests
+        self._erasure = erasure
+        self._cancels = cancels
+        self._outbox = outbox
         self._leaders = leaders
-        self._custodian = custodian
-        self._outbox = custodian.outbox
 
     def about_one(self, link: bytes, message: AboutOne, now: Now) -> None:
         """Carry out a request about a task, or say where to ask.
@@ -42,7 +69,7 @@ class Answering:
         Every answer for a partition is confirmed by its majority, because a leader that has been
         replaced may not know it yet.
         """
-        partitions = self._custodian.partitions
+        partitions = self._partitions
         if type(message) is messages.FindTask and self._show_paged_out(link, message, now):
             return
         if type(message) is messages.MessageGiven and self._mail_paged_out(link, message, now):
@@ -69,94 +96,47 @@ class Answering:
 
     def _show_paged_out(self, link: bytes, message: messages.FindTask, now: Now) -> bool:
         """Answer a lookup without paging the task in, if it is paged out. Return whether it is."""
-        custodian = self._custodian
-        if message.task in custodian.store.tasks:
+        if message.task in self._store.tasks:
             return False
-        found = custodian.partitions.paged_out(message.task, message.partition)
+        found = self._partitions.paged_out(message.task, message.partition)
         peeked = None if found is None else peek(found[0], message.task, with_steps=True)
         if peeked is not None:
-            custodian.partitions.confirm(peeked.task.partition)
-            view = custodian.queries.shown(peeked.task, now, peeked.paged_out)
+            self._partitions.confirm(peeked.task.partition)
+            view = self._queries.shown(peeked.task, now, peeked.paged_out)
             self._outbox.send(link, TaskFound(message.request, view))
         return peeked is not None
 
     def _mail_paged_out(self, link: bytes, message: messages.MessageGiven, now: Now) -> bool:
         """Take a message without paging its task in, and return whether that was possible."""
-        custodian = self._custodian
-        if message.task in custodian.store.tasks or custodian.loader.is_reading(message.task):
+        if message.task in self._store.tasks or self._loader.is_reading(message.task):
             return False
-        if (stored := stored_mailbox(custodian.partitions, message)) is not None:
-            custodian.answers.message(link, message, now, stored)
+        if (stored := stored_mailbox(self._partitions, message)) is not None:
+            self._answers.message(link, message, now, stored)
         return stored is not None
 
     def _carry_out(self, link: bytes, message: AboutOne, task: Task, now: Now) -> None:
-        custodian = self._custodian
         match message:
             case messages.ExportWanted() | messages.DetailsWanted() | messages.MoveWanted():
-                custodian.run_requests.answer(link, message, task, now)
+                self._run_requests.answer(link, message, task, now)
             case messages.ForkWanted():
-                if not custodian.run_requests.fork(link, message, task, now):
-                    custodian.pager.pin(task, now)
+                if not self._run_requests.fork(link, message, task, now):
+                    self._pager.pin(task, now)
             case messages.EraseWanted():
-                custodian.erasure.answer(link, message, task, now)
+                self._erasure.answer(link, message, task, now)
             case messages.AnswerGiven():
-                custodian.answers.answer(link, message, now)
+                self._answers.answer(link, message, now)
             case messages.MessageGiven() if task.envelope.stands_for:
                 shared = task.envelope.stands_for
-                if custodian.actor_calls.has_arrived(task):
+                if self._actor_calls.has_arrived(task):
                     self._outbox.send(link, Redirect(message.request, NOT_HERE, shared))
                 else:
                     self._outbox.send(link, Redirect(message.request, messages.PENDING))
             case messages.MessageGiven() if is_schedule(task):
-                custodian.schedules.message(task, link, message, now)
+                self._schedules.message(task, link, message, now)
             case messages.MessageGiven():
-                custodian.answers.message(link, message, now)
+                self._answers.message(link, message, now)
+            case messages.CancelTask():
+                self._cancels.answer(link, message, task, now)
             case _:
-                if isinstance(message, messages.CancelTask):
-                    try:
-                        custodian.cancel_task(task, judged(self._keyring, link, message), now)
-                    except Malformed as error:
-                        self._outbox.blame(link, str(error))
-                        return
-                    if custodian.interrupted.may_have_unseen_twin(task, now.monotonic_ns):
-                        self._outbox.send(link, Redirect(message.request, PENDING))
-                        return
-                view = custodian.queries.shown(task, now)
+                view = self._queries.shown(task, now)
                 self._outbox.send(link, TaskFound(message.request, view))
-
-    def about_all(self, link: bytes, message: AboutAll, now: Now) -> None:
-        """Answer for the local store and for the partitions that are led here, and name these.
-
-        Frozen tasks are in neither, so the answer also names the partitions that they are going to.
-        """
-        custodian = self._custodian
-        answer: Survey | None
-        is_miss = False
-        match message:
-            case messages.TasksWanted():
-                answer = custodian.queries.listed(message)
-            case messages.RedriveWanted():
-                answer = custodian.redrives.redrive(link, message, now)
-                is_miss = bool(message.shared)
-            case messages.QuestionsWanted():
-                answer = custodian.all_questions.wanted(message, now)
-                is_miss = bool(message.question) and not answer.questions
-                if is_miss:
-                    answer = replace(answer, keepers=self._absent(message.question))
-            case messages.KeeperWanted():
-                answer = custodian.all_questions.keeper(message)
-                is_miss = not answer.task
-                if is_miss:
-                    answer = replace(answer, keepers=self._absent(message.question))
-        if answer is None:
-            return
-        led = tuple(custodian.partitions.by_number)
-        for partition in led if is_miss else ():
-            custodian.partitions.confirm(partition)
-        importing = tuple(custodian.store.importing)
-        if custodian.store.frozen and not self._leaders.count:
-            importing = tuple(range(messages.PARTITIONS_LIMIT))  # They may belong to any.
-        self._outbox.send(link, replace(answer, partitions=led, importing=importing))
-
-    def _absent(self, question: str) -> tuple[bytes, ...]:
-        return tuple(self._leaders.absent_keepers_of_question(question)[:KEEPERS_LIMIT])

@@ -9,12 +9,12 @@ from typing import Annotated
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.tasks.custodian import Custodian
 from protocols.tasks.replication import index, tables
 from protocols.tasks.replication.kinds import Kind
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.schedule import SCHEDULE
+from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, RUNNING
 from protocols.wire import CountField, NameField
 
@@ -46,12 +46,12 @@ class BacklogCounted(msgspec.Struct, frozen=True, array_like=True):
 
 
 def count_backlog(
-    custodian: Custodian, partition: Partition, request: CountBacklog, now: Now
+    store: TaskStore, partition: Partition, request: CountBacklog, now: Now
 ) -> BacklogCounted:
     """Answer a `CountBacklog`."""
     queued: dict[str, list[int]] = {}
     running: dict[str, int] = {}
-    for task in map(custodian.store.tasks.get, partition.in_memory):
+    for task in map(store.tasks.get, partition.in_memory):
         if task is None or task.envelope.stands_for:
             continue
         if task.state == ACCEPTED:

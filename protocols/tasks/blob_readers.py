@@ -7,17 +7,13 @@ r"""Records which blobs a principal may read, in the partition of that principal
 The slots form a ring, so the newest blob replaces the oldest. Repeating a request is harmless.
 """
 
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 import msgspec
 
-from protocols.machine import Now
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.rows import PartitionRows
 from protocols.wire import NameField
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
 
 READERS = b"R/"
 READABLE_LIMIT = 100_000
@@ -42,7 +38,7 @@ class Unreadable(msgspec.Struct, frozen=True, array_like=True):
     blobs: tuple[BlobName, ...]
 
 
-def blob_access(_: "Custodian", partition: Partition, asked: BlobAccess, now: Now) -> Unreadable:
+def blob_access(partition: Partition, asked: BlobAccess) -> Unreadable:
     """Carry out a request."""
     rows, prefix = partition.rows, READERS + asked.principal.encode() + b"\0"
     unreadable = []

@@ -16,7 +16,7 @@ All of them work on what `state/` holds.
 """
 
 import random
-from collections.abc import Callable, Iterable
+from collections.abc import Callable
 from itertools import islice
 
 from protocols.identity import Keyring
@@ -26,12 +26,14 @@ from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.actors.mailboxes import Mailboxes
 from protocols.tasks.actors.turn_steps import TurnSteps
-from protocols.tasks.cancelling import Cancellation
+from protocols.tasks.answering import Answering
+from protocols.tasks.cancelling import Cancels
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.events import BreakerChanged
 from protocols.tasks.following import Following
 from protocols.tasks.forwarded import Forwarded
-from protocols.tasks.ids import Ids, drawn_hint, was_drawn_for_local_store
+from protocols.tasks.ids import Ids
+from protocols.tasks.leader_answers import PartitionHandlers
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.direct import DirectTasks
@@ -58,13 +60,14 @@ from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.local_store.interrupted import InterruptedCalls
 from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import (
-    ASK,
     Beat,
 )
 from protocols.tasks.paging.backlog import Backlog
 from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.pager import Pager
+from protocols.tasks.paging.resumption import Resumption
 from protocols.tasks.paging.text_indexer import Indexer
+from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import (
     LATE_NS,
     MEMBERS_LIMIT,
@@ -85,20 +88,19 @@ from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
-    ACCEPTED,
-    CANCELLED,
-    DEAD,
     EXPIRED,
     RUNNING,
-    UNDECIDED,
     WAITING,
     Task,
 )
 from protocols.tasks.state.timers import CLAIM, RETRY, Timers
 from protocols.tasks.state.waiting import awaits
+from protocols.tasks.survey_handlers import SurveyHandlers
 from protocols.tasks.tokens.expiry import TokenExpiry
+from protocols.tasks.tokens.requests import TokenRegistration
 from protocols.tasks.topics.deliveries import Deliveries
 from protocols.tasks.topics.led_topics import LedTopics
+from protocols.tasks.topics.requests import TopicRequests
 from protocols.tasks.topics.retention import Retention
 from protocols.tasks.workflows.all_questions import AllQuestions
 from protocols.tasks.workflows.answers import Answers
@@ -138,26 +140,17 @@ class Custodian:
     ) -> None:
         """`may_submit` says whether tasks are accepted from a handler, or from a client ("")."""
         self.peer = me = keyring.peer
-        self.keyring, self.trust = keyring, trust
         self._parameters = parameters
-        self.catalogue = catalogue
-        self.version = version
         self.outbox = self._outbox = outbox
         self._boots: dict[bytes, int] = {}
         self._sweep_at = NEVER
         self._timers_left = parameters.portion_tasks
         """How many more timers of tasks may run before the next wake."""
-        self.left: list[Task] = []
-        """Undecided tasks that have moved away, and that a client of this peer waits for."""
         drawn = rng.getrandbits(64)
         self.store = store = TaskStore(parameters, outbox.changed, version)
         self.questions = Questions(store, outbox)
-        self.loader = Loader(parameters, self)
-        self.partitions = partitions = LedPartitions(
-            leaders, store, self.questions, outbox, self.loader.page_in
-        )
+        self.partitions = partitions = LedPartitions(leaders, store, self.questions, outbox)
         self.backlog = Backlog(parameters, store, partitions)
-        self.pager = Pager(parameters, leaders, self)
         self.followers = Followers(store, partitions, outbox)
         self.timers = timers = Timers()
         self.breakers = breakers = Breakers()
@@ -175,13 +168,11 @@ class Custodian:
         self.interrupted = InterruptedCalls(me, leaders, store, gate, promotion)
         self._direct = DirectTasks(parameters, catalogue, store, pools, self.backlog, outcomes)
         self.versions = Versions(catalogue, pools, gate, outbox, version)
-        self.mailboxes = Mailboxes(catalogue, self)
-        turn_steps = TurnSteps(store, partitions, gate, self.mailboxes)
         self._strays = StrayResults(following, store.adoptions, outbox)
         self.attempts = Attempts(
             parameters, store, partitions, pools, breakers, exclusion, gate, outcomes,
             WorkflowOutcomes(store, outcomes, self.versions, outbox), catalogue, timers, leaders,
-            promotion, turn_steps, self._strays, outbox,
+            promotion, self._strays, outbox,
         )  # fmt: skip
         self.reclaiming = Reclaiming(store, catalogue, outbox)
         ids = Ids(me, boot, drawn)
@@ -190,13 +181,22 @@ class Custodian:
             timers, catalogue, outbox, may_submit, version,
         )  # fmt: skip
         self.fork_groups = fork_groups = ForkGroups(store, partitions, outcomes, version)
-        self.redrives = Redrives(parameters, self)
         self.replies = replies = StepReplies(self.followers, promotion, outbox)
         self.open_steps = open_steps = OpenSteps(
             parameters, store, outcomes, self.attempts, self.questions, replies, promotion, outbox
         )
         self.stopping = Stopping(parameters, store, self.attempts, self.followers)
-        self.actor_calls = ActorCalls(self)
+        self.channels = Channels(leaders, partitions, outbox)
+        self.cleaning = Cleaning(partitions, outbox)
+        self.mailboxes = Mailboxes(
+            catalogue, store, partitions, pools, gate, self.versions, outcomes, self.attempts,
+            self.cleaning, open_steps.end,
+        )  # fmt: skip
+        turn_steps = TurnSteps(store, partitions, gate, self.mailboxes)
+        self.actor_calls = ActorCalls(
+            store, partitions, pools, gate, self.versions, outcomes, self.submissions,
+            self.channels, self.mailboxes, outbox,
+        )  # fmt: skip
         withdrawals = Withdrawals(
             store,
             self.attempts,
@@ -219,12 +219,12 @@ class Custodian:
         self.schedules = ScheduleControl(
             gate, firing, self.submissions.checks, catalogue, outcomes, outbox
         )
-        self.channels = Channels(leaders, partitions, outbox)
-        self.cleaning = Cleaning(partitions, outbox)
-        self.leaders = leaders
         self.topics = LedTopics(catalogue, leaders, partitions)
-        self.deliveries = Deliveries(catalogue, leaders, self)
-        self.retention = Retention(self)
+        self.deliveries = Deliveries(
+            me, catalogue, leaders, store, partitions, pools, gate, self.versions, self.attempts,
+            self.submissions, self.topics, outbox,
+        )  # fmt: skip
+        self.retention = Retention(partitions, self.topics, outbox)
         self.token_expiry = TokenExpiry(partitions, self.outbox)
         self.budgets = Budgets(
             store, gate, registers, self.settlements, self.attempts, self.submissions,
@@ -263,7 +263,26 @@ class Custodian:
             WorkerVersions(self.attempts, outcomes, self.versions),
             outbox,
         )
-        self.erasure = Erasure(parameters, catalogue, self)
+        self.resumption = Resumption(
+            catalogue, store, gate, outcomes, self.attempts, self.submissions, self.stopping,
+            promotion, open_steps, self.shared,
+        )  # fmt: skip
+        self.unloading = Unloading(store, self.questions, pools, exclusion, gate, outcomes)
+        self.loader = Loader(
+            me, parameters, store, self.questions, partitions, self.attempts, self.followers,
+            open_steps, self.unloading, self.begin_recovery, outbox,
+        )  # fmt: skip
+        self.pager = Pager(
+            parameters, leaders, store, self.questions, partitions, self.backlog, gate,
+            self.stopping, self.unloading, self.loader, outbox,
+        )  # fmt: skip
+        self.redrives = Redrives(
+            parameters, catalogue, store, partitions, pools, exclusion, gate, outcomes,
+            self.submissions, promotion, fork_groups, self.resumption, self.pager, outbox,
+        )  # fmt: skip
+        self.erasure = Erasure(
+            me, parameters, catalogue, store, partitions, gate, outcomes, self.pager, outbox
+        )
         self.indexer = Indexer(parameters, catalogue, leaders, partitions, outbox)
         self.lists = Lists(store, partitions, catalogue)
         self.queries = Queries(
@@ -271,73 +290,47 @@ class Custodian:
         )
         self.all_questions = AllQuestions(self.questions, partitions)
         self.answers = Answers(keyring, trust, store, open_steps, compile_schema, outbox)
+        cancels = Cancels(
+            keyring, self.attempts, self.stopping, self.interrupted, self.mailboxes, self.queries,
+            outbox,
+        )  # fmt: skip
+        self.answering = Answering(
+            leaders, store, partitions, self.actor_calls, self.schedules, self.loader, self.pager,
+            self.queries, self.answers, self.run_requests, self.erasure, cancels, outbox,
+        )  # fmt: skip
+        self.survey_handlers = SurveyHandlers(
+            leaders, store, partitions, self.queries, self.all_questions, self.redrives, outbox
+        )
+        topic_requests = TopicRequests(
+            leaders, self.cleaning, self.topics, self.deliveries, self.retention
+        )
+        token_registration = TokenRegistration(keyring, trust, leaders, self.token_expiry)
+        self.partition_handlers = PartitionHandlers(
+            me, catalogue, store, partitions, gate, self.cleaning, topic_requests,
+            token_registration, outbox,
+        )  # fmt: skip
 
-    def cancel_task(self, task: Task, cancellation: Cancellation, now: Now) -> None:
-        """Cancel a task, unless it has ended, and its descendants."""
-        reason, by, signature, force, gives_up = cancellation
-        if task.state in UNDECIDED and gives_up and task.turn.steered:
-            self.mailboxes.abandon(task, reason, now)
-        elif task.state in UNDECIDED:
-            self.attempts.stop(
-                task, CANCELLED, "Cancelled", reason, now, by=by, signature=signature
-            )
-            if force and task.state in UNDECIDED:
-                self.attempts.skip_undo(task, now)
-        else:
-            self.stopping.stop_below(task.id, "its parent was cancelled")
+        # The upcalls: these parts call one that is built on top of them.
+        partitions.load_family = self.loader.page_in
+        self.attempts.actor_memory = turn_steps
+        self.mailboxes.report_wait = self.actor_calls.report_wait
+        self.actor_calls.budgets = self.budgets
+        self.unloading.forget_idle = self.pager.forget
+        self.pager.is_needed = self.redrives.need
 
-    def leave(self, tasks: Iterable[Task]) -> None:
-        """Remove tasks that are paged out, or belong to another peer from now on."""
-        for task in tasks:
-            if task.state in UNDECIDED:
-                if task.is_watched:
-                    self.left.append(task)
-                self.exclusion.left(task)
-                self.outcomes.leave(task)
-                if task.steps is not None:
-                    for step in map(task.steps.by_place.__getitem__, task.steps.open):
-                        if step.kind == ASK:
-                            self.questions.closed(task, step)
-                self.pools.touch(task.pool)
-            self.store.leave(task)
-            if task.envelope.bounds is None and not task.attempts:
-                self.gate.forget(task)  # The gatekeeper has nothing to release.
-            self.pager.forget(task)
-
-    def restored(self, tasks: list[Task], now: Now) -> None:
-        """Resume restored tasks. Their attempts are adopted, or lost if their peer is gone."""
-        flights: dict[bytes, list[Task]] = {}
-        for task in tasks:
-            if task.current is not None and task.current.is_restored:
-                flights.setdefault(task.current.peer, []).append(task)
-            began_here = was_drawn_for_local_store(task.id) or drawn_hint(task.key)
-            is_wanted = task.state in UNDECIDED or began_here
-            if task.state == DEAD or (is_wanted and not task.is_awaited):
-                self.promotion.want_later(task)
-            elif task.state in UNDECIDED:
-                self.promotion.awaited((task.id,), now.monotonic_ns)
-        self.attempts.inherit(tasks, now)
-        for peer, out in flights.items():
-            if self.catalogue.is_gone(peer):
-                self.attempts.lost(out, peer, "its peer is gone", False, now)
-            else:
-                self.attempts.adopt(peer, out)
-        self.open_steps.restored(tasks, now)
-        self.stopping.restored(tasks, now)
-        self.shared.restored(tasks, now.monotonic_ns)
-
-    def wake_dormant(self, tasks: Iterable[Task], now: Now) -> None:
-        """Give the dormant ones of these tasks their timers and their places in queues."""
-        store = self.store
-        woken = [task for task in tasks if task in store.dormant]
-        # A request or the end of a child may have moved a task on.
-        unmoved = [t for t in woken if store.dormant.pop(t) == t.attempts and t.state == WAITING]
-        for task in unmoved:
-            task.pool.delayed -= 1
-            task.state = ACCEPTED
-        for task in woken:
-            store.touch(task)
-        Recovery(self, now).resume(woken, set(unmoved))
+    def begin_recovery(self, now: Now) -> Recovery:
+        """Return what restores one batch of tasks."""
+        return Recovery(
+            self.peer,
+            self.store,
+            self.questions,
+            self.pools,
+            self.exclusion,
+            self.versions,
+            self.outcomes,
+            self.resumption,
+            now,
+        )
 
     # Members.
 
@@ -442,7 +435,7 @@ class Custodian:
         frozen = self.promotion.move(now)
         while self.promotion.has_moved:
             has_frozen = has_frozen or bool(frozen)
-            self.leave(frozen)
+            self.unloading.leave(frozen)
             self.step_requests.keys_changed((UNREPLICATED,), now)
             self._settle(now)
             written += self.partitions.write()

@@ -16,7 +16,6 @@ from protocols.machine import Now
 from protocols.tasks.bounds import UNUSED, total
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import ReadEnds
-from protocols.tasks.custodian import Custodian
 from protocols.tasks.events import EndedRun, EndsRead
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.marks import ALL_MARKED, marked_schemas, question_schemas
@@ -25,7 +24,9 @@ from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.records import KeptTask
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.feeds import FIRST
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.partition import Partition
+from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.workflows.ended_steps import EndedSteps
 from protocols.wire import encode
@@ -42,11 +43,17 @@ class EndedRuns:
     """Asks for pages of ended runs, and answers for the partitions that this peer leads."""
 
     def __init__(
-        self, catalogue: Catalogue, leaders: Leaders, custodian: Custodian, outbox: TaskOutbox
+        self,
+        catalogue: Catalogue,
+        leaders: Leaders,
+        partitions: LedPartitions,
+        outbox: TaskOutbox,
+        commit_outbox: CustodianOutbox,
     ) -> None:
         self._catalogue = catalogue
         self._leaders = leaders
-        self._custodian = custodian
+        self._partitions = partitions
+        self._commit_outbox = commit_outbox
         self._outbox = outbox
 
     def read(self, command: ReadEnds, now: Now) -> None:
@@ -68,10 +75,10 @@ class EndedRuns:
 
     def wanted(self, link: bytes, message: EndsWanted) -> None:
         """Answer with a page, if this peer leads the partition."""
-        partition = self._custodian.partitions.by_number.get(message.partition)
+        partition = self._partitions.by_number.get(message.partition)
         if partition is None:
             return
-        self._custodian.partitions.confirm(partition.number)
+        self._partitions.confirm(partition.number)
         schemas_of = cache(partial(marked_schemas, self._catalogue))
         entries = partition.feeds.after(message.feed, message.after, PAGE_RUNS)
         reached = last = partition.feeds.last[message.feed]
@@ -91,7 +98,7 @@ class EndedRuns:
                 size += steps.cost
             runs.append(msgspec.Raw(encode(run)))
             size += len(runs[-1])
-        self._custodian.outbox.send(link, EndsTold(message, tuple(runs), reached, last))
+        self._commit_outbox.send(link, EndsTold(message, tuple(runs), reached, last))
 
 
 def _as_it_ended(partition: Partition, task: str, feed: int) -> tuple[KeptTask, bool] | None:

@@ -8,18 +8,39 @@ The children of large runs are also resumed in portions (`paging/dormant.py`).
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.signals import PartitionLed
-from protocols.tasks.custodian import Custodian
+from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.followers import Followers
+from protocols.tasks.limits.register_rows import RegisterRows
+from protocols.tasks.limits.settlements import UncommittedSettlements
+from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.paging.dormant import DormantTasks
+from protocols.tasks.paging.loading import Loader
+from protocols.tasks.paging.pager import Pager
+from protocols.tasks.paging.resumption import Resumption
+from protocols.tasks.paging.text_indexer import Indexer
+from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pause import PAUSED
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.replication.channels import Channels
 from protocols.tasks.replication.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
 from protocols.tasks.replication.index import RESIDENT
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.rows import LeftStaged, Rows, RowsOf
 from protocols.tasks.replication.tables import LETTER, STEP, TASKS, Row, StoredTask
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.questions import Questions
+from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED
+from protocols.tasks.tokens.expiry import TokenExpiry
+from protocols.tasks.topics.deliveries import Deliveries
+from protocols.tasks.topics.led_topics import LedTopics
+from protocols.tasks.topics.retention import Retention
+from protocols.tasks.workflows.key_claims import KeyClaims
 
 
 class _Loading:
@@ -144,16 +165,58 @@ class Failover:
         self,
         parameters: TaskParameters,
         leaders: Leaders,
-        custodian: Custodian,
+        store: TaskStore,
+        questions: Questions,
+        partitions: LedPartitions,
+        pools: Pools,
+        gate: Gate,
+        followers: Followers,
+        promotion: Promotion,
+        channels: Channels,
+        cleaning: Cleaning,
+        topics: LedTopics,
+        deliveries: Deliveries,
+        retention: Retention,
+        token_expiry: TokenExpiry,
+        claims: KeyClaims,
+        register_rows: RegisterRows,
+        settlements: UncommittedSettlements,
+        indexer: Indexer,
+        resumption: Resumption,
+        unloading: Unloading,
+        loader: Loader,
+        pager: Pager,
+        outbox: CustodianOutbox,
         rows: RowsOf | None,
     ) -> None:
+        self._store = store
+        self._questions = questions
+        self._partitions = partitions
+        self._pools = pools
+        self._gate = gate
+        self._followers = followers
+        self._promotion = promotion
+        self._channels = channels
+        self._cleaning = cleaning
+        self._topics = topics
+        self._deliveries = deliveries
+        self._retention = retention
+        self._token_expiry = token_expiry
+        self._claims = claims
+        self._register_rows = register_rows
+        self._settlements = settlements
+        self._indexer = indexer
+        self._resumption = resumption
+        self._unloading = unloading
+        self._loader = loader
+        self._pager = pager
+        self._outbox = outbox
         self._portion = max(1, parameters.resident_tasks // 8)
         self._left = self._portion
         """What may be read until the next wake. Many leaderships can start in one step."""
         self._parameters = parameters
         self._waking: dict[int, DormantTasks] = {}
         self._leaders = leaders
-        self._custodian = custodian
         self._rows = rows
         self._loading: dict[int, _Loading] = {}
 
@@ -161,10 +224,17 @@ class Failover:
         """Begin to read the tasks of a partition, and go on with them at once if they are few."""
         rows = self._rows_of(led.partition)
         if rows is not None:
-            partition = Partition(led.partition, rows, self._custodian.outbox, led.generation)
-            dormant = DormantTasks(self._parameters, self._custodian, partition)
+            partition = Partition(led.partition, rows, self._outbox, led.generation)
+            dormant = DormantTasks(
+                self._parameters,
+                self._store,
+                self._questions,
+                self._partitions,
+                self._pools,
+                partition,
+            )
             self._loading[led.partition] = _Loading(self._parameters, led, partition, dormant)
-            self._custodian.partitions.loading.add(led.partition)
+            self._partitions.loading.add(led.partition)
             self._advance(led.partition, now)
 
     def deadline(self) -> int:
@@ -175,7 +245,7 @@ class Failover:
         """Read a further portion of one partition, and return it if it is led from now on."""
         self._left = self._portion
         for number, dormant in tuple(self._waking.items())[:1]:
-            dormant.wake(self._parameters.portion_tasks, now)
+            self._resumption.wake_dormant(dormant.take_oldest(self._parameters.portion_tasks), now)
             if not dormant:
                 del self._waking[number]
         for number in self._unread()[:1]:
@@ -188,7 +258,7 @@ class Failover:
         """Go on with the partitions that need not wait for commits any longer, and return them."""
         if not self._loading:
             return []
-        is_committed = self._custodian.outbox.is_committed
+        is_committed = self._outbox.is_committed
         ready = [
             number
             for number, loading in self._loading.items()
@@ -197,7 +267,7 @@ class Failover:
         return [number for number in ready if self._advance(number, now)]
 
     def _unread(self) -> list[int]:
-        outbox = self._custodian.outbox
+        outbox = self._outbox
         unread = [number for number, loading in self._loading.items() if not loading.is_read]
         return [number for number in unread if outbox.is_committed(number, outbox.last(number))]
 
@@ -211,7 +281,7 @@ class Failover:
 
     def _advance(self, number: int, now: Now) -> bool:
         """Take the next step towards leading a partition, and return whether it was the last."""
-        custodian, loading = self._custodian, self._loading[number]
+        loading = self._loading[number]
         if self._rows_of(number) is None:
             loading.is_read, loading.commits = True, {}  # It only waits for `leadership_ended`.
             return False
@@ -219,7 +289,7 @@ class Failover:
         if not loading.is_read:
             return False
         ids = [each.whole.accepted.task for each in loading.tasks] + loading.dormant.twins()
-        if commits := custodian.loader.confirm_rivals(ids, loading.commits):
+        if commits := self._loader.confirm_rivals(ids, loading.commits):
             loading.commits |= commits
             return False
         self._stop_loading(number)
@@ -228,64 +298,64 @@ class Failover:
 
     def _stop_loading(self, number: int) -> None:
         del self._loading[number]
-        self._custodian.partitions.loading.remove(number)
+        self._partitions.loading.remove(number)
 
     def _lead(self, loading: _Loading, now: Now) -> None:
-        custodian, partition, number = self._custodian, loading.partition, loading.led.partition
+        partition, number = loading.partition, loading.led.partition
         self._leaders.started(loading.led)
-        custodian.partitions.by_number[number] = partition
+        self._partitions.by_number[number] = partition
         if PAUSED in partition.registers:
-            custodian.gate.paused.add(number)
-        custodian.loader.restore(partition, loading.tasks, loading.unreadable, now, loading.dormant)
+            self._gate.paused.add(number)
+        self._loader.restore(partition, loading.tasks, loading.unreadable, now, loading.dormant)
         if loading.dormant:
             self._waking[number] = loading.dormant
-        custodian.pager.leadership_started(partition, now)
-        custodian.indexer.leadership_started(partition)
+        self._pager.leadership_started(partition, now)
+        self._indexer.leadership_started(partition)
         if partition.index.exists:
             self._drop_twins_of_paged_out(number, now)
-        custodian.claims.leadership_started(number, now.monotonic_ns)
-        custodian.channels.leadership_started(number)
-        custodian.cleaning.leadership_started(partition.actors, now)
-        custodian.topics.load(partition)
-        custodian.retention.review(number, now)
-        custodian.token_expiry.watch(number, now)
-        custodian.deliveries.hosts_changed()
-        custodian.register_rows.leadership_started(number, now.monotonic_ns)
+        self._claims.leadership_started(number, now.monotonic_ns)
+        self._channels.leadership_started(number)
+        self._cleaning.leadership_started(partition.actors, now)
+        self._topics.load(partition)
+        self._retention.review(number, now)
+        self._token_expiry.watch(number, now)
+        self._deliveries.hosts_changed()
+        self._register_rows.leadership_started(number, now.monotonic_ns)
 
     def _drop_twins_of_paged_out(self, number: int, now: Now) -> None:
         """Stop the local calls that the partition has too. Ended ones go when they are wanted."""
-        for task in tuple(self._custodian.store.tasks.values()):
+        for task in tuple(self._store.tasks.values()):
             is_open = task.partition == LOCAL and task.state in UNDECIDED
             if is_open and self._leaders.partition_of(task.id) == number:
-                self._custodian.partitions.page_in(task.id, number, now)
+                self._partitions.page_in(task.id, number, now)
 
     def leadership_ended(self, number: int, now: Now) -> list[str]:
         """Let go of a partition's tasks. Return those whose ends were about to be reported."""
-        custodian, store = self._custodian, self._custodian.store
+        store = self._store
         if number in self._loading:
             self._stop_loading(number)
             # Loading may have made commits.
-            return custodian.outbox.lose(number, custodian.pager.remaining(), now.monotonic_ns)
-        if custodian.partitions.by_number.pop(number, None) is None:
+            return self._outbox.lose(number, self._pager.remaining(), now.monotonic_ns)
+        if self._partitions.by_number.pop(number, None) is None:
             return []
         self._leaders.ended(number, now.monotonic_ns)
         self._waking.pop(number, None)
-        custodian.claims.leadership_ended(number)
-        del custodian.topics.by_partition[number]
-        custodian.promotion.leadership_ended(number)
-        custodian.settlements.leadership_ended(number)
+        self._claims.leadership_ended(number)
+        del self._topics.by_partition[number]
+        self._promotion.leadership_ended(number)
+        self._settlements.leadership_ended(number)
         tasks = {task.id: task for task in store.tasks.values() if task.partition == number}
-        custodian.leave(tasks.values())
-        custodian.gate.resume(number)
-        custodian.pager.leadership_ended(number)
-        untold = custodian.outbox.lose(number, custodian.pager.remaining(), now.monotonic_ns)
+        self._unloading.leave(tasks.values())
+        self._gate.resume(number)
+        self._pager.leadership_ended(number)
+        untold = self._outbox.lose(number, self._pager.remaining(), now.monotonic_ns)
         paged_out = [
             task
-            for task in custodian.followers.followed
+            for task in self._followers.followed
             if task not in store.tasks
             and self._leaders.partition_of(task) not in self._leaders.terms
         ]
         moved = dict.fromkeys((*tasks, *paged_out))
-        custodian.followers.moved([task for task in moved if task not in store.frozen])
+        self._followers.moved([task for task in moved if task not in store.frozen])
         # `is_watched` cannot narrow these down, because an ended task loses it in paging.
         return untold

@@ -2,10 +2,6 @@
 
 import msgspec
 
-from protocols.machine import Now
-from protocols.tasks.custodian import Custodian
-from protocols.tasks.replication.partition import Partition
-
 
 class ConfirmLeader(msgspec.Struct, frozen=True, array_like=True, tag="leader.confirm"):
     """Asks who leads a partition."""
@@ -15,10 +11,3 @@ class ConfirmedLeader(msgspec.Struct, frozen=True, array_like=True):
     """The peer that a majority has confirmed."""
 
     peer: bytes
-
-
-def confirm_leader(
-    custodian: Custodian, partition: Partition, request: ConfirmLeader, now: Now
-) -> ConfirmedLeader:
-    """Name this peer. Like every answer, it leaves only after a majority has confirmed it."""
-    return ConfirmedLeader(custodian.peer)

@@ -1,19 +1,22 @@
 """Restores a custodian's tasks from records or rows, and writes the records of a snapshot."""
 
-from collections.abc import Container, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain, repeat
-from typing import TYPE_CHECKING
 
 import msgspec
 
 from protocols.machine import Now
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.lifecycle.outcomes import OVER, Change
+from protocols.tasks.lifecycle.outcomes import OVER, Change, Outcomes
 from protocols.tasks.lifecycle.stopping import UNCLAIMED
 from protocols.tasks.lifecycle.submission import replace
+from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import DONE, NIL, OPEN
-from protocols.tasks.placement.exclusive import is_between_steps
+from protocols.tasks.paging.resumption import Resumption
+from protocols.tasks.placement.exclusive import Exclusion, is_between_steps
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.versions import Versions
 from protocols.tasks.records import (
     Accepted,
     AccountsRecorded,
@@ -34,10 +37,10 @@ from protocols.tasks.records import (
     TasksRedrivenRecorded,
 )
 from protocols.tasks.replication.snapshots import kept_of, own, records_of_kept, stored_steps
+from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.steps import MAIL, Steps, call_of, ended_call, steps_of
-from protocols.tasks.state.store import keeps_child
+from protocols.tasks.state.store import TaskStore, keeps_child
 from protocols.tasks.state.task import (
-    ACCEPTED,
     OWN_STATUSES,
     RUNNING,
     SETTLED,
@@ -45,9 +48,6 @@ from protocols.tasks.state.task import (
     Task,
     restore_history,
 )
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
 
 
 class Recovery:
@@ -57,9 +57,26 @@ class Recovery:
     The custodian may be working on other tasks meanwhile.
     """
 
-    def __init__(self, custodian: "Custodian", now: Now) -> None:
-        self._custodian = custodian
-        self._store = custodian.store
+    def __init__(
+        self,
+        me: bytes,
+        store: TaskStore,
+        questions: Questions,
+        pools: Pools,
+        exclusion: Exclusion,
+        versions: Versions,
+        outcomes: Outcomes,
+        resumption: Resumption,
+        now: Now,
+    ) -> None:
+        self._me = me
+        self._store = store
+        self._questions = questions
+        self._pools = pools
+        self._exclusion = exclusion
+        self._versions = versions
+        self._outcomes = outcomes
+        self._resumption = resumption
         self._now = now
         self._restored: dict[Task, None] = {}
         self._leaseless: list[Task] = []
@@ -91,7 +108,7 @@ class Recovery:
                     if task is not None and end.state in SETTLED:
                         if end.is_unasked:
                             self._unname(task)
-                        self._custodian.outcomes.restore_end(task, end, record.wall_ns, self._now)
+                        self._outcomes.restore_end(task, end, record.wall_ns, self._now)
                         self._end_calls(task, record.wall_ns)
             case TasksRedrivenRecorded():
                 for one in record.tasks:
@@ -113,7 +130,7 @@ class Recovery:
                 for kept in record.tasks:
                     self.restore(kept, LOCAL)
             case QuestionsToldRecorded():
-                self._custodian.questions.restore(record.questions)
+                self._questions.restore(record.questions)
             case TasksCopiedRecorded():
                 self._freeze(record)
             case TasksErasedRecorded():
@@ -145,13 +162,13 @@ class Recovery:
     def _add(
         self, envelope: Envelope, entry: Accepted, wall: int, print_: bytes, partition: int
     ) -> Task:
-        pool = self._custodian.pools.of(envelope)
+        pool = self._pools.of(envelope)
         # Copy the input, so that one task does not keep the whole record in memory.
         task_input = msgspec.Raw(entry.input).copy()
         task = Task(
             entry.task, envelope, pool, task_input, entry.key, entry.weight_us, print_, wall
         )
-        task.accepted_by = self._custodian.peer
+        task.accepted_by = self._me
         task.partition, task.is_awaited = partition, entry.is_awaited
         there = self._store.tasks.get(entry.task)
         if there is not None and not there.is_unasked:
@@ -166,15 +183,15 @@ class Recovery:
     def _forget(self, task: Task) -> None:
         """Remove a task that was restored but not queued yet."""
         if task.state not in SETTLED:
-            self._custodian.exclusion.left(task)
+            self._exclusion.left(task)
             if task.current is not None:
-                self._custodian.outcomes.release(task)
+                self._outcomes.release(task)
         self._store.leave(task)
         self._restored.pop(task, None)
 
     def _freeze(self, record: TasksCopiedRecorded) -> None:
         """Restore that tasks were frozen for import, or have arrived in their partition."""
-        store, questions = self._store, self._custodian.questions
+        store, questions = self._store, self._questions
         known = [task for task in map(store.tasks.get, record.tasks) if task is not None]
         if record.is_certain:
             for task_id in record.tasks:
@@ -228,7 +245,7 @@ class Recovery:
             self._put(task, own(step))
         task.advance([step.place for step in record.steps if step.kind != MAIL])
         if record.envelope is not None:
-            self._custodian.versions.assign(task, record.envelope)
+            self._versions.assign(task, record.envelope)
         if record.status is not None or record.parts is not None:
             steps = task.steps = steps_of(task)
             steps.status = record.status or steps.status
@@ -258,14 +275,14 @@ class Recovery:
                 self._put(parent, ended_call(step, task, wall))
 
     def _end_attempt(self, task: Task, ending: Ending, wall: int) -> None:
-        self._custodian.outcomes.restore_ending(task, ending, wall)
+        self._outcomes.restore_ending(task, ending, wall)
         is_own = ending.status in OWN_STATUSES and not task.envelope.is_workflow
         if is_own and task.steps is not None:
             self._store.clear_steps(task, None, self._now.monotonic_ns)
 
     def _out(self, task: Task, number: int, lot: str, peer: bytes, wall: int, token: int) -> None:
         if task.current is not None:
-            self._custodian.outcomes.release(task)
+            self._outcomes.release(task)
         attempt = Attempt(number, lot, peer, None, self._now.monotonic_ns, wall)
         # Never send it again: whether or not it was acknowledged, it could run twice.
         attempt.is_resent = attempt.is_restored = True
@@ -279,7 +296,7 @@ class Recovery:
         self._store.take_off(peer, task)
         if token:
             attempt.token = token
-            if not self._custodian.exclusion.restored(task, attempt, self._now.monotonic_ns):
+            if not self._exclusion.restored(task, attempt, self._now.monotonic_ns):
                 self._leaseless.append(task)
 
     def restore(self, kept: KeptTask, partition: int, history: Steps | None = None) -> Task:
@@ -297,12 +314,12 @@ class Recovery:
         task.account = kept.account or task.account
         end = kept.end if kept.end is not None and kept.end.state in SETTLED else None
         if end is not None:
-            self._custodian.outcomes.restore_end(task, end, kept.settled_wall_ns, self._now)
+            self._outcomes.restore_end(task, end, kept.settled_wall_ns, self._now)
         elif task.history and not task.history[-1].status:
             last, task.history = task.history[-1], task.history[:-1]
             self._out(task, last.number, last.lot, last.peer, last.started_wall, last.token)
         elif is_between_steps(task) and task.history[-1].token:
-            exclusion = self._custodian.exclusion
+            exclusion = self._exclusion
             if exclusion.restored(task, task.history[-1], self._now.monotonic_ns):
                 exclusion.ended(task, task.history[-1])
         task.failures, task.losses, task.refusals = kept.failures, kept.losses, kept.refusals
@@ -322,24 +339,9 @@ class Recovery:
             if (task := self._store.tasks.get(task_id)) is not None and task.steps is not None:
                 self._mend(task, task.steps, places)
                 self._store.touch(task)
-        self.resume(restored, self._restored)
-        self._custodian.questions.restored(restored)
-
-    def resume(self, restored: list[Task], unqueued: Container[Task]) -> None:
-        """Set the timers of restored tasks, and queue the `unqueued` ones that wait for nothing."""
-        custodian = self._custodian
-        for task in restored:
-            is_unqueued = task.state == ACCEPTED and task in unqueued
-            if is_unqueued and not custodian.outcomes.wait_on(task, self._now):
-                custodian.gate.enter(task)
-            custodian.gate.touch(task)
-            if task.state not in SETTLED:
-                custodian.submissions.resume(task, self._now)
-        for task in self._leaseless:
-            if task in self._restored and task.current is not None:
-                custodian.outcomes.lost(task, "its lease ended", self._now)
-        self._store.weigh_again(restored)
-        custodian.restored(restored, self._now)
+        leaseless = [task for task in self._leaseless if task in self._restored]
+        self._resumption.resume(restored, self._restored, self._now, leaseless)
+        self._questions.restored(restored)
 
     def _mend(self, task: Task, steps: Steps, places: Iterable[str]) -> None:
         """Reconnect a task's steps to their children, now that all tasks are loaded.
@@ -362,18 +364,19 @@ class Recovery:
             if step.state == DONE and step.value == NIL and not step.is_own:
                 steps.change(msgspec.structs.replace(step, value=child.value), is_stored=True)
             elif step.state == OPEN and child.state in SETTLED:
-                self._custodian.outcomes.changed.append(Change(child, OVER, None))
+                self._outcomes.changed.append(Change(child, OVER, None))
         steps.drop(gone)
         if task.state not in SETTLED:
             self._store.steps_bytes += steps.size - before
 
 
-def kept_records(custodian: "Custodian") -> Iterator[msgspec.Struct]:
+def kept_records(
+    store: TaskStore, questions: Questions, promotion: Promotion
+) -> Iterator[msgspec.Struct]:
     """The local store of a custodian, for a snapshot of the journal."""
-    store = custodian.store
-    frozen = list(custodian.promotion.in_journal())
+    frozen = list(promotion.in_journal())
     local = [task for task in store.tasks.values() if task.partition == LOCAL]
-    told = [each.told for each in frozen] + [custodian.questions.told_at(task) for task in local]
+    told = [each.told for each in frozen] + [questions.told_at(task) for task in local]
     if any(told):
         yield QuestionsToldRecorded(tuple(chain.from_iterable(told)))
     if frozen:

@@ -36,7 +36,6 @@ from protocols.signals import (
     SpaceReported,
 )
 from protocols.tasks import commands, messages
-from protocols.tasks.answering import Answering
 from protocols.tasks.bounds import ActorTerms
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.custodian import Custodian
@@ -45,7 +44,6 @@ from protocols.tasks.events import BreakerView, Drained, RosterReceived, TaskVie
 from protocols.tasks.failover import Failover
 from protocols.tasks.following import CLIENTS, Following
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.leader_answers import answer_request
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.queries import views_of
 from protocols.tasks.limits.cache import Cache
@@ -54,7 +52,7 @@ from protocols.tasks.messages import AboutAll, AboutOne
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.records import LabelsRecorded, SpecRecorded
-from protocols.tasks.recovery import Recovery, kept_records
+from protocols.tasks.recovery import kept_records
 from protocols.tasks.replication.rows import RowsOf, StandbyHas
 from protocols.tasks.requests.leader_requests import LeaderRequests
 from protocols.tasks.requests.lookups import Lookups
@@ -124,9 +122,17 @@ class Tasks:
             standby_has, version,
         )  # fmt: skip
         self._store = store = custodian.store
-        self._answering = Answering(keyring, leaders, custodian)
-        self._ended_runs = EndedRuns(catalogue, leaders, custodian, outbox)
-        self._failover = Failover(parameters, leaders, custodian, rows)
+        self._ended_runs = EndedRuns(
+            catalogue, leaders, custodian.partitions, outbox, custodian.outbox
+        )
+        self._failover = Failover(
+            parameters, leaders, custodian.store, custodian.questions, custodian.partitions,
+            custodian.pools, custodian.gate, custodian.followers, custodian.promotion,
+            custodian.channels, custodian.cleaning, custodian.topics, custodian.deliveries,
+            custodian.retention, custodian.token_expiry, custodian.claims, custodian.register_rows,
+            custodian.settlements, custodian.indexer, custodian.resumption, custodian.unloading,
+            custodian.loader, custodian.pager, custodian.outbox, rows,
+        )  # fmt: skip
         self._imports = Imports(
             leaders, store, custodian.partitions, custodian.promotion, custodian.followers,
             custodian.interrupted, custodian.outbox, custodian.loader.imported,
@@ -219,11 +225,11 @@ class Tasks:
             yield SpecRecorded(spec)
         if self._catalogue.labels_seen:
             yield LabelsRecorded(tuple(self._catalogue.labels_seen))
-        yield from kept_records(self._custodian)
+        yield from kept_records(self._store, self._custodian.questions, self._custodian.promotion)
 
     def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
         """Rebuild the local store and specs. Attempts that were in flight remain so."""
-        recovery = Recovery(self._custodian, now)
+        recovery = self._custodian.begin_recovery(now)
         for record in records:
             if isinstance(record, SpecRecorded):
                 self._catalogue.keep(record.spec)
@@ -397,7 +403,7 @@ class Tasks:
         self._submissions.submit(command, now)
 
     def _on_freeze(self, command: commands.FreezeLocalStore, now: Now) -> None:
-        self._custodian.leave(self._custodian.promotion.freeze_open_runs())
+        self._custodian.unloading.leave(self._custodian.promotion.freeze_open_runs())
         self._imports.look_again()
 
     def _on_await(self, command: commands.AwaitTasks, now: Now) -> None:
@@ -600,9 +606,9 @@ class Tasks:
         if custodian.end_step(now):
             self._imports.look_again()
         self._imports.end_step(mono)
-        if custodian.left:
-            following.add(CLIENTS, [task.id for task in custodian.left], self._me, mono)
-            custodian.left.clear()
+        if custodian.unloading.left:
+            following.add(CLIENTS, [task.id for task in custodian.unloading.left], self._me, mono)
+            custodian.unloading.left.clear()
         return self._end_workers_step(now, custodian.outbox.end_step(mono))
 
     def _end_workers_step(self, now: Now, kept: tuple[Effect, ...] = ()) -> tuple[Effect, ...]:
@@ -709,7 +715,9 @@ class Tasks:
         messages.SubmitBatch: lambda of, link, message, now: of.forwarded.submit(
             link, message, now
         ),
-        messages.LeaderRequest: answer_request,
+        messages.LeaderRequest: lambda of, link, message, now: of.partition_handlers.answer(
+            link, message, now
+        ),
         messages.SwapWanted: lambda of, link, message, now: of.register_rows.wanted(
             link, message, now
         ),
@@ -753,11 +761,15 @@ class Tasks:
         messages.SkillDescribed: _on_described,
         **dict.fromkeys(
             get_args(AboutOne),
-            lambda self, link, message, now: self._answering.about_one(link, message, now),
+            lambda self, link, message, now: self._custodian.answering.about_one(
+                link, message, now
+            ),
         ),
         **dict.fromkeys(
             get_args(AboutAll),
-            lambda self, link, message, now: self._answering.about_all(link, message, now),
+            lambda self, link, message, now: self._custodian.survey_handlers.about_all(
+                link, message, now
+            ),
         ),
         **dict.fromkeys(
             (messages.TaskFound, messages.RunAnswer, messages.GivenTaken),

@@ -3,13 +3,14 @@
 They use only rows, so no task is paged in. Sensitive values do not leave the leader.
 """
 
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import Annotated, Literal
 
 import msgspec
 
 from mesh.limits import SENSITIVE_PREFIX
 from protocols.errors import Refused
 from protocols.machine import Now
+from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.actors.memory import Entry, Memory
 from protocols.tasks.bounds import Address
 from protocols.tasks.messages import KeyField
@@ -17,9 +18,6 @@ from protocols.tasks.replication.actor_rows import ACTORS, Actor, actor_decoder,
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.tables import end_of
 from protocols.wire import CountField, NameField
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
 
 INTERNAL = "mesh."
 """The types of the mesh's own actors begin with this. They are hidden, and cannot be deleted."""
@@ -96,7 +94,7 @@ class ActorDeleted(msgspec.Struct, frozen=True, array_like=True):
     """That memory no longer exists."""
 
 
-def list_actors(_: "Custodian", partition: Partition, asked: ListActors, now: Now) -> ActorPage:
+def list_actors(partition: Partition, asked: ListActors) -> ActorPage:
     """Return one page of actors."""
     prefix = ACTORS + (f"{asked.actor}\0".encode() if asked.actor else b"")
     first = max(prefix, ACTORS + "\0".join(asked.after).encode() + b"\0")
@@ -120,7 +118,7 @@ def list_actors(_: "Custodian", partition: Partition, asked: ListActors, now: No
     return ActorPage(tuple(found[: asked.limit]), len(found) > asked.limit)
 
 
-def show_actor(_: "Custodian", partition: Partition, asked: ShowActor, now: Now) -> ActorDetails:
+def show_actor(partition: Partition, asked: ShowActor) -> ActorDetails:
     """Return one actor.
 
     Raises:
@@ -152,7 +150,7 @@ def show_actor(_: "Custodian", partition: Partition, asked: ShowActor, now: Now)
 
 
 def delete_actor(
-    custodian: "Custodian", partition: Partition, asked: DeleteActor, now: Now
+    cleaning: Cleaning, partition: Partition, asked: DeleteActor, now: Now
 ) -> ActorDeleted:
     """Delete an actor's memory, unless it is gone already.
 
@@ -168,7 +166,7 @@ def delete_actor(
             raise Refused("ActorBusy", f"{text}; try again")
         actors.forget_memory(actor)
         actors.put(address, actor)
-        custodian.cleaning.watch(actors, now)
+        cleaning.watch(actors, now)
     return ActorDeleted()
 
 

@@ -11,30 +11,34 @@ channels between their partitions, so both can be paged out while they wait.
 after its stand-in has ended, for example after a redrive, sends `Charge` instead.
 """
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 import msgspec
 from msgspec.structs import replace
 
 from protocols.machine import SECOND_NS, Now
-from protocols.tasks.actors.mailboxes import AGAIN_NS
+from protocols.tasks.actors.mailboxes import AGAIN_NS, Mailboxes
 from protocols.tasks.bounds import NOTHING, Address, Amounts, Bounds, Budget
 from protocols.tasks.events import Settled
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.following import LOST_TRACK, failure
 from protocols.tasks.lifecycle.addressing import is_turn
-from protocols.tasks.lifecycle.outcomes import told_of
-from protocols.tasks.lifecycle.submission import key_conflict
+from protocols.tasks.lifecycle.outcomes import Outcomes, told_of
+from protocols.tasks.lifecycle.submission import Submissions, key_conflict
 from protocols.tasks.messages import KeyField, TaskId
 from protocols.tasks.options import Envelope, TaskSpec
 from protocols.tasks.parameters import CLOCK_LOOK_NS
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.versions import Versions
+from protocols.tasks.replication.channels import Channels
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.tables import UNREADABLE
 from protocols.tasks.replication.tombstones import ERASED_KEY
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import FAILED, SETTLED, UNDECIDED, WAITING, Task
 from protocols.wire import CountField, NameField, TextField
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
 
 CALLERS_LIMIT = 1024
 """How many handlers can wait for one turn, which they share by its idempotency key."""
@@ -130,16 +134,58 @@ _decoder = msgspec.msgpack.Decoder(
 )
 
 
+class CallBudgets(Protocol):
+    """What calls of actors need from `limits/budgets.py`."""
+
+    def used_by(self, task: Task) -> Amounts:
+        """Return what a task and its descendants have spent or reserved."""
+
+    def covers(self, stand_in: Task, total: Amounts, now: Now) -> bool:
+        """Return whether a turn's total is reserved. If not, the stand-in is touched later."""
+
+    def charge(self, stand_in: Task, total: Amounts) -> str:
+        """Charge an ended stand-in with all that its turn may use. Return why not, or ""."""
+
+    def ceiling(self, stand_in: Task) -> Amounts:
+        """Return how much a turn can spend in all before its caller's run has no budget left."""
+
+    def settle_call(self, stand_in: Task, total: Amounts) -> None:
+        """Charge a stand-in with what its turn has spent in all, and free the rest."""
+
+
 class ActorCalls:
     """Both ends of the calls of actors, for one custodian."""
 
-    def __init__(self, custodian: "Custodian") -> None:
-        self._custodian = custodian
-        self._gate = custodian.gate
+    budgets: CallBudgets
+    """An upcall: the budgets in turn use these calls to reach the run that pays."""
+
+    def __init__(
+        self,
+        store: TaskStore,
+        partitions: LedPartitions,
+        pools: Pools,
+        gate: Gate,
+        versions: Versions,
+        outcomes: Outcomes,
+        submissions: Submissions,
+        channels: Channels,
+        mailboxes: Mailboxes,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._store = store
+        self._partitions = partitions
+        self._pools = pools
+        self._gate = gate
+        self._versions = versions
+        self._outcomes = outcomes
+        self._submissions = submissions
+        self._channels = channels
+        self._mailboxes = mailboxes
+        self._outbox = outbox
 
     def forward(self, task: Task, now: Now) -> None:
         """Take a stand-in at the gate: start its turn, or reserve what its turn has asked for."""
-        turn_id, budgets = task.envelope.stands_for, self._custodian.budgets
+        turn_id, budgets = task.envelope.stands_for, self.budgets
         if not task.turn.is_forwarded:
             start = Start(
                 turn_id, task.id, _envelope_of_turn(task), task.input, task.key, task.weight_us,
@@ -160,7 +206,7 @@ class ActorCalls:
 
     def has_arrived(self, stand_in: Task) -> bool:
         """Return whether the task that a stand-in stands for is known to have been accepted."""
-        return stand_in.bounds.turn is None or self._custodian.channels.is_delivered(
+        return stand_in.bounds.turn is None or self._channels.is_delivered(
             stand_in.partition, stand_in.envelope.stands_for, stand_in.turn.ticket
         )
 
@@ -215,10 +261,10 @@ class ActorCalls:
 
     def _report_end(self, turn: Task, now: Now) -> None:
         """Tell as many callers as one step can, because each gets a copy of the result."""
-        custodian, left = self._custodian, list(turn.turn.callers)
+        left = list(turn.turn.callers)
         # What its descendants have reserved will never be settled with the caller.
-        used = custodian.budgets.used_by(turn)
-        while left and not (custodian.partitions.has_loaded_enough or custodian.outbox.is_full):
+        used = self.budgets.used_by(turn)
+        while left and not (self._partitions.has_loaded_enough or self._outbox.is_full):
             caller = left.pop(0)
             spent = used if caller == turn.turn.payer else NOTHING
             ended = Ended(caller, turn.id, told_of(turn), spent, turn.envelope.version)
@@ -227,11 +273,11 @@ class ActorCalls:
             turn, callers=tuple(left), wanted=NOTHING, granted=NOTHING, denied=None
         )
         if left:
-            custodian.mailboxes.look_again(turn, AGAIN_NS, now)
+            self._mailboxes.look_again(turn, AGAIN_NS, now)
 
     def _check_when_due(self, stand_in: Task, now: Now) -> None:
         if (left := stand_in.turn.until_wall_ns - now.wall_ns) > 0:
-            self._custodian.mailboxes.look_again(stand_in, min(left, CLOCK_LOOK_NS), now)
+            self._mailboxes.look_again(stand_in, min(left, CLOCK_LOOK_NS), now)
         else:
             self._post(stand_in.partition, Check(stand_in.envelope.stands_for, stand_in.id))
             self._check_later(stand_in, now)
@@ -243,22 +289,21 @@ class ActorCalls:
         self._check_when_due(stand_in, now)
 
     def _post(self, partition: int, message: _About) -> int:
-        return self._custodian.channels.post(partition, message.task, message)
+        return self._channels.post(partition, message.task, message)
 
     def apply(self, link: bytes, partition: int, body: msgspec.Raw, now: Now) -> bool:
         """Apply a message from a channel. Return False if its task cannot be loaded yet."""
-        custodian = self._custodian
         try:
             message = _decoder.decode(body)
         except UNREADABLE as error:
-            custodian.outbox.blame(link, f"a message for an actor that does not decode: {error}")
+            self._outbox.blame(link, f"a message for an actor that does not decode: {error}")
             return True
-        if custodian.partitions.partition_of(message.task) != partition:
-            custodian.outbox.blame(link, "a message for an actor of another partition")
+        if self._partitions.partition_of(message.task) != partition:
+            self._outbox.blame(link, "a message for an actor of another partition")
             return True
-        if not custodian.partitions.page_in(message.task, partition, now, can_wait=True):
+        if not self._partitions.page_in(message.task, partition, now, can_wait=True):
             return False
-        task = custodian.store.tasks.get(message.task)
+        task = self._store.tasks.get(message.task)
         if isinstance(message, Start):
             self._start(partition, task, message, now)
         elif isinstance(message, Check):
@@ -284,7 +329,7 @@ class ActorCalls:
                 start.envelope.skill, start.input.copy(), key=start.key, weight_us=start.weight_us,
                 id=start.task,
             )  # fmt: skip
-            task = self._custodian.submissions.accept_checked(
+            task = self._submissions.accept_checked(
                 spec, start.envelope, partition, start.accepted_by, now
             )
             self._gate.note_turn(task, payer=start.sender)
@@ -307,7 +352,7 @@ class ActorCalls:
         if not is_turn(start.task, start.envelope) or (task and task.bounds.turn is None):
             return "InvalidInput", "the call names no valid actor of its partition"
         if task is None:
-            if self._custodian.partitions.has_erased_any([start.task]):
+            if self._partitions.has_erased_any([start.task]):
                 return "KeyConflict", f"the key {(start.key or start.task)[:64]!r} {ERASED_KEY}"
         elif start.key and task.fingerprint != fingerprint(start.envelope.skill, start.input):
             return "KeyConflict", key_conflict(0, start.key).message
@@ -320,7 +365,7 @@ class ActorCalls:
         if stand_in is not None and stand_in.envelope.stands_for == message.sender:
             if stand_in.state in UNDECIDED:
                 return  # A redrive has resumed it, and its `Start` makes the turn ask again.
-            refusal = self._custodian.budgets.charge(stand_in, message.total)
+            refusal = self.budgets.charge(stand_in, message.total)
         self._post(partition, Charged(message.sender, message.task, message.total, refusal))
 
     def _charged(self, turn: Task, message: Charged) -> None:
@@ -336,7 +381,7 @@ class ActorCalls:
         if isinstance(message, Granted):
             self._gate.note_turn(task, granted=message.total, ceiling=message.ceiling)
         elif isinstance(message, Awaited):
-            self._custodian.mailboxes.end_if_stuck(task, message.chain, now)
+            self._mailboxes.end_if_stuck(task, message.chain, now)
         elif isinstance(message, Denied):
             denied = (message.total, message.why)
             self._gate.note_turn(task, wanted=task.turn.granted, denied=denied)
@@ -347,22 +392,21 @@ class ActorCalls:
             # A turn with an idempotency key runs to its end, because anybody may ask for it.
             if not task.key:
                 why = f"its caller stopped waiting for it: {message.why}"
-                self._custodian.mailboxes.abandon(task, why, now)
+                self._mailboxes.abandon(task, why, now)
 
     def _tell_stand_in(self, task: Task, message: _About, now: Now) -> None:
-        custodian = self._custodian
         if isinstance(message, Reserve):
             self._gate.note_turn(task, wanted=message.total)
             if task.state == WAITING:
-                custodian.outcomes.due(task)
+                self._outcomes.due(task)
         elif isinstance(message, Ended) and message.end.state in SETTLED:
             self._gate.note_turn(task, is_forwarded=False, tries=message.end.attempts)
             if message.end.error_kind != LOST_TRACK:  # Otherwise its reservation counts as spent.
-                custodian.budgets.settle_call(task, message.spent)
+                self.budgets.settle_call(task, message.spent)
             if message.version:  # Its schema says which parts of the result are sensitive.
-                custodian.versions.move(task, replace(task.envelope, version=message.version), now)
-            custodian.outcomes.end_like(task, message.end, now)
-            custodian.pools.touch(task.pool)
+                self._versions.move(task, replace(task.envelope, version=message.version), now)
+            self._outcomes.end_like(task, message.end, now)
+            self._pools.touch(task.pool)
 
 
 def _envelope_of_turn(stand_in: Task) -> Envelope:

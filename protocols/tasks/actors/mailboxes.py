@@ -15,21 +15,28 @@ Invariants:
 """
 
 import heapq
-from typing import TYPE_CHECKING
+from collections.abc import Callable
 
 import msgspec
 from msgspec.structs import replace
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.bounds import Address, Turn
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.lifecycle.addressing import chain_below
-from protocols.tasks.lifecycle.outcomes import told_of
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.outcomes import Outcomes, told_of
 from protocols.tasks.messages import ACQUIRE, DONE, RELEASE
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.versions import Versions
 from protocols.tasks.records import KeptStep
 from protocols.tasks.replication.actor_rows import Actor
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.steps import Steps, steps_of
+from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
     CANCELLED,
     DEAD,
@@ -41,9 +48,6 @@ from protocols.tasks.state.task import (
     Task,
 )
 from protocols.wire import encode
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
 
 DEADLOCK_NS = 60 * SECOND_NS
 """How long a call waits for a key while its caller holds another one, unless it has a deadline."""
@@ -61,11 +65,32 @@ JOINED_LIMIT, JOINED_BYTES = 256, 4 * 1024 * 1024
 class Mailboxes:
     """The turns of one custodian's actors."""
 
-    def __init__(self, catalogue: Catalogue, custodian: "Custodian") -> None:
+    report_wait: Callable[[Task, tuple[Address, ...]], None]
+    """An upcall to `ActorCalls`, which tells a turn that its caller may be deadlocked."""
+
+    def __init__(
+        self,
+        catalogue: Catalogue,
+        store: TaskStore,
+        partitions: LedPartitions,
+        pools: Pools,
+        gate: Gate,
+        versions: Versions,
+        outcomes: Outcomes,
+        attempts: Attempts,
+        cleaning: Cleaning,
+        end_open_step: Callable[[Task, KeptStep, Now], None],
+    ) -> None:
+        self._store = store
+        self._partitions = partitions
+        self._pools = pools
+        self._gate = gate
+        self._versions = versions
+        self._outcomes = outcomes
+        self._attempts = attempts
+        self._cleaning = cleaning
+        self._end_open_step = end_open_step
         self._catalogue = catalogue
-        self._custodian = custodian
-        self._store, self._partitions = custodian.store, custodian.partitions
-        self._gate = custodian.gate
         self._timers: list[tuple[int, str]] = []
         self._timed: dict[str, int] = {}
         """When each task is looked at again. Other entries of `_timers` are stale."""
@@ -80,7 +105,7 @@ class Mailboxes:
             return self._wait(task, f"the turn {task.turn.joined}, which has read it")
         if not turn.is_query and not self._enters(task, turn, now):
             return False
-        self._custodian.versions.follow_deployment(task, now)
+        self._versions.follow_deployment(task, now)
         return True
 
     def _enters(self, task: Task, turn: Turn, now: Now) -> bool:
@@ -129,7 +154,7 @@ class Mailboxes:
             older = self._load(task_id, task, now)
             # Nobody would send the event of a delivery again.
             if older is not None and older.state in UNDECIDED and older.bounds.event is None:
-                self._custodian.attempts.stop(older, CANCELLED, "Interrupted", text, now)
+                self._attempts.stop(older, CANCELLED, "Interrupted", text, now)
         actor.interrupter = task.id
 
     def acquire(self, task: Task, now: Now) -> bool:
@@ -158,7 +183,7 @@ class Mailboxes:
         return False
 
     def _fail(self, task: Task, kind: str, text: str, now: Now) -> bool:
-        self._custodian.attempts.stop(task, FAILED, kind, text, now)
+        self._attempts.stop(task, FAILED, kind, text, now)
         return False
 
     # Leaving.
@@ -194,7 +219,7 @@ class Mailboxes:
             if not (until or calls or None in loaded):
                 return
             for call in calls if until else ():
-                self._custodian.actor_calls.report_wait(call, chain_below(task))
+                self.report_wait(call, chain_below(task))
             until = now.wall_ns + DEADLOCK_NS
             self._gate.note_turn(task, until_wall_ns=until)
         self.look_again(task, min(until - now.wall_ns, CLOCK_LOOK_NS), now)
@@ -214,7 +239,7 @@ class Mailboxes:
             "deadline to let it wait longer"
         )
         self._gate.note_turn(task, until_wall_ns=0)
-        self._custodian.attempts.stop(task, EXPIRED, "ActorDeadlock", text, now)
+        self._attempts.stop(task, EXPIRED, "ActorDeadlock", text, now)
 
     def _leave(self, task: Task, now: Now) -> None:
         if not self._end_joined(task, now) or self._may_still_run(task, now):
@@ -304,10 +329,10 @@ class Mailboxes:
         self._gate.note_turn(task, is_released=False, left=None, overtaken=overtaken)
         for step in _acquires(task):
             ended = replace(step, state=DONE, value=acquired(task), ended_wall_ns=now.wall_ns)
-            self._custodian.open_steps.end(task, ended, now)
+            self._end_open_step(task, ended, now)
         is_suspended = task.steps is not None and task.steps.awaited
         if task.state == WAITING and not (is_suspended or task.due_wall):
-            self._custodian.outcomes.due(task)
+            self._outcomes.due(task)
 
     # Steering.
 
@@ -325,7 +350,7 @@ class Mailboxes:
             self._depart(call, actor)
             self._gate.note_turn(call, joined=task.id)
             if call.state == WAITING:
-                self._custodian.outcomes.due(call)  # The gate says what it waits for now.
+                self._outcomes.due(call)  # The gate says what it waits for now.
             joined.append(call)
             size += call.size
         self.save(task, actor, now)
@@ -337,7 +362,7 @@ class Mailboxes:
         if task.turn.steered:
             self._gate.note_turn(task, abandoned=why)
         else:
-            self._custodian.attempts.stop(task, CANCELLED, "Cancelled", why, now)
+            self._attempts.stop(task, CANCELLED, "Cancelled", why, now)
 
     def _leave_reader(self, call: Task, now: Now) -> None:
         reader = self._load(call.turn.joined, call, now)
@@ -360,8 +385,8 @@ class Mailboxes:
             call = self._store.tasks.get(left.pop(0))
             if call is not None and call.state in UNDECIDED and call.turn.joined == task.id:
                 size += call.size + len(end.value)
-                self._custodian.outcomes.end_like(call, end, now)
-                self._custodian.pools.touch(call.pool)
+                self._outcomes.end_like(call, end, now)
+                self._pools.touch(call.pool)
         self._gate.note_turn(task, steered=tuple(left))
         return not left
 
@@ -375,7 +400,7 @@ class Mailboxes:
         """Store the actor of a turn."""
         actors = self._partitions.change(task.partition).actors
         actors.put(turn_in(task).address, actor)
-        self._custodian.cleaning.watch(actors, now)
+        self._cleaning.watch(actors, now)
 
     def _save_as_used(self, task: Task, actor: Actor, now: Now) -> None:
         # A turn may be months old, and its own expiry could delete what is now meant to be kept.

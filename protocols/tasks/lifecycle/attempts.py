@@ -6,7 +6,7 @@ attempt ran under a lease or the task's undo steps are due.
 """
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 import msgspec
 
@@ -84,9 +84,6 @@ from protocols.tasks.state.task import (
 )
 from protocols.tasks.state.timers import Timers
 
-if TYPE_CHECKING:
-    from protocols.tasks.actors.turn_steps import TurnSteps
-
 JOB_BYTES = 248
 """An upper bound on the size of a job, apart from its input and tracestate."""
 OBSERVED_NS = 100 * MILLISECOND_NS
@@ -95,8 +92,21 @@ GIVEN_UP = (*TOLD_TO_STOP, LOST)
 """The statuses of attempts that a leader has abandoned, although they may still be running."""
 
 
+class ActorMemory(Protocol):
+    """What the attempts of turns need from `actors/turn_steps.py`."""
+
+    def snapshot(self, task: Task) -> bytes:
+        """Return the memory from which a new attempt may defer its steps, or no bytes."""
+
+    def commit_deferred(self, task: Task, encoded: bytes, now: Now) -> str:
+        """Carry out and record the steps that came with an outcome. Return what failed, or ""."""
+
+
 class Attempts:
     """Sends attempts, and handles what workers report about them."""
+
+    actor_memory: ActorMemory
+    """An upcall: actors in turn stop attempts."""
 
     def __init__(
         self,
@@ -113,7 +123,6 @@ class Attempts:
         timers: Timers,
         leaders: Leaders,
         promotion: Promotion,
-        turn_steps: "TurnSteps",
         strays: StrayResults,
         outbox: CustodianOutbox,
     ) -> None:
@@ -129,7 +138,6 @@ class Attempts:
         self._catalogue = catalogue
         self._leaders = leaders
         self._promotion = promotion
-        self._turn_steps = turn_steps
         self._strays = strays
         self._outbox = outbox
         self._suspected: dict[bytes, None] = {}
@@ -183,7 +191,7 @@ class Attempts:
             self._store.take_off(peer, task)
             keys.append(JobKey(task.id, number))
             job_size = task.size + JOB_BYTES + len(task.envelope.tracestate)
-            memory = b"" if task.envelope.bounds is None else self._turn_steps.snapshot(task)
+            memory = b"" if task.envelope.bounds is None else self.actor_memory.snapshot(task)
             job_size += len(memory) + len(task.envelope.sensitive)
             if number > 1:
                 job_size += self._begin_again(task, now)
@@ -492,7 +500,7 @@ class Attempts:
             self._outcomes.lost(task, outcome.error_message, now)
             return
         deferred = b"" if outcome.workflow is None else outcome.workflow.deferred
-        if deferred and (failure := self._turn_steps.commit_deferred(task, deferred, now)):
+        if deferred and (failure := self.actor_memory.commit_deferred(task, deferred, now)):
             outcome = Outcome(task.id, attempt.number, "rejected", NIL, 0, "InvalidStep", failure)
         if outcome.error_message and task.steps is not None:
             message = redacted(outcome.error_message, task, self._store.tasks, self._catalogue)

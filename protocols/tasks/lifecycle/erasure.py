@@ -22,7 +22,6 @@ from collections import ChainMap
 from collections.abc import Container
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -30,6 +29,7 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.ids import LOCAL, drawn_hint
+from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     CALL,
@@ -41,14 +41,16 @@ from protocols.tasks.messages import (
     RunAnswer,
     TasksErased,
 )
+from protocols.tasks.paging.pager import Pager
 from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.placement.gate import Gate
 from protocols.tasks.records import TasksErasedRecorded
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.steps import PARTLY_ERASED, children_apart, steps_of, weight_of
+from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.tasks.stored.reading import paged_out_children
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
 
 STEPS_PER_TASK = 4
 """A history is long if it has this many steps for each of the `portion_tasks`."""
@@ -81,13 +83,26 @@ class Erasure:
     """Erases the runs of one custodian."""
 
     def __init__(
-        self, parameters: TaskParameters, catalogue: Catalogue, custodian: "Custodian"
+        self,
+        me: bytes,
+        parameters: TaskParameters,
+        catalogue: Catalogue,
+        store: TaskStore,
+        partitions: LedPartitions,
+        gate: Gate,
+        outcomes: Outcomes,
+        pager: Pager,
+        outbox: CustodianOutbox,
     ) -> None:
+        self._me = me
+        self._store = store
+        self._partitions = partitions
+        self._gate = gate
+        self._outcomes = outcomes
+        self._pager = pager
+        self._outbox = outbox
         self._parameters = parameters
         self._catalogue = catalogue
-        self._custodian = custodian
-        self._store, self._outbox = custodian.store, custodian.outbox
-        self._partitions = custodian.partitions
         self._portion = min(
             PORTION_PER_TASK * parameters.resident_tasks, parameters.portion_tasks / 4
         )
@@ -126,7 +141,7 @@ class Erasure:
         run = _Run()
         is_whole = self._gather(top, run, now)
         for task in () if is_whole else filter(self._is_long, run.seen.values()):
-            self._custodian.pager.pin(task, now)
+            self._pager.pin(task, now)
         if is_whole is None:
             return None
         erased = run.seen
@@ -162,7 +177,7 @@ class Erasure:
             self._tickets[top.id] = self._outbox.ticket()
             for task in erased.values():
                 if task.envelope.is_workflow:
-                    self._custodian.outcomes.warn(task, (PARTLY_ERASED,), now)
+                    self._outcomes.warn(task, (PARTLY_ERASED,), now)
         if run.ready:
             self._remove(list(erased.values()) if is_whole else run.ready, now)
         return told
@@ -335,20 +350,20 @@ class Erasure:
             partition.text.clean_soon()
             if not tasks[0].envelope.parent:
                 partition.tombstones.add(tasks[0].id, now.wall_ns + self._parameters.keys_age_ns)
-                self._custodian.pager.look_again()
+                self._pager.look_again()
             for task in filter(self._is_long, tasks):
                 if not partition.index.deleting:
                     partition.condemn(task)
-                    self._custodian.pager.look_again()
+                    self._pager.look_again()
         self._announce(tasks)
         self._store.erase(tasks, now.monotonic_ns)
         for task in tasks:
-            self._custodian.pager.forget(task)
-            self._custodian.gate.forget(task)
+            self._pager.forget(task)
+            self._gate.forget(task)
 
     def _announce(self, tasks: list[Task]) -> None:
         """Have all members drop their copies of the results, once the erasure is durable."""
-        members = dict.fromkeys((self._custodian.peer, *self._catalogue.members))
+        members = dict.fromkeys((self._me, *self._catalogue.members))
         for at in range(0, len(tasks), BATCH_LIMIT):
             batch = tasks[at : at + BATCH_LIMIT]
             cached = [t.account.digest for t in batch if t.bounds.skill.cache_ms]

@@ -11,30 +11,37 @@ that a client repeats at another peer, takes effect once.
 from collections import deque
 from collections.abc import Iterable
 from functools import partial
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
 from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.events import TasksResumed
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.lifecycle.outcomes import REDRIVEN, Change
+from protocols.tasks.lifecycle.fork_groups import ForkGroups
+from protocols.tasks.lifecycle.outcomes import REDRIVEN, Change, Outcomes
 from protocols.tasks.lifecycle.redrive_plan import Objection, Plan
 from protocols.tasks.lifecycle.redrive_portions import Page, Preparation
+from protocols.tasks.lifecycle.submission import Submissions
+from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import REDRIVEN_LIMIT, RedriveTold, RedriveWanted
+from protocols.tasks.paging.pager import Pager
+from protocols.tasks.paging.resumption import Resumption
 from protocols.tasks.parameters import LOOKUPS_LIMIT, NEVER, TaskParameters
+from protocols.tasks.placement.exclusive import Exclusion
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.pools import Pools
 from protocols.tasks.records import Redriven, TasksRedrivenRecorded
 from protocols.tasks.replication.index import Position
 from protocols.tasks.replication.kinds import Kind
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.steps import steps_of
 from protocols.tasks.state.store import CLIENT, TaskStore
 from protocols.tasks.state.task import DEAD, FAILED, UNDECIDED, WAITING, Task
 from protocols.tasks.stored.listing import Listing
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
 
 PREPARING = "a large run is still being loaded or prepared for this redrive: try it again"
 PREPARATIONS_LIMIT = 8
@@ -52,16 +59,38 @@ PAGED_IN_LIMIT = 256
 class Redrives:
     """Redrives the tasks of one custodian."""
 
-    def __init__(self, parameters: TaskParameters, custodian: "Custodian") -> None:
+    def __init__(
+        self,
+        parameters: TaskParameters,
+        catalogue: Catalogue,
+        store: TaskStore,
+        partitions: LedPartitions,
+        pools: Pools,
+        exclusion: Exclusion,
+        gate: Gate,
+        outcomes: Outcomes,
+        submissions: Submissions,
+        promotion: Promotion,
+        fork_groups: ForkGroups,
+        resumption: Resumption,
+        pager: Pager,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._catalogue = catalogue
+        self._store = store
+        self._partitions = partitions
+        self._pools = pools
+        self._exclusion = exclusion
+        self._gate = gate
+        self._outcomes = outcomes
+        self._submissions = submissions
+        self._promotion = promotion
+        self._fork_groups = fork_groups
+        self._resumption = resumption
+        self._pager = pager
+        self._outbox = outbox
         self._portion = parameters.portion_tasks
-        self._custodian = custodian
-        self._store, self._outbox = custodian.store, custodian.outbox
-        self._partitions = custodian.partitions
-        self._listing = Listing(custodian.partitions)
-        self._pools, self._gate = custodian.pools, custodian.gate
-        self._exclusion, self._outcomes = custodian.exclusion, custodian.outcomes
-        self._submissions, self._promotion = custodian.submissions, custodian.promotion
-        self._catalogue, self._fork_groups = custodian.catalogue, custodian.fork_groups
+        self._listing = Listing(self._partitions)
         self._preparing: dict[RedriveWanted, Preparation] = {}
         self._dormant: deque[Task] = deque()
         """The children that were reopened in portions, and are now to be woken."""
@@ -112,7 +141,7 @@ class Redrives:
         if key not in self._preparing:
             if len(self._preparing) >= PREPARATIONS_LIMIT:
                 return False
-            self._preparing[key] = Preparation(self._custodian, page, self._portion)
+            self._preparing[key] = Preparation(self._store, self._partitions, page, self._portion)
         preparation = self._preparing[key]
         preparation.asked_at = now.monotonic_ns
         if not all(self._page_in(task, now) for task in named):
@@ -126,7 +155,7 @@ class Redrives:
         """Keep what has been loaded, and return the answer that has a request sent again."""
         here = list(filter(None, map(self._store.tasks.get, named)))
         for task in {above: None for each in here for above in self._store.lineage(each)}:
-            self._custodian.pager.pin(task, now)
+            self._pager.pin(task, now)
         for partition in self._partitions.by_number:
             self._partitions.confirm(partition)  # The next portion waits for this one's commit.
         refused = dict.fromkeys(named, PREPARING)
@@ -153,7 +182,7 @@ class Redrives:
             if preparation.asked_at + REMEMBERED_NS <= now.monotonic_ns:
                 self._close(key)
         if count := min(self._portion, len(self._dormant)):
-            self._custodian.wake_dormant([self._dormant.popleft() for _ in range(count)], now)
+            self._resumption.wake_dormant([self._dormant.popleft() for _ in range(count)], now)
 
     def _is_repeated(self, task_id: str, request: RedriveWanted) -> bool:
         task = self._store.tasks.get(task_id) if request.nonce else None

@@ -14,7 +14,6 @@ from collections.abc import Callable
 from contextlib import suppress
 from itertools import groupby
 from operator import itemgetter
-from typing import TYPE_CHECKING
 
 from protocols.machine import Now
 from protocols.tasks.ids import LOCAL
@@ -23,11 +22,10 @@ from protocols.tasks.lifecycle.redrive_plan import Objection, Plan, steps_to_ret
 from protocols.tasks.messages import CALL, DONE
 from protocols.tasks.records import Redriven
 from protocols.tasks.replication.index import Position
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.steps import call_of, steps_of, weight_of
+from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import LEFT, SETTLED, Task
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
 
 Page = tuple[list[str], Position | None]
 """The tasks of one request, and how far the paged-out ones go if there are more."""
@@ -41,8 +39,11 @@ class Preparation:
         asked_at: When its request last came.
     """
 
-    def __init__(self, custodian: "Custodian", page: Page, portion: int) -> None:
-        self._custodian, self._store = custodian, custodian.store
+    def __init__(
+        self, store: TaskStore, partitions: LedPartitions, page: Page, portion: int
+    ) -> None:
+        self._store = store
+        self._partitions = partitions
         self._portion = portion
         self.page = page
         self._tops: list[Task] = []
@@ -85,7 +86,7 @@ class Preparation:
         return not calls
 
     def _load(self, now: Now) -> None:
-        partitions, room = self._custodian.partitions, float(self._portion)
+        partitions, room = self._partitions, float(self._portion)
         before = len(self._loaded)
         while self._unloaded and room > 0:
             if len(self._loaded) > before and partitions.has_loaded_enough:

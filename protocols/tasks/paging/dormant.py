@@ -8,23 +8,21 @@ leader wakes a portion of them at a time, oldest first.
 """
 
 import heapq
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
-from protocols.machine import Now
 from protocols.tasks.messages import ASK, DONE, NIL, OPEN
 from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.snapshots import task_of
 from protocols.tasks.replication.tables import StoredTask
+from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.steps import Steps
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED, WAITING, Task
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
 
 
 class DormantTasks:
@@ -37,11 +35,20 @@ class DormantTasks:
     """
 
     def __init__(
-        self, parameters: TaskParameters, custodian: "Custodian", partition: Partition
+        self,
+        parameters: TaskParameters,
+        store: TaskStore,
+        questions: Questions,
+        partitions: LedPartitions,
+        pools: Pools,
+        partition: Partition,
     ) -> None:
-        self._custodian = custodian
+        self._resident = store
+        self._questions = questions
+        self._partitions = partitions
+        self._pools = pools
         self._partition = partition
-        self.store = TaskStore(parameters, {}, custodian.version)
+        self.store = TaskStore(parameters, {}, store.version)
         self.unmended: dict[str, list[str]] = {}
         self._histories: list[tuple[str, Steps, list[str]]] = []
         self._by_pool: dict[Pool, list[Task]] = {}
@@ -57,7 +64,7 @@ class DormantTasks:
         kept, store = stored.whole, self.store
         if not _can_be_dormant(stored):
             return False
-        task = task_of(kept, self._custodian.pools.of(kept.envelope))
+        task = task_of(kept, self._pools.of(kept.envelope))
         task.partition = self._partition.number
         store.add(task)
         store.restore_askers(task.id, kept.askers)
@@ -112,30 +119,28 @@ class DormantTasks:
 
     def twins(self) -> list[str]:
         """Return the ids that the custodian has already."""
-        return sorted(self.store.tasks.keys() & self._custodian.store.tasks.keys())
+        return sorted(self.store.tasks.keys() & self._resident.tasks.keys())
 
     def join(self) -> None:
         """Hand the tasks to the custodian, except those that another of its partitions has."""
-        custodian = self._custodian
         for twin in map(self.store.tasks.__getitem__, self.twins()):
             if twin.state == WAITING:
                 self._by_pool[twin.pool].remove(twin)
             self.store.leave(twin)
             self._asking.pop(twin, None)
-            custodian.partitions.change(self._partition.number).delete_task(twin.id)
+            self._partitions.change(self._partition.number).delete_task(twin.id)
         for tasks in filter(None, self._by_pool.values()):
-            pool = custodian.pools.of(tasks[0].envelope)
+            pool = self._pools.of(tasks[0].envelope)
             pool.delayed += len(tasks)
             for task in () if pool is tasks[0].pool else tasks:
                 task.pool = pool  # The first was forgotten, because it seemed to be empty.
-        custodian.store.absorb(self.store)
-        custodian.questions.restore([each for told in self._asking.values() for each in told])
-        custodian.questions.restored(self._asking)
+        self._resident.absorb(self.store)
+        self._questions.restore([each for told in self._asking.values() for each in told])
+        self._questions.restored(self._asking)
 
-    def wake(self, most: int, now: Now) -> None:
-        """Resume the oldest ones."""
-        oldest = [heapq.heappop(self._by_age)[-1] for _ in range(min(most, len(self)))]
-        self._custodian.wake_dormant(oldest, now)
+    def take_oldest(self, most: int) -> list[Task]:
+        """Remove and return the ones that are to be resumed next."""
+        return [heapq.heappop(self._by_age)[-1] for _ in range(min(most, len(self)))]
 
 
 def _can_be_dormant(stored: StoredTask) -> bool:

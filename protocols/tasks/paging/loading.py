@@ -6,29 +6,34 @@ are led here have one id, then one of these leaderships has usually ended unnoti
 task is loaded only when the first leadership has ended, or has been confirmed.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
-from typing import TYPE_CHECKING, NamedTuple
+from typing import NamedTuple
 
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.ids import LOCAL
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.local_store.promotion import group_of
 from protocols.tasks.paging.dormant import DormantTasks
 from protocols.tasks.paging.entries import OTHERS_LIMIT
 from protocols.tasks.paging.large_families import LargeFamily
+from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.records import Frozen, KeptTask, TasksCopiedRecorded
 from protocols.tasks.recovery import Recovery
 from protocols.tasks.replication.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
 from protocols.tasks.replication.index import PagedOut
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.snapshots import kept_of
 from protocols.tasks.replication.tables import StoredTask, prefix_of
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.steps import MAIL
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.workflows.open_steps import OpenSteps
 
 DOUBTS_LIMIT = 1024
 READERS_LIMIT = 8
@@ -49,8 +54,30 @@ class _Reading(NamedTuple):
 class Loader:
     """Loads the tasks of one custodian."""
 
-    def __init__(self, parameters: TaskParameters, custodian: "Custodian") -> None:
-        self._custodian = custodian
+    def __init__(
+        self,
+        me: bytes,
+        parameters: TaskParameters,
+        store: TaskStore,
+        questions: Questions,
+        partitions: LedPartitions,
+        attempts: Attempts,
+        followers: Followers,
+        open_steps: OpenSteps,
+        unloading: Unloading,
+        begin_recovery: Callable[[Now], Recovery],
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._me = me
+        self._store = store
+        self._questions = questions
+        self._partitions = partitions
+        self._attempts = attempts
+        self._followers = followers
+        self._open_steps = open_steps
+        self._unloading = unloading
+        self._begin_recovery = begin_recovery
+        self._outbox = outbox
         self._portion = STEPS_PER_TASK * parameters.resident_tasks
         self._family_limit = min(parameters.portion_tasks, OTHERS_LIMIT)
         self._large: dict[int, LargeFamily] = {}
@@ -63,8 +90,8 @@ class Loader:
 
     def confirm_rivals(self, ids: Iterable[str], confirmed: Iterable[int]) -> dict[int, int]:
         """Make a commit in each further partition that has some of these ids, and return them."""
-        outbox = self._custodian.outbox
-        others = {task.partition for task in map(self._custodian.store.tasks.get, ids) if task}
+        outbox = self._outbox
+        others = {task.partition for task in map(self._store.tasks.get, ids) if task}
         rivals = sorted(others - {LOCAL, *confirmed})
         for rival in rivals:
             outbox.commit(rival, ())
@@ -98,18 +125,18 @@ class Loader:
             return False
         if self._is_in_doubt(partition.number, family):
             return False
-        self._custodian.partitions.change(partition.number)
+        self._partitions.change(partition.number)
         histories = [self._reading.pop(each).reader for each in long]
         short = [partition.rows_of(each, family[each]) for each in family if each not in long]
         rows = [row for mine in short for row in mine]
-        self._custodian.partitions.loaded_bytes += sum([len(value) for _, value in rows])
-        self._custodian.partitions.loaded_bytes += len(long) * PORTION_BYTES
+        self._partitions.loaded_bytes += sum([len(value) for _, value in rows])
+        self._partitions.loaded_bytes += len(long) * PORTION_BYTES
         for each, found in family.items():
             partition.remove_entries(each, found)
             partition.index.set_resident(each, True)
         self.restore(partition, *partition.read(rows, histories), now)
         for each, found in family.items():
-            if (loaded := self._custodian.store.tasks.get(each)) is not None:
+            if (loaded := self._store.tasks.get(each)) is not None:
                 loaded.progress = found.progress
         return True
 
@@ -143,7 +170,7 @@ class Loader:
 
     def deadline(self) -> int:
         """Return when to call `wake`."""
-        return 0 if self._large and not self._custodian.outbox.is_held(self._ticket) else NEVER
+        return 0 if self._large and not self._outbox.is_held(self._ticket) else NEVER
 
     def wake(self, now: Now) -> None:
         """Drop the histories that nobody waits for any more, and go on with a large family."""
@@ -157,12 +184,12 @@ class Loader:
 
     def _load_portion(self, family: LargeFamily, now: Now) -> bool:
         """Load further members of a large family, and return whether to go on with it."""
-        partitions, partition = self._custodian.partitions, family.partition
+        partitions, partition = self._partitions, family.partition
         is_led = partitions.by_number.get(partition.number) is partition
         if not is_led or partition.index.paged_out(family.head) is None:
             return False
         partitions.confirm(partition.number)
-        self._ticket = self._custodian.outbox.ticket()
+        self._ticket = self._outbox.ticket()
         is_last = family.is_reduced
         ids = family.left if is_last else family.next_portion()
         # Their rows are read again, because an expiry may have been moved.
@@ -174,7 +201,7 @@ class Loader:
     def _is_in_doubt(self, number: int, family: dict[str, PagedOut]) -> bool:
         key = (number, min(family))
         commits = self._doubts.pop(key, {})
-        if all(self._custodian.outbox.is_committed(*commit) for commit in commits.items()):
+        if all(self._outbox.is_committed(*commit) for commit in commits.items()):
             further = self.confirm_rivals(family, commits)
             if not further:
                 return False
@@ -193,22 +220,22 @@ class Loader:
         dormant: DormantTasks | None = None,
     ) -> None:
         """Go on with tasks that were read from a partition's rows."""
-        custodian, number = self._custodian, partition.number
+        number = partition.number
         for key in unreadable:
             text = f"partition {number} has a row that cannot be read, and is left as it is"
-            custodian.outbox.blame(custodian.peer, f"{text}: {key[:80]!r}")
+            self._outbox.blame(self._me, f"{text}: {key[:80]!r}")
         tasks.sort(key=lambda each: (each.whole.accepted_wall_ns, each.head.rank))
         dropped = self._drop_local([each.whole.accepted.task for each in tasks])
         if dormant:
             dropped += self._drop_local(dormant.twins())
             dormant.join()
-        recovery = Recovery(custodian, now)
+        recovery = self._begin_recovery(now)
         for each in tasks:
-            if each.whole.accepted.task in custodian.store.tasks:
+            if each.whole.accepted.task in self._store.tasks:
                 partition.delete_task(each.whole.accepted.task)  # Another partition has it.
-                custodian.partitions.change(number)
+                self._partitions.change(number)
                 continue
-            custodian.questions.restore(each.head.told)
+            self._questions.restore(each.head.told)
             partition.restored(recovery.restore(each.whole, number, each.history))
         recovery.finish(None if dormant is None else dormant.unmended)
         self._pass_on_messages(dropped, now)
@@ -218,20 +245,20 @@ class Loader:
     ) -> None:
         """Go on with tasks that come from a local store. Those that are left out have twins."""
         dropped = self._drop_local([each.task.accepted.task for each in tasks])
-        recovery = Recovery(self._custodian, now)
+        recovery = self._begin_recovery(now)
         for each in tasks:
-            if each.task.accepted.task not in self._custodian.store.tasks:
-                self._custodian.questions.restore(each.told)
+            if each.task.accepted.task not in self._store.tasks:
+                self._questions.restore(each.told)
                 recovery.restore(each.task, partition)
         recovery.finish()
-        self._custodian.questions.imported({each.task.accepted.task for each in tasks})
+        self._questions.imported({each.task.accepted.task for each in tasks})
         copies = [each.task for each in left_out]
-        self._custodian.attempts.adopt_superfluous(copies, partition)
+        self._attempts.adopt_superfluous(copies, partition)
         self._pass_on_messages([*dropped, *copies], now)
 
     def _pass_on_messages(self, calls: Iterable[KeptTask], now: Now) -> None:
         """Give the messages of calls that were dropped to their twins, unless those have ended."""
-        mail = self._custodian.open_steps.mail
+        mail = self._open_steps.mail
         for call in calls:
             for step in call.steps if not call.envelope.is_workflow else ():
                 if step.kind == MAIL:
@@ -240,16 +267,15 @@ class Loader:
 
     def _drop_local(self, ids: list[str]) -> list[KeptTask]:
         """Delete calls from the local store that their partition has, too, and return them."""
-        custodian = self._custodian
         calls: list[KeptTask] = []
-        for task in map(custodian.store.tasks.get, ids):
+        for task in map(self._store.tasks.get, ids):
             if task is not None and task.partition == LOCAL:
-                group = group_of(task, custodian.store)
+                group = group_of(task, self._store)
                 dropped = tuple([each.id for each in group])
-                calls.append(kept_of(task, custodian.store))
-                custodian.leave(group)
-                custodian.outbox.persist(TasksCopiedRecorded(dropped, is_certain=True))
-                custodian.followers.moved(dropped)
+                calls.append(kept_of(task, self._store))
+                self._unloading.leave(group)
+                self._outbox.persist(TasksCopiedRecorded(dropped, is_certain=True))
+                self._followers.moved(dropped)
         return calls
 
 

@@ -7,16 +7,16 @@ work, and what is not urgent waits until the previous portion has been committed
 """
 
 from collections import OrderedDict, deque
-from collections.abc import Container
-from typing import TYPE_CHECKING
+from collections.abc import Callable, Container
 
 from msgspec.structs import replace
 
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.messages import NIL
-from protocols.tasks.paging.backlog import Overflow
+from protocols.tasks.paging.backlog import Backlog, Overflow
 from protocols.tasks.paging.entries import describe
 from protocols.tasks.paging.expiry import Expiry
 from protocols.tasks.paging.families import (
@@ -27,14 +27,18 @@ from protocols.tasks.paging.families import (
     members,
     queue_entries,
 )
+from protocols.tasks.paging.loading import Loader
+from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER, TaskParameters
+from protocols.tasks.placement.gate import Gate
 from protocols.tasks.replication.index import BACKING_OFF, DUE, QUEUED, entry_key, parsed
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.partition import Partition
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.questions import Questions
+from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, SETTLED, WAITING, Task
 from protocols.tasks.workflows.apart import split_off
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
 
 TASKS_PER_STEP = 128
 """How many tasks one step pages in of its own accord, or out. It never splits a family."""
@@ -113,17 +117,34 @@ class _Idle:
 class Pager:
     """Moves the tasks of one custodian's partitions between memory and disk."""
 
+    is_needed: Callable[[list[Task]], bool]
+    """An upcall to the redrives, which keep the families that they are preparing in memory."""
+
     def __init__(
         self,
         parameters: TaskParameters,
         leaders: Leaders,
-        custodian: "Custodian",
+        store: TaskStore,
+        questions: Questions,
+        partitions: LedPartitions,
+        backlog: Backlog,
+        gate: Gate,
+        stopping: Stopping,
+        unloading: Unloading,
+        loader: Loader,
+        outbox: CustodianOutbox,
     ) -> None:
+        self._store = store
+        self._questions = questions
+        self._partitions = partitions
+        self._backlog = backlog
+        self._gate = gate
+        self._stopping = stopping
+        self._unloading = unloading
+        self._loader = loader
+        self._outbox = outbox
         self._parameters = parameters
         self._leaders = leaders
-        self._custodian = custodian
-        self._store, self._outbox = custodian.store, custodian.outbox
-        self._partitions, self._backlog = custodian.partitions, custodian.backlog
         self._expiry = Expiry(parameters, self._store, self._partitions)
         tasks, size = parameters.resident_tasks, parameters.resident_bytes
         self._ended = _Idle(tasks, size, parameters.resident_ns)
@@ -306,11 +327,10 @@ class Pager:
 
     def _admit(self, tasks: list[Task], lane: bytes) -> None:
         """Put those of these tasks that wait at the gate into a lane's window."""
-        custodian = self._custodian
         for task in tasks:
-            if task.state == ACCEPTED and task in custodian.gate.held:
+            if task.state == ACCEPTED and task in self._gate.held:
                 self._backlog.admit(task, lane)
-                custodian.gate.touch(task)
+                self._gate.touch(task)
 
     def _wake(self, partition: Partition, most: int, now: Now) -> int:
         """Load the families of a partition whose timers have ended, and return how many tasks."""
@@ -333,7 +353,7 @@ class Pager:
 
     def _load(self, number: int, entry: bytes, head: str, now: Now) -> list[Task] | None:
         """Load the family of an entry and return it, or None if that has to wait."""
-        loader, partition = self._custodian.loader, self._partitions.by_number[number]
+        loader, partition = self._loader, self._partitions.by_number[number]
         if self._partitions.has_loaded_enough:
             return None
         found = partition.index.paged_out(head)
@@ -442,7 +462,7 @@ class Pager:
 
     def _lacks_caller(self, family: list[Task], now: Now) -> bool:
         """Return whether a large family is only partly loaded, and then ask for the rest."""
-        store, loader = self._store, self._custodian.loader
+        store, loader = self._store, self._loader
         for task in family:
             for caller, place in store.askers.get(task.id, ()):
                 is_absent = place and caller not in store.tasks
@@ -456,20 +476,20 @@ class Pager:
         """Return whether a family is about to change anyway, or is too large to wake often."""
         if self._pinned and any(self._pinned.get(t.id, 0) > now.monotonic_ns for t in family):
             return True
-        if self._custodian.redrives.need(family):
+        if self.is_needed(family):
             return True
         if _is_large(family):
             queued = sum([task.state == ACCEPTED for task in family])
             if len(family) > FAN_OUT_LIMIT or 2 * queued <= len(family):
                 return True
         is_soon = due < now.wall_ns + self._parameters.page_out_ns
-        return is_soon or (len(family) > 1 and bool(self._custodian.stopping.queue))
+        return is_soon or (len(family) > 1 and bool(self._stopping.queue))
 
     def _is_abandoned(self, family: list[Task], now: Now) -> bool:
         return now.wall_ns < given_up_wall(family) + self._parameters.settled_age_ns
 
     def _page_out(self, family: list[Task], due: int, now: Now) -> None:
-        head, number, custodian = family[0], family[0].partition, self._custodian
+        head, number = family[0], family[0].partition
         partition = self._partitions.change(number)
         entries, without_caller = queue_entries(family), b""
         if head.state in SETTLED and all(task.state in SETTLED for task in family):
@@ -488,14 +508,14 @@ class Pager:
         for at, task in enumerate(family):
             mine = dict.fromkeys(() if at else entries, b"")
             paged_out = describe(
-                family, at, mine, partition, self._store, custodian.questions, custodian.version
+                family, at, mine, partition, self._store, self._questions, self._store.version
             )
             if without_caller and paged_out.callers:
                 paged_out = replace(paged_out, without_caller=without_caller)
             partition.index.add(task.id, paged_out, mine)
-        custodian.leave(family)
+        self._unloading.leave(family)
         for task in family:
-            custodian.gate.forget(task)
+            self._gate.forget(task)
             self._outbox.changed.pop(task.id, None)
             task.input, task.value, task.steps = NIL, NIL, None  # Stale timers still refer to it.
         self._just_left.append((self._outbox.ticket(), number, [task.id for task in family]))

@@ -4,15 +4,10 @@
 failovers. Nothing else sets it, which makes a repeated or late request to resume harmless.
 """
 
-from typing import TYPE_CHECKING
-
 import msgspec
 
-from protocols.machine import Now
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
-    from protocols.tasks.replication.partition import Partition
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.replication.partition import Partition
 
 PAUSED = "paused"
 """The name of the register."""
@@ -31,12 +26,10 @@ class PauseState(msgspec.Struct, frozen=True, array_like=True):
     is_paused: bool
 
 
-def answer(
-    custodian: "Custodian", partition: "Partition", asked: PauseRequest, now: Now
-) -> PauseState:
+def answer(gate: Gate, partition: Partition, asked: PauseRequest) -> PauseState:
     """Carry out a request. The attempts that it allows leave only after its commit."""
     is_paused = PAUSED in partition.registers
     if is_paused and asked.resume:
         partition.set_register(PAUSED, None)
-        custodian.gate.resume(partition.number)
+        gate.resume(partition.number)
     return PauseState(is_paused)

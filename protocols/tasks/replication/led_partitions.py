@@ -27,16 +27,16 @@ class LedPartitions:
         loaded_bytes: How much has been paged in, or copied into channels, since the last commit.
     """
 
+    load_family: Callable[[Partition, str, PagedOut, Now, bool], bool]
+    """An upcall to the loader, which loads a paged-out task with its family."""
+
     def __init__(
         self,
         leaders: Leaders,
         store: TaskStore,
         questions: Questions,
         outbox: CustodianOutbox,
-        page_in: Callable[[Partition, str, PagedOut, Now, bool], bool],
     ) -> None:
-        """`page_in` loads a paged-out task with its family."""
-        self._page_in = page_in
         self._leaders = leaders
         self._store = store
         self._questions = questions
@@ -90,7 +90,7 @@ class LedPartitions:
         if task is not None and task.partition != LOCAL:  # A local call gives way to its twin.
             return True
         found = self.paged_out(task_id, partition)
-        return found is None or self._page_in(found[0], task_id, found[1], now, can_wait)
+        return found is None or self.load_family(found[0], task_id, found[1], now, can_wait)
 
     def has(self, task_id: str, partition: int) -> bool:
         """Return whether this partition has a task, in memory or paged out."""

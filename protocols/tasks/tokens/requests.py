@@ -8,17 +8,19 @@ Each write names its tokens by id, and nothing leads out of ``revoked``. So a re
 late or twice can neither bring a token back nor end a newer one of the same name.
 """
 
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import msgspec
 
 from protocols.credentials import CLOCK_TOLERANCE_S
 from protocols.errors import Refused
-from protocols.identity import SIGNATURE_BYTES
+from protocols.identity import SIGNATURE_BYTES, Keyring
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.leaders import Leaders
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.tables import end_of
+from protocols.tasks.tokens.expiry import TokenExpiry
 from protocols.tasks.tokens.proofs import ProofField, unauthorized, verify_proof
 from protocols.tasks.tokens.rows import (
     DESCRIPTIONS,
@@ -29,10 +31,8 @@ from protocols.tasks.tokens.rows import (
     partition_of_token,
     status_of,
 )
+from protocols.trust import Trust
 from protocols.wire import NAME_LIMIT, NameField, encode
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
 
 BATCH_TOKENS = 200
 """The most tokens in one request or answer. So many descriptions fit one page of rows."""
@@ -125,26 +125,35 @@ def require_administrator(catalogue: Catalogue, sender: bytes) -> None:
         raise Refused("Forbidden", text)
 
 
-def register(
-    custodian: "Custodian", partition: Partition, request: RegisterToken, now: Now
-) -> Standings:
-    """Record a token that an issuer has signed, unless it is known or has ended."""
-    token = verify_proof(request.proof, custodian.trust, custodian.keyring)
-    if partition_of_token(token.id, custodian.leaders.count) != partition.number:
-        raise Refused("InvalidInput", "the token belongs to another partition")
-    if reason := token.why_ended(custodian.trust, now.wall_ns - CLOCK_TOLERANCE_S * SECOND_NS):
-        raise unauthorized(reason)
-    if status_of(partition.rows, token.id) is None:
-        custodian.leaders.require_space((partition.number,))
-        _save(partition, token.id, Status(partition.generation, created_by=request.by))
-        partition.rows.changes[DESCRIPTIONS + token.id.encode()] = request.proof[:-SIGNATURE_BYTES]
-        custodian.token_expiry.add(partition.number, token.id, token.claims.expiry, now)
-    return Standings({token.id: Standing(_state_of(partition, token.id))})
+class TokenRegistration:
+    """Records new tokens in the partitions that are led here."""
+
+    def __init__(
+        self, keyring: Keyring, trust: Trust, leaders: Leaders, token_expiry: TokenExpiry
+    ) -> None:
+        self._keyring = keyring
+        self._trust = trust
+        self._leaders = leaders
+        self._token_expiry = token_expiry
+
+    def register(self, partition: Partition, request: RegisterToken, now: Now) -> Standings:
+        """Record a token that an issuer has signed, unless it is known or has ended."""
+        token = verify_proof(request.proof, self._trust, self._keyring)
+        if partition_of_token(token.id, self._leaders.count) != partition.number:
+            raise Refused("InvalidInput", "the token belongs to another partition")
+        if reason := token.why_ended(self._trust, now.wall_ns - CLOCK_TOLERANCE_S * SECOND_NS):
+            raise unauthorized(reason)
+        if status_of(partition.rows, token.id) is None:
+            self._leaders.require_space((partition.number,))
+            _save(partition, token.id, Status(partition.generation, created_by=request.by))
+            partition.rows.changes[DESCRIPTIONS + token.id.encode()] = request.proof[
+                :-SIGNATURE_BYTES
+            ]
+            self._token_expiry.add(partition.number, token.id, token.claims.expiry, now)
+        return Standings({token.id: Standing(_state_of(partition, token.id))})
 
 
-def change(
-    custodian: "Custodian", partition: Partition, request: RevokeTokens | ResumeTokens, now: Now
-) -> Standings:
+def change(partition: Partition, request: RevokeTokens | ResumeTokens) -> Standings:
     """Revoke or resume those of the tokens that are known and not revoked."""
     for token in request.tokens:
         status = status_of(partition.rows, token)
@@ -156,9 +165,7 @@ def change(
     return Standings({token: Standing(_state_of(partition, token)) for token in request.tokens})
 
 
-def check(
-    custodian: "Custodian", partition: Partition, request: CheckTokens, now: Now
-) -> Standings:
+def check(partition: Partition, request: CheckTokens, now: Now) -> Standings:
     """Add up the usage of tokens, and say how they stand."""
     standings = dict.fromkeys(request.tokens, Standing(UNKNOWN))
     for token, usage in request.tokens.items():
@@ -170,9 +177,7 @@ def check(
     return Standings(standings)
 
 
-def list_tokens(
-    custodian: "Custodian", partition: Partition, request: ListTokens, now: Now
-) -> TokenPage:
+def list_tokens(partition: Partition, request: ListTokens) -> TokenPage:
     """Return a page of tokens, in the order of their ids."""
     prefix = DESCRIPTIONS + request.prefix.encode()
     start = max(prefix, DESCRIPTIONS + request.after.encode() + b"\0")

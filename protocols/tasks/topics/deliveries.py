@@ -12,7 +12,6 @@ Invariants:
 from collections.abc import Iterable
 from contextlib import suppress
 from itertools import islice
-from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
@@ -26,18 +25,22 @@ from protocols.tasks.commands import SubmitTasks
 from protocols.tasks.ids import hint_for
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.addressing import address_of, hint_of
-from protocols.tasks.lifecycle.submission import Group, Planned
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.submission import Group, Planned, Submissions
 from protocols.tasks.options import TaskSpec
 from protocols.tasks.parameters import NEVER
-from protocols.tasks.placement.versions import follows_deployments
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.versions import Versions, follows_deployments
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.skills import KnownSkill, fault_of
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import DEAD, DONE, SETTLED, Task
+from protocols.tasks.topics.led_topics import LedTopics
 from protocols.tasks.topics.log import Event
 from protocols.tasks.topics.subscription import Subscription, joined
 from protocols.wire import encode
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
 
 EVENTS_PER_WAKE, BYTES_PER_WAKE = 128, 4 * 1024 * 1024
 """How much is read from the logs before the peer gets time for its other work."""
@@ -57,11 +60,33 @@ class Deliveries:
         is_due: Whether `follow` has work to do.
     """
 
-    def __init__(self, catalogue: Catalogue, leaders: Leaders, custodian: "Custodian") -> None:
+    def __init__(
+        self,
+        me: bytes,
+        catalogue: Catalogue,
+        leaders: Leaders,
+        store: TaskStore,
+        partitions: LedPartitions,
+        pools: Pools,
+        gate: Gate,
+        versions: Versions,
+        attempts: Attempts,
+        submissions: Submissions,
+        topics: LedTopics,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._me = me
+        self._store = store
+        self._partitions = partitions
+        self._pools = pools
+        self._gate = gate
+        self._versions = versions
+        self._attempts = attempts
+        self._submissions = submissions
+        self._topics = topics
+        self._outbox = outbox
         self._catalogue = catalogue
         self._leaders = leaders
-        self._custodian = custodian
-        self._topics = custodian.topics
         self._queue: dict[Subscription, None] = {}
         """The subscriptions that may be able to start deliveries, in turn."""
         self._full: dict[Subscription, int] = {}
@@ -106,7 +131,7 @@ class Deliveries:
         """Name a delivery that is ready to go on in a version that nobody hosts, if any."""
         progress = subscription.progress
         own = (subscription.partition, progress.number)
-        for pool in self._custodian.pools.all() if progress.started else ():
+        for pool in self._pools.all() if progress.started else ():
             if pool.skill != progress.skill or self._catalogue.hosts(pool.skill, pool.version):
                 continue
             for task in islice(pool.queue.upcoming(), WINDOW):
@@ -126,7 +151,7 @@ class Deliveries:
         if self._must_declare:
             self._must_declare = False
             self._catalogue.read_subscriptions()
-            self._custodian.versions.follow_subscriptions(now)
+            self._versions.follow_subscriptions(now)
             for skill, terms in topics.declared.values():
                 if (partition := topics.partition_of(terms.topic)) in topics.by_partition:
                     with suppress(Refused):  # `mesh up` and `mesh reload` ask, and are told why.
@@ -147,21 +172,21 @@ class Deliveries:
     def _serve(
         self, subscription: Subscription, skill: str, terms: SubscriptionTerms, now: Now
     ) -> None:
-        custodian, partition = self._custodian, subscription.partition
+        partition = subscription.partition
         room = min(WINDOW - subscription.recent, STARTED_LIMIT - subscription.progress.started)
-        if room <= 0 or custodian.outbox.is_full or not custodian.store.has_room(room, self._bytes):
+        if room <= 0 or self._outbox.is_full or not self._store.has_room(room, self._bytes):
             self._full.setdefault(subscription, now.monotonic_ns + WINDOW_NS)
             return
         template = self._template(subscription, skill, terms, now)
         if template is None:
             return
-        custodian.partitions.change(partition)
+        self._partitions.change(partition)
         taken = self._take(subscription, min(room, self._events))
         if groups := [self._group(subscription, template, *each) for each in taken]:
-            accept = custodian.submissions.accept
-            for task in accept(SubmitTasks(0, ()), groups, partition, custodian.peer, now):
+            accept = self._submissions.accept
+            for task in accept(SubmitTasks(0, ()), groups, partition, self._me, now):
                 number = subscription.progress.number
-                custodian.gate.note(custodian.store.tasks[task], subscription=number)
+                self._gate.note(self._store.tasks[task], subscription=number)
         subscription.recent += len(groups)
         subscription.save()
         self.touch((subscription,))
@@ -172,7 +197,7 @@ class Deliveries:
         """Return the options that deliveries have now, or None until the hosts have changed."""
         spec = TaskSpec(skill, msgspec.Raw(), principal=terms.principal, terms=terms.terms)
         try:
-            group = self._custodian.submissions.checks.group(0, spec, now)
+            group = self._submissions.checks.group(0, spec, now)
         except Refused as refused:
             subscription.refusal = refused.message
             return None
@@ -198,7 +223,7 @@ class Deliveries:
         self, subscription: Subscription, template: Group, offset: int, event: Event
     ) -> Group:
         """Return the delivery of one event, ready to be accepted."""
-        ids, progress = self._custodian.submissions.ids, subscription.progress
+        ids, progress = self._submissions.ids, subscription.progress
         envelope, topic = template.envelope, subscription.log.topic
         missed, progress.untold = progress.untold, None
         about = TopicEvent(
@@ -226,8 +251,7 @@ class Deliveries:
         """Fit a delivery to its skill's newest version. If that fails, it is a dead letter."""
         if not follows_deployments(task):
             return True
-        custodian = self._custodian
-        custodian.versions.follow_deployment(task, now)
+        self._versions.follow_deployment(task, now)
         known = self._catalogue.hosted_or_remembered(task.envelope.skill, task.envelope.version)
         if known is None:
             return True  # Its worker checks the input.
@@ -240,7 +264,7 @@ class Deliveries:
                 f"{task.envelope.skill}: {fault}; publish a corrected event, or change the "
                 "subscriber and redrive this task"
             )
-            custodian.attempts.stop(task, DEAD, "InvalidInput", text, now)
+            self._attempts.stop(task, DEAD, "InvalidInput", text, now)
             return False
         return True
 
@@ -269,8 +293,8 @@ class Deliveries:
         """Store the fields of its event that a delivery takes now, if they have changed."""
         if inputs != task.input:
             task.input = inputs
-            self._custodian.partitions.change(task.partition).rewrite_input(task.id)
-            self._custodian.outbox.touch(task)
+            self._partitions.change(task.partition).rewrite_input(task.id)
+            self._outbox.touch(task)
 
     def _data_of(self, task: Task, event: TopicEvent) -> msgspec.Raw:
         """Return the whole event if it is at hand, because a new version may take more fields."""
@@ -285,11 +309,11 @@ class Deliveries:
         """Let the next event of a key follow, if its delivery has ended."""
         if task.state not in SETTLED or not (number := task.account.subscription):
             return
-        self._custodian.gate.note(task, subscription=0)
+        self._gate.note(task, subscription=0)
         subscription = self._find(task.partition, event.topic, event.subscription)
         if subscription is None or subscription.progress.number != number:
             return
-        self._custodian.partitions.change(task.partition)
+        self._partitions.change(task.partition)
         subscription.finish(event.key, task.state == DONE)
         if event.missed is not None and task.state != DONE:
             subscription.progress.untold = joined(subscription.progress.untold, event.missed)
@@ -301,7 +325,7 @@ class Deliveries:
         """Check the invariant in the module docstring, for the tasks in memory."""
         keys = [
             (task.partition, task.account.subscription, event.key)
-            for task in self._custodian.store.tasks.values()
+            for task in self._store.tasks.values()
             if task.account.subscription and (event := task.bounds.event) is not None and event.key
         ]
         assert len(keys) == len(set(keys)), "one-delivery-a-key: a key has two"

@@ -1,28 +1,27 @@
 """The requests that a topic's leader answers; `leader_answers.py` has the rules for them."""
 
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import msgspec
 
 from mesh.topic_format import BATCH_BYTES, BATCH_EVENTS, EVENT_BYTES, Count, EventId, EventKey, Name
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.bounds import ActorPrefixes, Duration
 from protocols.tasks.fingerprints import fingerprint
+from protocols.tasks.leaders import Leaders
 from protocols.tasks.options import TRACE_LIMIT
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.tables import UNREADABLE
 from protocols.tasks.skills import fault_of
-from protocols.tasks.topics.deliveries import fields_decoder
-from protocols.tasks.topics.led_topics import Topic
+from protocols.tasks.topics.deliveries import Deliveries, fields_decoder
+from protocols.tasks.topics.led_topics import LedTopics, Topic
 from protocols.tasks.topics.log import DAY_MS, Event, LogHead, hash_of
-from protocols.tasks.topics.retention import expiry_of
+from protocols.tasks.topics.retention import Retention, expiry_of
 from protocols.tasks.topics.subscription import Progress
 from protocols.trace_context import continued
 from protocols.wire import TEXT_LIMIT, encode
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
 
 IDS_MS, HANDLERS_IDS_MS = DAY_MS, 90 * DAY_MS
 """How long ids are remembered at least. A handler may repeat its request after a late redrive."""
@@ -111,43 +110,135 @@ class TopicList(msgspec.Struct, frozen=True, array_like=True):
     topics: tuple[TopicView, ...]
 
 
-def publish(custodian: "Custodian", partition: Partition, request: Publish, now: Now) -> Published:
-    """Append the new events of a request."""
-    topic = _topic_of(custodian, partition, request.topic)
-    _check(request.events)
-    if len(encode(request.actors)) > TEXT_LIMIT:
-        raise Refused(
-            "TooLarge",
-            f"the actor patterns in a publisher's token can have at most {TEXT_LIMIT} bytes",
-        )
-    log, time_ms = topic.log, now.wall_ns // MILLISECOND_NS
-    new: list[tuple[Event, bytes]] = []
-    known: dict[str, tuple[int, bytes]] = {}
-    for event in request.events:
-        digest = fingerprint(event.key, event.data)
-        found = known.get(event.id) or log.find(event.id)
-        known[event.id] = found or (log.head.end + len(new), digest)
-        if found is None:
-            trace = continued(request.traceparent) or _new_trace(request.topic, event.id, time_ms)
-            stored = Event(event.id, event.key, time_ms, event.data, trace, actors=request.actors)
-            new.append((stored, digest))
-        elif found[1] != digest and not request.may_differ:
+class TopicRequests:
+    """Answers for the topics of the partitions that are led here."""
+
+    def __init__(
+        self,
+        leaders: Leaders,
+        cleaning: Cleaning,
+        topics: LedTopics,
+        deliveries: Deliveries,
+        retention: Retention,
+    ) -> None:
+        self._leaders = leaders
+        self._cleaning = cleaning
+        self._topics = topics
+        self._deliveries = deliveries
+        self._retention = retention
+
+    def publish(self, partition: Partition, request: Publish, now: Now) -> Published:
+        """Append the new events of a request."""
+        topic = self._topic_of(partition, request.topic)
+        _check(request.events)
+        if len(encode(request.actors)) > TEXT_LIMIT:
             raise Refused(
-                "KeyConflict",
-                f"the id {event.id!r} belongs to an event of {request.topic!r} with other data or "
-                "another key, so nothing was published; give each event an id of its own",
+                "TooLarge",
+                f"the actor patterns in a publisher's token can have at most {TEXT_LIMIT} bytes",
             )
-    if new:
-        custodian.topics.require_room(partition.number, request.topic)
-        custodian.leaders.require_space(() if request.is_from_handler else (partition.number,))
-        ids_ms = max(log.head.retention_ms, HANDLERS_IDS_MS if request.is_from_handler else IDS_MS)
-        ids_until = now.wall_ns + ids_ms * MILLISECOND_NS
-        log.append(new, ids_until)
-        _skip_early(topic, time_ms)
-        custodian.topics.save(partition.number, topic)
-        custodian.retention.watch(partition.number, min(ids_until, expiry_of(log.head)), now)
-        custodian.deliveries.touch(topic.subscriptions.values())
-    return Published(tuple([known[event.id][0] for event in request.events]))
+        log, time_ms = topic.log, now.wall_ns // MILLISECOND_NS
+        new: list[tuple[Event, bytes]] = []
+        known: dict[str, tuple[int, bytes]] = {}
+        for event in request.events:
+            digest = fingerprint(event.key, event.data)
+            found = known.get(event.id) or log.find(event.id)
+            known[event.id] = found or (log.head.end + len(new), digest)
+            if found is None:
+                trace = continued(request.traceparent) or _new_trace(
+                    request.topic, event.id, time_ms
+                )
+                stored = Event(
+                    event.id, event.key, time_ms, event.data, trace, actors=request.actors
+                )
+                new.append((stored, digest))
+            elif found[1] != digest and not request.may_differ:
+                raise Refused(
+                    "KeyConflict",
+                    f"the id {event.id!r} belongs to an event of {request.topic!r} with other data "
+                    "or another key, so nothing was published; give each event an id of its own",
+                )
+        if new:
+            self._topics.require_room(partition.number, request.topic)
+            self._leaders.require_space(() if request.is_from_handler else (partition.number,))
+            ids_ms = max(
+                log.head.retention_ms, HANDLERS_IDS_MS if request.is_from_handler else IDS_MS
+            )
+            ids_until = now.wall_ns + ids_ms * MILLISECOND_NS
+            log.append(new, ids_until)
+            _skip_early(topic, time_ms)
+            self._topics.save(partition.number, topic)
+            self._retention.watch(partition.number, min(ids_until, expiry_of(log.head)), now)
+            self._deliveries.touch(topic.subscriptions.values())
+        return Published(tuple([known[event.id][0] for event in request.events]))
+
+    def list_topics(self, partition: Partition, request: ListTopics) -> TopicList:
+        """Describe the topics that exist."""
+        topics = self._topics.by_partition[partition.number]
+        wanted = [topics[name] for name in topics if request.topic in (None, name)]
+        return TopicList(tuple([self._view(topic) for topic in wanted]))
+
+    def set_retention(self, partition: Partition, request: SetRetention, now: Now) -> TopicView:
+        """Change a topic's retention, which creates the topic if necessary."""
+        topic = self._topic_of(partition, request.topic)
+        head = topic.log.head
+        age = request.retention_ms or head.retention_ms
+        size = request.retention_bytes or head.retention_bytes
+        if (age, size) != (head.retention_ms, head.retention_bytes):
+            if request.revision != head.revision:
+                text = (
+                    f"somebody else has just changed the retention of {request.topic!r}; try again"
+                )
+                raise Refused("Conflict", text)
+            self._topics.require_room(partition.number, request.topic)
+            head.retention_ms, head.retention_bytes = age, size
+            head.revision = partition.actors.new_memory()
+            self._topics.save(partition.number, topic)
+            self._retention.watch(partition.number, expiry_of(head), now)
+        return self._view(topic)
+
+    def unsubscribe(self, partition: Partition, request: Unsubscribe, now: Now) -> TopicView:
+        """Remove a subscription. Its deliveries that have started go on."""
+        topic = self._topic_of(partition, request.topic)
+        found = topic.subscriptions.get(request.name)
+        if found is not None and found.progress.number == request.number:
+            if (request.topic, request.name) in self._topics.declared:
+                raise Refused(
+                    "InUse",
+                    f"the skill {found.progress.skill} still declares the subscription "
+                    f"{request.name!r}, and would create it again; remove that declaration and run "
+                    "`mesh reload --all` first",
+                )
+            topic.subscriptions.pop(request.name).delete()
+            partition.actors.discard(found.prefix)
+            self._cleaning.watch(partition.actors, now)
+            self._topics.save(partition.number, topic)
+            self._deliveries.hosts_changed()  # Another one may have waited for its place.
+        return self._view(topic)
+
+    def await_subscription(
+        self, partition: Partition, request: AwaitSubscription, now: Now
+    ) -> TopicView | None:
+        """Describe a topic once it has a subscription, or say why that cannot be stored."""
+        if declared := self._topics.declared.get((request.topic, request.name)):
+            self._topic_of(partition, request.topic)
+            self._topics.subscribe(partition.number, *declared, now)
+        topic = self._topic_of(partition, request.topic)
+        self._deliveries.touch(topic.subscriptions.values())
+        return self._view(topic) if request.name in topic.subscriptions else None
+
+    def _topic_of(self, partition: Partition, name: str) -> Topic:
+        if self._topics.partition_of(name) != partition.number:
+            raise Refused(
+                "InvalidInput", f"the topic {name!r} is not in partition {partition.number}"
+            )
+        return self._topics.get(partition.number, name)
+
+    def _view(self, topic: Topic) -> TopicView:
+        views = [
+            SubscriptionView(name, each.progress, self._deliveries.why_stalled(each))
+            for name, each in topic.subscriptions.items()
+        ]
+        return TopicView(topic.log.topic, topic.log.head, tuple(views))
 
 
 def _check(events: tuple[NewEvent, ...]) -> None:
@@ -184,80 +275,3 @@ def _skip_early(topic: Topic, time_ms: int) -> None:
             else:
                 progress.start_ms = 0
             subscription.save()
-
-
-def list_topics(
-    custodian: "Custodian", partition: Partition, request: ListTopics, now: Now
-) -> TopicList:
-    """Describe the topics that exist."""
-    topics = custodian.topics.by_partition[partition.number]
-    wanted = [topics[name] for name in topics if request.topic in (None, name)]
-    return TopicList(tuple([_view(custodian, topic) for topic in wanted]))
-
-
-def set_retention(
-    custodian: "Custodian", partition: Partition, request: SetRetention, now: Now
-) -> TopicView:
-    """Change a topic's retention, which creates the topic if necessary."""
-    topic = _topic_of(custodian, partition, request.topic)
-    head = topic.log.head
-    age = request.retention_ms or head.retention_ms
-    size = request.retention_bytes or head.retention_bytes
-    if (age, size) != (head.retention_ms, head.retention_bytes):
-        if request.revision != head.revision:
-            text = f"somebody else has just changed the retention of {request.topic!r}; try again"
-            raise Refused("Conflict", text)
-        custodian.topics.require_room(partition.number, request.topic)
-        head.retention_ms, head.retention_bytes = age, size
-        head.revision = partition.actors.new_memory()
-        custodian.topics.save(partition.number, topic)
-        custodian.retention.watch(partition.number, expiry_of(head), now)
-    return _view(custodian, topic)
-
-
-def unsubscribe(
-    custodian: "Custodian", partition: Partition, request: Unsubscribe, now: Now
-) -> TopicView:
-    """Remove a subscription. Its deliveries that have started go on."""
-    topic = _topic_of(custodian, partition, request.topic)
-    found = topic.subscriptions.get(request.name)
-    if found is not None and found.progress.number == request.number:
-        if (request.topic, request.name) in custodian.topics.declared:
-            raise Refused(
-                "InUse",
-                f"the skill {found.progress.skill} still declares the subscription "
-                f"{request.name!r}, and would create it again; remove that declaration and run "
-                "`mesh reload --all` first",
-            )
-        topic.subscriptions.pop(request.name).delete()
-        partition.actors.discard(found.prefix)
-        custodian.cleaning.watch(partition.actors, now)
-        custodian.topics.save(partition.number, topic)
-        custodian.deliveries.hosts_changed()  # Another one may have waited for its place.
-    return _view(custodian, topic)
-
-
-def await_subscription(
-    custodian: "Custodian", partition: Partition, request: AwaitSubscription, now: Now
-) -> TopicView | None:
-    """Describe a topic once it has a subscription, or say why that cannot be stored."""
-    if declared := custodian.topics.declared.get((request.topic, request.name)):
-        _topic_of(custodian, partition, request.topic)
-        custodian.topics.subscribe(partition.number, *declared, now)
-    topic = _topic_of(custodian, partition, request.topic)
-    custodian.deliveries.touch(topic.subscriptions.values())
-    return _view(custodian, topic) if request.name in topic.subscriptions else None
-
-
-def _topic_of(custodian: "Custodian", partition: Partition, name: str) -> Topic:
-    if custodian.topics.partition_of(name) != partition.number:
-        raise Refused("InvalidInput", f"the topic {name!r} is not in partition {partition.number}")
-    return custodian.topics.get(partition.number, name)
-
-
-def _view(custodian: "Custodian", topic: Topic) -> TopicView:
-    views = [
-        SubscriptionView(name, each.progress, custodian.deliveries.why_stalled(each))
-        for name, each in topic.subscriptions.items()
-    ]
-    return TopicView(topic.log.topic, topic.log.head, tuple(views))

@@ -1,16 +1,13 @@
 """Deletes the events that are too old or do not fit their topic's size, and forgets old ids."""
 
-from typing import TYPE_CHECKING
-
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.replication.index import NUMBER_LENGTH
+from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.rows import PartitionRows
-from protocols.tasks.topics.led_topics import Topic
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.topics.led_topics import LedTopics, Topic
 from protocols.tasks.topics.log import HASH_LENGTH, ID_EXPIRIES, IDS, LogHead
-
-if TYPE_CHECKING:
-    from protocols.tasks.custodian import Custodian
 
 ROWS_PER_STEP, BYTES_PER_STEP = 1024, 4 * 1024 * 1024
 BATCHES_PER_STEP = 128
@@ -25,16 +22,19 @@ class Retention:
         due: When to call `wake`.
     """
 
-    def __init__(self, custodian: "Custodian") -> None:
-        self._custodian = custodian
-        self._topics = custodian.topics
+    def __init__(
+        self, partitions: LedPartitions, topics: LedTopics, outbox: CustodianOutbox
+    ) -> None:
+        self._partitions = partitions
+        self._topics = topics
+        self._outbox = outbox
         self._walls: dict[int, int] = {}
         """By partition, from when there may be something to delete."""
         self.due = NEVER
 
     def review(self, partition: int, now: Now) -> None:
         """Work out when a partition next has something to delete."""
-        rows = self._custodian.partitions.by_number[partition].rows
+        rows = self._partitions.by_number[partition].rows
         walls = [expiry_of(each.log.head) for each in self._topics.by_partition[partition].values()]
         walls += [_time_in(key) for key, _ in rows.first(ID_EXPIRIES, 1)]
         self._walls.pop(partition, None)
@@ -56,7 +56,7 @@ class Retention:
             if partition in self._topics.by_partition:
                 self.watch(partition, wall, now)
         late = [partition for partition, wall in self._walls.items() if wall <= now.wall_ns]
-        if late and not self._custodian.outbox.is_full:
+        if late and not self._outbox.is_full:
             has_more = self._delete_portion(late[0], now.wall_ns)
             self.review(late[0], now)
             if has_more or len(late) > 1:
@@ -74,7 +74,7 @@ class Retention:
                 for subscription in topic.subscriptions.values():
                     subscription.save()
                 self._topics.save(partition, topic)
-        has_more_ids = _forget_ids(self._custodian.partitions.change(partition).rows, wall)
+        has_more_ids = _forget_ids(self._partitions.change(partition).rows, wall)
         return rows <= 0 or size <= 0 or has_more_ids
 
 

@@ -9,7 +9,7 @@ from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events, messages
-from protocols.tasks.cancelling import CANCELLED
+from protocols.tasks.cancelling import SIGNED_TAG
 from protocols.tasks.lifecycle import lists
 from protocols.tasks.messages import REDRIVEN_LIMIT
 from protocols.tasks.requests import surveys
@@ -180,7 +180,7 @@ def test_a_cancellation_is_signed_by_the_peer_at_which_it_is_made(name: str) -> 
     assert view.cancelled_by == f"{text_id(peer_id(name))} ann"
     assert view.error_message == "changed my mind"
     signed = msgspec.msgpack.decode(view.signature, type=Signed)
-    assert (signed.author, signed.domain) == (peer_id(name), CANCELLED)
+    assert (signed.author, signed.domain) == (peer_id(name), SIGNED_TAG)
     said = msgspec.msgpack.decode(signed.body, type=messages.Cancelled)
     assert (said.task, said.user, said.reason) == (task, "ann", "changed my mind")
 

@@ -1,0 +1,104 @@
+"""Goes on with tasks that are back in memory: it queues them, and adopts their attempts."""
+
+from collections.abc import Container, Iterable
+
+from protocols.machine import Now
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.ids import drawn_hint, was_drawn_for_local_store
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.lifecycle.stopping import Stopping
+from protocols.tasks.lifecycle.submission import Submissions
+from protocols.tasks.local_store.promotion import Promotion
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import ACCEPTED, DEAD, SETTLED, UNDECIDED, WAITING, Task
+from protocols.tasks.workflows.open_steps import OpenSteps
+from protocols.tasks.workflows.shared_children import SharedChildren
+
+
+class Resumption:
+    """Hands restored tasks to the parts that look after them."""
+
+    def __init__(
+        self,
+        catalogue: Catalogue,
+        store: TaskStore,
+        gate: Gate,
+        outcomes: Outcomes,
+        attempts: Attempts,
+        submissions: Submissions,
+        stopping: Stopping,
+        promotion: Promotion,
+        open_steps: OpenSteps,
+        shared: SharedChildren,
+    ) -> None:
+        self._catalogue = catalogue
+        self._store = store
+        self._gate = gate
+        self._outcomes = outcomes
+        self._attempts = attempts
+        self._submissions = submissions
+        self._stopping = stopping
+        self._promotion = promotion
+        self._open_steps = open_steps
+        self._shared = shared
+
+    def resume(
+        self,
+        restored: list[Task],
+        unqueued: Container[Task],
+        now: Now,
+        leaseless: Iterable[Task] = (),
+    ) -> None:
+        """Set the timers of restored tasks, and queue the `unqueued` ones that wait for nothing.
+
+        The attempts of `leaseless` were in flight under a lease that another task holds now.
+        """
+        for task in restored:
+            is_unqueued = task.state == ACCEPTED and task in unqueued
+            if is_unqueued and not self._outcomes.wait_on(task, now):
+                self._gate.enter(task)
+            self._gate.touch(task)
+            if task.state not in SETTLED:
+                self._submissions.resume(task, now)
+        for task in leaseless:
+            if task.current is not None:
+                self._outcomes.lost(task, "its lease ended", now)
+        self._store.weigh_again(restored)
+        self._take_over(restored, now)
+
+    def _take_over(self, tasks: list[Task], now: Now) -> None:
+        """Adopt the attempts and steps of tasks. An attempt is lost if its peer is gone."""
+        flights: dict[bytes, list[Task]] = {}
+        for task in tasks:
+            if task.current is not None and task.current.is_restored:
+                flights.setdefault(task.current.peer, []).append(task)
+            began_here = was_drawn_for_local_store(task.id) or drawn_hint(task.key)
+            is_wanted = task.state in UNDECIDED or began_here
+            if task.state == DEAD or (is_wanted and not task.is_awaited):
+                self._promotion.want_later(task)
+            elif task.state in UNDECIDED:
+                self._promotion.awaited((task.id,), now.monotonic_ns)
+        self._attempts.inherit(tasks, now)
+        for peer, out in flights.items():
+            if self._catalogue.is_gone(peer):
+                self._attempts.lost(out, peer, "its peer is gone", False, now)
+            else:
+                self._attempts.adopt(peer, out)
+        self._open_steps.restored(tasks, now)
+        self._stopping.restored(tasks, now)
+        self._shared.restored(tasks, now.monotonic_ns)
+
+    def wake_dormant(self, tasks: Iterable[Task], now: Now) -> None:
+        """Give the dormant ones of these tasks their timers and their places in queues."""
+        store = self._store
+        woken = [task for task in tasks if task in store.dormant]
+        # A request or the end of a child may have moved a task on.
+        unmoved = [t for t in woken if store.dormant.pop(t) == t.attempts and t.state == WAITING]
+        for task in unmoved:
+            task.pool.delayed -= 1
+            task.state = ACCEPTED
+        for task in woken:
+            store.touch(task)
+        self.resume(woken, set(unmoved), now)

@@ -1,0 +1,55 @@
+"""Takes tasks out of memory, because they are paged out or belong to another peer from now on."""
+
+from collections.abc import Callable, Iterable
+
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.messages import ASK
+from protocols.tasks.placement.exclusive import Exclusion
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.state.questions import Questions
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import UNDECIDED, Task
+
+
+class Unloading:
+    """Removes tasks from every part that refers to them."""
+
+    forget_idle: Callable[[Task], None]
+    """An upcall to the pager, which stops counting the task as idle."""
+
+    def __init__(
+        self,
+        store: TaskStore,
+        questions: Questions,
+        pools: Pools,
+        exclusion: Exclusion,
+        gate: Gate,
+        outcomes: Outcomes,
+    ) -> None:
+        self._store = store
+        self._questions = questions
+        self._pools = pools
+        self._exclusion = exclusion
+        self._gate = gate
+        self._outcomes = outcomes
+        self.left: list[Task] = []
+        """Undecided tasks that have moved away, and that a client of this peer waits for."""
+
+    def leave(self, tasks: Iterable[Task]) -> None:
+        """Remove tasks that are paged out, or belong to another peer from now on."""
+        for task in tasks:
+            if task.state in UNDECIDED:
+                if task.is_watched:
+                    self.left.append(task)
+                self._exclusion.left(task)
+                self._outcomes.leave(task)
+                if task.steps is not None:
+                    for step in map(task.steps.by_place.__getitem__, task.steps.open):
+                        if step.kind == ASK:
+                            self._questions.closed(task, step)
+                self._pools.touch(task.pool)
+            self._store.leave(task)
+            if task.envelope.bounds is None and not task.attempts:
+                self._gate.forget(task)  # The gatekeeper has nothing to release.
+            self.forget_idle(task)
