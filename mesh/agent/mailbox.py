@@ -1,15 +1,11 @@
-"""The messages that are left when a workflow closes its mailbox, or returns."""
+"""The messages that are left when a workflow closes its mailbox."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from functools import partial
 from typing import Any
 
 import msgspec
 
-from mesh.agent.journal import Journal
-from mesh.agent.notes import CLOSE, RECEIVE, WITHDRAW
-from mesh.local.codec import encode_value
 from mesh.local.conversion import read_sent
 
 _left_decoder = msgspec.msgpack.Decoder(list[tuple[str, str, msgspec.Raw, bytes]])
@@ -40,14 +36,3 @@ def messages_in(closing: msgspec.Raw, types: Mapping[str, Any]) -> list[UnreadMe
         except msgspec.ValidationError as invalid:
             messages.append(UnreadMessage(name, read_sent(raw), str(invalid)))
     return messages
-
-
-def stop_receiving(journal: Journal) -> None:
-    """Withdraw the receives that a handler has left behind, which would swallow a message each."""
-
-    async def withdraw(place: str, kind: str, label: str) -> None:
-        await journal.children.keep(journal.job, place, WITHDRAW, label, encode_value((kind, ())))
-
-    for wait in journal.scheduler.waits if journal.job.workflow is not None else ():
-        if wait.withdraws is not None and wait.withdraws[0] in (RECEIVE, CLOSE):
-            journal.chore(partial(withdraw, wait.places[0], *wait.withdraws))

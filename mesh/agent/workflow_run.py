@@ -14,12 +14,12 @@ from typing import Any, NamedTuple
 
 from mesh.agent.functions import Timeout
 from mesh.agent.journal import IN_VAIN_S, Journal
-from mesh.agent.mailbox import stop_receiving
-from mesh.agent.notes import AWAIT, BEGIN, CALL, NOTE, OPEN, ORDERING
+from mesh.agent.notes import AWAIT, BEGIN, CALL, CLOSE, NOTE, OPEN, ORDERING, RECEIVE, WITHDRAW
 from mesh.agent.outcome import Cancelled, OutcomeUnknown
 from mesh.agent.places import UNDO, is_added
 from mesh.agent.shared_work import SharedWork
 from mesh.agent.undo_functions import may_compensate
+from mesh.local.codec import encode_value
 from mesh.local.errors import Refused
 from mesh.local.messages import KeptStep, WorkflowReport
 
@@ -78,7 +78,7 @@ class WorkflowRun:
             if journal.failure is not None and journal.failure is not error:
                 raise journal.failure from None
             raise
-        stop_receiving(journal)
+        _stop_receiving(journal)
         self._deferred = journal.take_deferred()
         journal.scheduler.let_go()
         await journal.finish_chores()
@@ -295,3 +295,14 @@ def _not_undone(place: str) -> str:
         f"the step at place {place} had not ended when the undo steps began, or was given up "
         "while it ran, so what it did may not be undone"
     )
+
+
+def _stop_receiving(journal: Journal) -> None:
+    """Withdraw the receives that a handler has left behind, which would swallow a message each."""
+
+    async def withdraw(place: str, kind: str, label: str) -> None:
+        await journal.children.keep(journal.job, place, WITHDRAW, label, encode_value((kind, ())))
+
+    for wait in journal.scheduler.waits if journal.job.workflow is not None else ():
+        if wait.withdraws is not None and wait.withdraws[0] in (RECEIVE, CLOSE):
+            journal.chore(partial(withdraw, wait.places[0], *wait.withdraws))

@@ -1,22 +1,14 @@
 """Replays the history of a real run against new code in a test, without a mesh."""
 
-import threading
 from collections.abc import Callable
-from concurrent.futures import Future
-from functools import partial
 from typing import Any
-
-import anyio
 
 from mesh.agent import Agent, Skill
 from mesh.agent.agent import Loop
-from mesh.agent.replay import REPLAY_S, ReplayReport, replay_history
-from mesh.agent.replay_port import saved_blobs, secret_or_stand_in
+from mesh.agent.replay import ReplayReport
 from mesh.local.run_history import PathLike, RunHistory
+from mesh.testing.replay_thread import replay_in_thread
 from protocols.tasks.skills import version_order
-
-GRACE_S = 5.0
-"""How much longer than a replay may take its thread is waited for: it may never await anything."""
 
 
 class ReplayMismatch(AssertionError):
@@ -73,25 +65,6 @@ def replay(
     if report.differences:
         raise ReplayMismatch(report)
     return report
-
-
-def replay_in_thread(skill: Skill, history: RunHistory, loop: Loop) -> ReplayReport:
-    """Replays a history on a new event loop, whatever runs in the calling thread."""
-    report: Future[ReplayReport] = Future()
-    main = partial(replay_history, skill, history, saved_blobs(history.blobs), secret_or_stand_in)
-
-    def run() -> None:
-        try:
-            report.set_result(anyio.run(main, backend=loop))
-        except BaseException as error:  # noqa: BLE001  # It is raised again in the caller's thread.
-            report.set_exception(error)
-
-    thread = threading.Thread(target=run, name=f"replay-{history.task}", daemon=True)
-    thread.start()
-    thread.join(REPLAY_S + GRACE_S)
-    if thread.is_alive():
-        raise TimeoutError(f"{skill.name} blocks its event loop: move that work into a step")
-    return report.result()
 
 
 def _workflow_of(code: Agent | Callable[..., Any], name: str, version: str) -> Skill:

@@ -19,7 +19,7 @@ from mesh.local.values import decode_value
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.replays import ReplayAsked, answer_of, not_hosted
 from mesh.testing.agents import HandlerSkill
-from mesh.testing.replaying import replay_in_thread
+from mesh.testing.replay_thread import replay_in_thread
 from protocols.errors import Refused
 from simulations.peer import SimulatedPeer
 
