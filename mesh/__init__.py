@@ -31,7 +31,6 @@ if TYPE_CHECKING:
     from mesh.client import AsyncClient as AsyncClient
     from mesh.client import Client as Client
     from mesh.local.blob_requests import BlobRef as BlobRef
-    from mesh.local.board_requests import Edits as Edits
     from mesh.local.errors import BatchRefused as BatchRefused
     from mesh.local.errors import BudgetExceeded as BudgetExceeded
     from mesh.local.errors import Forbidden as Forbidden
@@ -43,10 +42,11 @@ if TYPE_CHECKING:
     from mesh.local.errors import Unauthorized as Unauthorized
     from mesh.local.escalating import Escalate as Escalate
     from mesh.local.options import Backoff as Backoff
-    from mesh.local.resumed_streams import Rewind as Rewind
-    from mesh.local.resumed_streams import StreamPart as StreamPart
-    from mesh.local.sensitive import Sensitive as Sensitive
-    from mesh.local.streams import Restart as Restart
+    from mesh.local.requests.board_requests import Edits as Edits
+    from mesh.local.requests.resumed_streams import Rewind as Rewind
+    from mesh.local.requests.resumed_streams import StreamPart as StreamPart
+    from mesh.local.requests.streams import Restart as Restart
+    from mesh.local.values.sensitive import Sensitive as Sensitive
     from mesh.models import Model as Model
 
 _HOMES = {
@@ -63,7 +63,7 @@ _HOMES = {
     "Cancelled": "mesh.agent",
     "Client": "mesh.client",
     "Context": "mesh.agent",
-    "Edits": "mesh.local.board_requests",
+    "Edits": "mesh.local.requests.board_requests",
     "Escalate": "mesh.local.escalating",
     "Forbidden": "mesh.local.errors",
     "MeshError": "mesh.local.errors",
@@ -77,13 +77,13 @@ _HOMES = {
     "RateLimited": "mesh.local.errors",
     "Refused": "mesh.local.errors",
     "BudgetExceeded": "mesh.local.errors",
-    "Restart": "mesh.local.streams",
+    "Restart": "mesh.local.requests.streams",
     "Result": "mesh.agent",
     "RetryAfter": "mesh.agent",
-    "Rewind": "mesh.local.resumed_streams",
-    "Sensitive": "mesh.local.sensitive",
+    "Rewind": "mesh.local.requests.resumed_streams",
+    "Sensitive": "mesh.local.values.sensitive",
     "StepFailed": "mesh.agent",
-    "StreamPart": "mesh.local.resumed_streams",
+    "StreamPart": "mesh.local.requests.resumed_streams",
     "TaskFailed": "mesh.local.errors",
     "Unanswered": "mesh.agent",
     "UnreadMessage": "mesh.agent",

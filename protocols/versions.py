@@ -20,7 +20,7 @@ INTRODUCED: dict[str, int] = {
     "blobs.removed": 9,
     "blobs.take-copy:is_routine": 9,
     "board.receipts": 9,
-    "protocols.blackboard.receipts.Receipt": 9,
+    "protocols.blackboard.values.receipts.Receipt": 9,
     "tasks.repeatable-begin": 9,
     "tasks.redrive:nonce": 8,
     "protocols.tasks.bounds.Account:redrive_nonce": 8,

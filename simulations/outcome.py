@@ -11,8 +11,8 @@ from protocols.machine import SECOND_NS
 from simulations.partition_run import PartitionRun
 from simulations.plan import Plan
 from simulations.run import Report, Run
-from simulations.trace import Tracer
-from simulations.world import Violation
+from simulations.world.trace import Tracer
+from simulations.world.world import Violation
 
 Listen = Callable[[dict[bytes, str]], Tracer]
 """Makes a tracer for a run, from the names of its peers by their ids."""

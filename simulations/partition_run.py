@@ -16,23 +16,23 @@ import msgspec
 
 from mesh.core.settings import CoreSettings
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from simulations.checkers.blame import NobodyHonestIsBlamed
-from simulations.checkers.nothing_left import CoresHoldTheirInvariants
-from simulations.checkers.partition_replicas import (
+from simulations.checkers.cluster.blame import NobodyHonestIsBlamed
+from simulations.checkers.cluster.partition_replicas import (
     MembershipChanges,
     StoredRowsAreWhole,
     find_fault,
 )
+from simulations.checkers.nothing_left import CoresHoldTheirInvariants
 from simulations.clients.partitions import PartitionClients
-from simulations.keyrings import keyrings_of
+from simulations.faults.partition_faults import PartitionInjector
+from simulations.faults.partition_operator import Operator
 from simulations.models.partition_history import History
-from simulations.partition_faults import PartitionInjector
-from simulations.partition_operator import Operator
-from simulations.peer import WATCHDOG_NS
 from simulations.plan import Plan
-from simulations.replica_disks import PartitionOnDisks, partitions_on
 from simulations.run import Report
-from simulations.world import Layout, Violation, World
+from simulations.world.keyrings import keyrings_of
+from simulations.world.peer import WATCHDOG_NS
+from simulations.world.replica_disks import PartitionOnDisks, partitions_on
+from simulations.world.world import Layout, Violation, World
 
 STEP_NS = 500 * MILLISECOND_NS
 RECONNECTED_NS = 10 * SECOND_NS

@@ -45,7 +45,13 @@ from mesh.core.recording import (
 from protocols.errors import MeshError, Refused
 from protocols.identity import text_id
 from protocols.machine import Now
-from simulations.answers import Answers, Diverged, ReplayedEntropy, ReplayedKeyring, ReplayedStore
+from simulations.recorded_answers import (
+    Answers,
+    Diverged,
+    ReplayedEntropy,
+    ReplayedKeyring,
+    ReplayedStore,
+)
 
 SEGMENT_NAME = re.compile(r"([0-9]{6,})-([0-9]{6,})\.rec")
 RECURSION_FACTOR = 4

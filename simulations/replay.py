@@ -1,6 +1,6 @@
 """Replays, as a stream of trace entries: a saved plan, or the recording of a real peer.
 
-Both give the entries of `trace.py`, so that the same filters and words serve
+Both give the entries of `world/trace.py`, so that the same filters and words serve
 for a whole simulated mesh and for one peer of a real one.
 """
 
@@ -14,7 +14,7 @@ from protocols.signals import MemberUp
 from simulations.outcome import Outcome, execute
 from simulations.plan import Plan
 from simulations.reexecute import Moment, Reexecuted, reexecute
-from simulations.trace import FrameArrived, TraceEntry, Tracer, Wanted, Words, kind_of
+from simulations.world.trace import FrameArrived, TraceEntry, Tracer, Wanted, Words, kind_of
 
 Show = Callable[[TraceEntry, Words], None]
 """What is done with each entry that is wanted."""

@@ -20,46 +20,45 @@ from protocols.hosting import with_limit
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.commands import AttachTasks
 from simulations.adversaries import ADVERSARIES
-from simulations.agents import HostedSkill
-from simulations.checkers.accepted import AcceptedTasksEnd
-from simulations.checkers.acknowledged import AcknowledgedResultsCount
-from simulations.checkers.actor_rows import NoActorRowsAreLeft
-from simulations.checkers.agents import AgentsAreHeeded
-from simulations.checkers.answers import RequestsAreAnswered
-from simulations.checkers.archive import RunsAreArchivedOnce
-from simulations.checkers.attempts import AttemptsRunOnce, ResultsAreEarned
-from simulations.checkers.backlog import ChildrenOnDisk
-from simulations.checkers.blame import LiesAreNoticed, NobodyHonestIsBlamed
-from simulations.checkers.board import (
+from simulations.checkers.actors.actor_rows import NoActorRowsAreLeft
+from simulations.checkers.actors.counters import CountersAreLinearisable
+from simulations.checkers.actors.subscriptions import EventsAreDeliveredOnce
+from simulations.checkers.actors.turns import TurnsEndByTheRules
+from simulations.checkers.blackboard.board import (
     BoardConverges,
     BoardKeepsWhatItAcknowledged,
     BoardMemoryFollowsLiveData,
     BoardShowsWhatRolesAllow,
 )
-from simulations.checkers.children import ChildrenFollow
-from simulations.checkers.claims import ClaimsAreHonoured
-from simulations.checkers.counters import CountersAreLinearisable
-from simulations.checkers.cut_links import WorkPassesCutLinks, has_only_lasting_cuts
-from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons, NoLateStarts
-from simulations.checkers.hosting import HostingLimitsHold
-from simulations.checkers.keys import OneKeyOneTask
-from simulations.checkers.membership import (
+from simulations.checkers.blackboard.claims import ClaimsAreHonoured
+from simulations.checkers.cluster.blame import LiesAreNoticed, NobodyHonestIsBlamed
+from simulations.checkers.cluster.cut_links import WorkPassesCutLinks, has_only_lasting_cuts
+from simulations.checkers.cluster.membership import (
     MembershipConverges,
     NobodyIsBuriedAlive,
     OnlyTheAdmittedAreMembers,
     WhatIsToldIsLearnt,
 )
+from simulations.checkers.cluster.partition_replicas import MembershipChanges
+from simulations.checkers.cluster.replication import CopiesAreReal, PartitionsServeTasks
+from simulations.checkers.cluster.revoked import RevokedStayOut
 from simulations.checkers.nothing_left import CoresHoldTheirInvariants, NothingIsLeft
-from simulations.checkers.partition_replicas import MembershipChanges
-from simulations.checkers.promptness import LossesAreSeenAtOnce, NobodyWaitsBehindASlowOne
-from simulations.checkers.replication import CopiesAreReal, PartitionsServeTasks
-from simulations.checkers.results import ResultsAreRight
-from simulations.checkers.revoked import RevokedStayOut
-from simulations.checkers.slots import OneWinnerPerSlot
-from simulations.checkers.subscriptions import EventsAreDeliveredOnce
-from simulations.checkers.turns import TurnsEndByTheRules
-from simulations.checkers.voting import voting_checkers
-from simulations.checkers.workflows import WorkflowsGoOn
+from simulations.checkers.tasks.accepted import AcceptedTasksEnd
+from simulations.checkers.tasks.acknowledged import AcknowledgedResultsCount
+from simulations.checkers.tasks.agents import AgentsAreHeeded
+from simulations.checkers.tasks.answers import RequestsAreAnswered
+from simulations.checkers.tasks.archive import RunsAreArchivedOnce
+from simulations.checkers.tasks.attempts import AttemptsRunOnce, ResultsAreEarned
+from simulations.checkers.tasks.backlog import ChildrenOnDisk
+from simulations.checkers.tasks.children import ChildrenFollow
+from simulations.checkers.tasks.ends import CancelledStaysCancelled, EndsHaveReasons, NoLateStarts
+from simulations.checkers.tasks.hosting import HostingLimitsHold
+from simulations.checkers.tasks.keys import OneKeyOneTask
+from simulations.checkers.tasks.promptness import LossesAreSeenAtOnce, NobodyWaitsBehindASlowOne
+from simulations.checkers.tasks.results import ResultsAreRight
+from simulations.checkers.tasks.slots import OneWinnerPerSlot
+from simulations.checkers.tasks.workflows import WorkflowsGoOn
+from simulations.checkers.voting.voting import voting_checkers
 from simulations.clients.actors import ActorClients
 from simulations.clients.agents import AgentClients, AgentLoad
 from simulations.clients.archivers import Archivers
@@ -76,13 +75,11 @@ from simulations.clients.runs import RunClients
 from simulations.clients.searchers import Searchers
 from simulations.clients.tasks import Clients, skills_of
 from simulations.clients.voting import VotingClients
-from simulations.faults import Injector
+from simulations.faults.injector import Injector
+from simulations.faults.interruptions import Interruptions
 from simulations.handlers.hosting import Handlers
 from simulations.handlers.remote_workers import RemoteWorkers
-from simulations.interruptions import Interruptions
-from simulations.keyrings import MakeKeyring, keyrings_of
 from simulations.models.certificates import Electorate
-from simulations.network import NetworkConditions
 from simulations.plan import Plan, draw
 from simulations.scenario import SCENARIOS
 from simulations.schedule import (
@@ -100,8 +97,11 @@ from simulations.schedule import (
     Revoke,
     Slow,
 )
-from simulations.trace import Tracer
-from simulations.world import Checker, Layout, Violation, World
+from simulations.world.keyrings import MakeKeyring, keyrings_of
+from simulations.world.modelled_agents import HostedSkill
+from simulations.world.network import NetworkConditions
+from simulations.world.trace import Tracer
+from simulations.world.world import Checker, Layout, Violation, World
 
 SETTLING_NS = 3 * SECOND_NS
 """After so long every peer knows every other, before the load begins."""

@@ -7,9 +7,8 @@ from typing import Annotated
 import msgspec
 
 from mesh.core.settings import CoreSettings
-from mesh.local.texts import parse_toml, read_at_most
+from mesh.local.parsing.texts import parse_toml, read_at_most
 from protocols.partitions.parameters import PARTITIONS_LIMIT
-from simulations.agents import Behaviour
 from simulations.clients.actors import ActorLoad
 from simulations.clients.agents import AgentLoad
 from simulations.clients.archivers import ArchiveLoad
@@ -25,9 +24,10 @@ from simulations.clients.queries import QueryLoad
 from simulations.clients.runs import RunLoad
 from simulations.clients.tasks import Load
 from simulations.clients.voting import VotingLoad
-from simulations.keyrings import Signatures
 from simulations.schedule import DiskKind, Fault, Milliseconds, Share
-from simulations.world import PARTITIONS
+from simulations.world.keyrings import Signatures
+from simulations.world.modelled_agents import Behaviour
+from simulations.world.world import PARTITIONS
 
 PEERS_MOST = 1_000
 FOLDER = Path(__file__).parent / "scenarios"

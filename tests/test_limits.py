@@ -7,9 +7,9 @@ import msgspec
 import pytest
 
 from mesh.limits import DEPTH_LIMIT, ITEMS_LIMIT, NotAValue, check_value, is_whole
-from mesh.local.codec import ARGUMENTS_DEPTH, encode_arguments
 from mesh.local.errors import Refused
-from mesh.local.values import encode_inputs
+from mesh.local.ipc.codec import ARGUMENTS_DEPTH, encode_arguments
+from mesh.local.ipc.value_encoding import encode_inputs
 
 encode = msgspec.msgpack.encode
 

@@ -1,12 +1,14 @@
 """The public API for writing agents."""
 
-from mesh.agent.actor import Actor
-from mesh.agent.agent import Agent, Skill
+from mesh.agent.actors.memory import Memory, MemoryBatch
+from mesh.agent.actors.turn import Turn
 from mesh.agent.combining import Answer, Best, Deliberate, Vote
-from mesh.agent.context import ChildHandle, Context
+from mesh.agent.context.context import ChildHandle, Context
 from mesh.agent.current import current_context
+from mesh.agent.declaration.actor import Actor
+from mesh.agent.declaration.agent import Agent, Skill
+from mesh.agent.declaration.pricing import Bid, Offer
 from mesh.agent.mailbox import UnreadMessage
-from mesh.agent.memory import Memory, MemoryBatch
 from mesh.agent.outcome import (
     Cancelled,
     Missing,
@@ -19,8 +21,6 @@ from mesh.agent.outcome import (
     Unanswered,
     WorkflowChanged,
 )
-from mesh.agent.pricing import Bid, Offer
-from mesh.agent.turn import Turn
 from mesh.agent.vault import NoSecret
 from mesh.local.errors import MeshError, Refused, TaskFailed
 from mesh.local.escalating import Escalate

@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from mesh.agent.outcome import Result
-from mesh.local.conversion import GIVEN
+from mesh.local.ipc.value_encoding import SHOWN as SHOWN_STYLE
+from mesh.local.ipc.value_encoding import made_plain
 from mesh.local.options import SkillLike, skill_named
-from mesh.local.plain import Style
-from mesh.local.values import SHOWN as SHOWN_STYLE
-from mesh.local.values import made_plain
+from mesh.local.values.conversion import GIVEN
+from mesh.local.values.plain import Style
 
 if TYPE_CHECKING:
-    from mesh.agent.context import Context
+    from mesh.agent.context.context import Context
 
 ALL = "all"
 CONFIDENCE, RECORD = "confidence", "record"

@@ -5,7 +5,7 @@ from contextvars import ContextVar
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from mesh.agent.context import Context
+    from mesh.agent.context.context import Context
 
 CURRENT: ContextVar["Callable[[], Context] | None"] = ContextVar("mesh_context", default=None)
 """Set by whoever runs a handler. A function, since most handlers never need their context."""

@@ -4,12 +4,19 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
-from mesh.agent.error_groups import members_of
-from mesh.agent.notes import DONE, FAILED, LABEL_LIMIT, UNKNOWN_OUTCOME, Noted, failed
+from mesh.agent.failures.error_groups import members_of
+from mesh.agent.failures.error_text import name_of
+from mesh.agent.masking.redaction import redactor
 from mesh.agent.outcome import ASKED_PAUSE, Cancelled, NoRetry, RetryAfter
-from mesh.agent.redaction import redactor
-from mesh.agent.signature import InvalidOutput, WriteOutput
-from mesh.agent.wording import name_of
+from mesh.agent.records.step_records import (
+    DONE,
+    FAILED,
+    LABEL_LIMIT,
+    UNKNOWN_OUTCOME,
+    Noted,
+    failed,
+)
+from mesh.agent.signatures.signature import InvalidOutput, WriteOutput
 from mesh.local.errors import Refused, TaskFailed
 from mesh.local.options import Backoff, Options
 

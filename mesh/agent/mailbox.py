@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.conversion import read_sent
+from mesh.local.values.conversion import read_sent
 
 _left_decoder = msgspec.msgpack.Decoder(list[tuple[str, str, msgspec.Raw, bytes]])
 

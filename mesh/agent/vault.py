@@ -14,9 +14,9 @@ from pathlib import Path
 
 import msgspec
 
-from mesh.agent.redaction import VALUE_LEAST, redactor
+from mesh.agent.masking.redaction import VALUE_LEAST, redactor
 from mesh.local.errors import MeshError
-from mesh.local.texts import parse_toml, read_at_most, text_of
+from mesh.local.parsing.texts import parse_toml, read_at_most, text_of
 
 SECRETS_FILE = "MESH_SECRETS_FILE"
 PREFIX = "MESH_SECRET_"

@@ -24,22 +24,22 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
 
-from mesh.agent import interpreter, left_threads, process
-from mesh.agent.agent import Agent, Loop, Skill
-from mesh.agent.asking import Asking
-from mesh.agent.blocked_replays import BlockedReplays
-from mesh.agent.code_digest import code_digest
-from mesh.agent.context import Context
-from mesh.agent.coroutines import CoroutineRunner
-from mesh.agent.egress import checked
-from mesh.agent.inbox import Inbox
-from mesh.agent.loading import load_agents
-from mesh.agent.loop import LoopHost
-from mesh.agent.outbox import Sender
+from mesh.agent.context.context import Context
+from mesh.agent.declaration.agent import Agent, Loop, Skill
+from mesh.agent.jobs import leaked_threads
+from mesh.agent.masking.egress import checked
 from mesh.agent.outcome import Cancelled
-from mesh.agent.threads import ThreadRunner
+from mesh.agent.process import interpreter, lifetime
+from mesh.agent.process.bid_health_polling import Asking
+from mesh.agent.process.blocked_replays import BlockedReplays
+from mesh.agent.process.code_digest import code_digest
+from mesh.agent.process.coroutine_handlers import CoroutineRunner
+from mesh.agent.process.inbox import Inbox
+from mesh.agent.process.loading import load_agents
+from mesh.agent.process.loop import LoopHost
+from mesh.agent.process.outbox import Sender
+from mesh.agent.process.thread_handlers import ThreadRunner
 from mesh.agent.vault import vault
-from mesh.local.agent_files import BadAgentFile, split_target
 from mesh.local.messages import (
     HISTORY_VERSION,
     Accepted,
@@ -65,13 +65,14 @@ from mesh.local.messages import (
     Waiting,
     Welcome,
 )
-from mesh.local.slots import JOB, Refuse, host_here
-from mesh.local.worker_command import EXIT_BAD_AGENT, EXIT_REFUSED, INHERITED
+from mesh.local.workers.agent_files import BadAgentFile, split_target
+from mesh.local.workers.handler_slot import JOB, Refuse, host_here
+from mesh.local.workers.worker_command import EXIT_BAD_AGENT, EXIT_REFUSED, INHERITED
 
 if TYPE_CHECKING:
     # These import anyio, which a process whose handlers never wait for the mesh does without.
-    from mesh.agent.children import Children
-    from mesh.agent.parking import Parking
+    from mesh.agent.jobs.children import Children
+    from mesh.agent.jobs.parking import Parking
 
 T = TypeVar("T")
 Runner = ThreadRunner | CoroutineRunner
@@ -159,7 +160,7 @@ class Worker:
             if still := [job for job in waiting if job in before]:
                 self._outbox.send(Waiting(jobs=still))
             before = set(waiting)
-            if self._may_ask_to_retire and left_threads.are_too_many(self._runner_of):
+            if self._may_ask_to_retire and leaked_threads.are_too_many(self._runner_of):
                 self._may_ask_to_retire = False
                 self._outbox.send(Alive(retire=True))
 
@@ -209,7 +210,7 @@ class Worker:
     def children(self) -> "Children":
         """The children of this process; on the loop only."""
         if self._children is None:
-            from mesh.agent.children import Children
+            from mesh.agent.jobs.children import Children
 
             self._children = Children(self._send_request, self._loop.make_event)
         return self._children
@@ -222,7 +223,7 @@ class Worker:
     def parking(self, job: int) -> "Parking":
         """Where a job stands with its slot; on the loop only."""
         if job not in self._parkings:
-            from mesh.agent.parking import Parking
+            from mesh.agent.jobs.parking import Parking
 
             runner = self._runner_of[job]
             self._parkings[job] = Parking(
@@ -251,7 +252,7 @@ class Worker:
         finally:
             self._need_loop.remove(job)
 
-    # For clients that handlers open themselves: see `mesh.local.slots`.
+    # For clients that handlers open themselves: see `mesh.local.workers.handler_slot`.
 
     @contextlib.contextmanager
     def wait_in_thread(self, job: int) -> Iterator[Refuse]:
@@ -331,7 +332,7 @@ class Worker:
                 self._loop.post(self._loop.spawn, self._replay, message)
             case Refused() if message.request == 0:
                 print(f"the peer refused: {message.kind}: {message.message}", file=sys.stderr)
-                process.leave(EXIT_REFUSED)
+                lifetime.leave(EXIT_REFUSED)
             case Accepted() | Settled() | Refused() | Answer():
                 self._loop.want()
                 self._loop.post(self._tell_children, message)
@@ -431,7 +432,7 @@ class Worker:
         self._outbox.send(Alive())
 
     async def _replay(self, request: Replay) -> None:
-        from mesh.agent.replay_requests import answer_replay
+        from mesh.agent.replay.requests import answer_replay
 
         key = (request.skill, request.version)
         skill = next(agent.skills[key] for agent in self._agents if key in agent.skills)
@@ -491,7 +492,7 @@ class Worker:
 
     def _finish(self) -> None:
         self._outbox.drain()
-        process.leave(0)
+        lifetime.leave(0)
 
 
 def _load(targets: list[str], chosen: str) -> tuple[list[Agent], Loop]:
@@ -572,24 +573,24 @@ def serve(
     labels: Sequence[str] = (),
 ) -> None:
     """Makes this process the worker of the peer at a socket; arguments as on the command line."""
-    process.clean_output()
+    lifetime.clean_output()
     # Else any handler's error may be Ctrl-C, and Ctrl-C any handler's error.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     if at.startswith(INHERITED):
-        process.outlast_sigterm()
+        lifetime.outlast_sigterm()
     if parent:
-        process.die_with(parent)
-        process.offer_itself_first()
+        lifetime.die_with(parent)
+        lifetime.offer_itself_first()
     try:
         _choose_interpreter(targets, chosen)
         agents, loop = _load(targets, chosen)
     except BadAgentFile as error:
         print(f"mesh worker: {error}", file=sys.stderr)
-        process.leave(EXIT_BAD_AGENT)
+        lifetime.leave(EXIT_BAD_AGENT)
     except Exception:  # noqa: BLE001  # a user's file may raise anything
         print(f"mesh worker: cannot load {' '.join(targets)}:", file=sys.stderr)
         traceback.print_exc()
-        process.leave(EXIT_BAD_AGENT)
+        lifetime.leave(EXIT_BAD_AGENT)
     for agent in agents:
         agent.labels = tuple(sorted({*agent.labels, *labels}))
         for skill in agent.skills.values():
@@ -607,7 +608,7 @@ def _connect(at: str) -> socket.socket:
         sock.connect(at)
     except OSError as error:
         print(f"mesh worker: no peer at {at}: {error}", file=sys.stderr)
-        process.leave(1)
+        lifetime.leave(1)
     return sock
 
 

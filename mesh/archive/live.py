@@ -6,7 +6,7 @@ from typing import Any
 
 from mesh.archive.positions import Page, page_of
 from mesh.client import Client, Refused
-from mesh.local.replication import unheard
+from mesh.local.requests.partition_status import unheard
 from protocols.tasks.state.task import UNDECIDED
 
 ELECTION_S, AGAIN_S = 10.0, 0.25

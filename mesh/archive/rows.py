@@ -11,10 +11,10 @@ import msgspec
 
 from mesh.archive.database import file_literal, literal
 from mesh.limits import UNITS
-from mesh.local.json_values import json_bytes
-from mesh.local.sensitive import MASK
-from mesh.runtime.local_server.step_masks import StepMasks
-from mesh.runtime.local_server.step_rows import step_rows
+from mesh.local.values.json_values import json_bytes
+from mesh.local.values.sensitive import MASK
+from mesh.runtime.local_server.views.step_masks import StepMasks
+from mesh.runtime.local_server.views.step_rows import step_rows
 from protocols.identity import text_id
 from protocols.tasks.messages import DetailsPage, MarkedValue
 

@@ -13,7 +13,7 @@ from mesh.backup.format import BackupError
 from mesh.local.errors import MeshError, Refused
 from mesh.runtime.backups.descriptions import LENGTH_BYTES, NO_ANSWER, Cut, Source, SpoolStatus
 from protocols.backups import PIECE_BYTES
-from protocols.partitions.store import Row
+from protocols.partitions.storage.store import Row
 
 T = TypeVar("T")
 Ask = Callable[[str, Any], Any]

@@ -17,7 +17,7 @@ from mesh.core.records import sort_records
 from mesh.core.routing import RECORD_KINDS
 from protocols.identity import peer_of_text
 from protocols.machine import SECOND_NS
-from protocols.partitions.store import Row
+from protocols.partitions.storage.store import Row
 
 _UNREADABLE = (msgspec.MsgspecError, ValueError, RecursionError, zlib.error)
 

@@ -27,7 +27,7 @@ from mesh.backup.restore_board import OldBoard
 from mesh.backup.restore_report import Survey
 from mesh.core.records import encode_entries
 from mesh.core.routing import BLOBS, BOARD, GOSSIP, LOG, TASKS
-from mesh.local.discovery import LOCK_FILE, MESH_FILE
+from mesh.local.ipc.discovery import LOCK_FILE, MESH_FILE
 from mesh.storage import authorities
 from mesh.storage.authority import PeerMaterial, create_mesh, enrol
 from mesh.storage.blobs import BlobStore
@@ -41,10 +41,10 @@ from mesh.storage.version_file import require_supported, write_version
 from protocols.errors import ConfigurationError
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.founding import check_numbers, found
-from protocols.partitions.layout import read_replicas
-from protocols.partitions.members import site_at
+from protocols.partitions.membership.members import site_at
 from protocols.partitions.routes import Generation
-from protocols.partitions.store import Change, ChangeRows, Write
+from protocols.partitions.storage.layout import read_replicas
+from protocols.partitions.storage.store import Change, ChangeRows, Write
 from protocols.tasks.placement.pause import PAUSED
 from protocols.tasks.replication.tables import Row, register_row
 from protocols.tasks.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES

@@ -19,11 +19,8 @@ from mesh.core.routing import BOARD
 from mesh.storage.authority import sign_peer
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import SEED_BYTES
-from protocols.blackboard.ops import OP_BYTES_LIMIT, Op, decode_ops
-from protocols.blackboard.receipts import is_receipt
-from protocols.blackboard.records import FloorKept, SegmentKept, WriterKnown
-from protocols.blackboard.replica import Replica, Rights
-from protocols.blackboard.segments import (
+from protocols.blackboard.log.ops import OP_BYTES_LIMIT, Op, decode_ops
+from protocols.blackboard.log.segments import (
     NO_HEADER,
     SEGMENT_BYTES_LIMIT,
     Segment,
@@ -32,7 +29,10 @@ from protocols.blackboard.segments import (
     read_part,
     write_segment,
 )
-from protocols.blackboard.version_vectors import Chain, prefixes_of
+from protocols.blackboard.log.version_vectors import Chain, prefixes_of
+from protocols.blackboard.records import FloorKept, SegmentKept, WriterKnown
+from protocols.blackboard.values.receipts import is_receipt
+from protocols.blackboard.values.replica import Replica, Rights
 from protocols.credentials import ROLE_PEER, CredentialRefused, decode_chain
 from protocols.errors import Malformed
 from protocols.identity import Ed25519Keyring, Keyring, peer_of_text

@@ -21,7 +21,7 @@ from mesh.runtime.installed import installed_version
 from protocols.blobs.naming import hashes_of, name_of
 from protocols.blobs.records import HeldBlob, ShelvedBlob
 from protocols.identity import text_id
-from protocols.partitions.store import Row
+from protocols.partitions.storage.store import Row
 
 PASSING = ("Unavailable", "Busy", NO_ANSWER)
 AGAIN_S, AGAIN_LIMIT_S = 2.0, 32.0

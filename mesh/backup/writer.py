@@ -12,7 +12,7 @@ from mesh.archive.stores import Store
 from mesh.backup import format as layout
 from mesh.backup.format import BackupError, Manifest, ManifestFile, Part
 from protocols.machine import MILLISECOND_NS
-from protocols.partitions.store import Row
+from protocols.partitions.storage.store import Row
 
 
 def backup_id(mesh: bytes, wall_ns: int) -> str:

@@ -28,13 +28,13 @@ from mesh.bootstrap.record import (
     refuse_other_mesh,
 )
 from mesh.bootstrap.store import NotYet, Store
-from mesh.local.discovery import SeedEntry
+from mesh.local.ipc.discovery import SeedEntry
 from mesh.storage import authorities
 from mesh.storage.authority import FOUNDERS, NotAdmitted, load_peer, roles_in, sign_by
 from mesh.storage.files import refusing_unwritable, remove_durably, write_atomically
 from mesh.storage.folder import MeshFolder
+from mesh.storage.join_folder import Settling
 from mesh.storage.keys import PeerKeys, load_key, load_peer_keys, public_of
-from mesh.storage.settling import Settling
 from mesh.storage.succession import catch_up, current_root, load_successions, next_key
 from protocols.credentials import OVER, ROLE_NO_REPLICAS, ROLE_PEER, decode_chain
 from protocols.errors import ConfigurationError

@@ -12,7 +12,7 @@ import msgspec
 
 from mesh.bootstrap.store import NotYet, Store, Stored
 from mesh.limits import UNDECODABLE
-from mesh.local.discovery import SeedEntry
+from mesh.local.ipc.discovery import SeedEntry
 from mesh.storage.folder import MeshFolder
 from protocols.credentials import SignedCredential, Succession
 from protocols.errors import ConfigurationError

@@ -22,7 +22,7 @@ def main() -> None:
     import typer
 
     from mesh.cli.commands import command_line
-    from mesh.cli.output import (
+    from mesh.cli.terminal.output import (
         FAILED,
         NO_PEER,
         TIMED_OUT,
@@ -52,7 +52,7 @@ def main() -> None:
         sys.stderr.close()
         raise SystemExit(FAILED) from None
     except Exception as error:
-        from mesh.cli.inputs import mistaken_texts
+        from mesh.cli.inputs.arguments import mistaken_texts
         from mesh.local.errors import MeshError as LocalError
         from mesh.local.errors import NoPeer, Refused
         from protocols.errors import ConfigurationError, MeshError
@@ -102,7 +102,7 @@ def _spare_collections() -> None:
 
 def _show_refusal(error: object) -> None:
     """With ``--json`` a refused task is an object too, with the same keys as any other."""
-    from mesh.cli.output import print_json
+    from mesh.cli.terminal.output import print_json
 
     if "--json" not in sys.argv:
         return

@@ -10,9 +10,9 @@ from typing import Annotated, Any
 import typer
 from typer.core import TyperGroup
 
-from mesh.cli.options import TakesNumbers
-from mesh.cli.output import USAGE
-from mesh.cli.target import addressing
+from mesh.cli.terminal.options import TakesNumbers
+from mesh.cli.terminal.output import USAGE
+from mesh.cli.terminal.target import addressing
 from mesh.cli.verbs import MESH, Group, Verb
 
 DISTRIBUTION = "stigmesh"

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
-from mesh.cli.interrupts import on_interrupt
-from mesh.cli.options import JsonOption
-from mesh.cli.output import FAILED, USAGE, fail, line_of, plain, print_json, say
-from mesh.cli.ui import need_ui, page_beside
+from mesh.cli.servers.ui import need_ui, page_beside
+from mesh.cli.terminal.interrupts import on_interrupt
+from mesh.cli.terminal.options import JsonOption
+from mesh.cli.terminal.output import FAILED, USAGE, fail, line_of, plain, print_json, say
 
 if TYPE_CHECKING:
     from mesh.demo.research import Inquiry

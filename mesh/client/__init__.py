@@ -2,10 +2,9 @@
 
 from typing import TYPE_CHECKING, Any
 
-from mesh.client.calls import Handle
 from mesh.client.client import Client
+from mesh.client.generated.calls import Handle
 from mesh.client.outcome import Outcome
-from mesh.local.actors import ActorPage
 from mesh.local.deciding import Decision, Vote
 from mesh.local.errors import (
     BatchRefused,
@@ -18,7 +17,8 @@ from mesh.local.errors import (
     TaskFailed,
     Unauthorized,
 )
-from mesh.local.searching import TaskPage
+from mesh.local.requests.actor_pages import ActorPage
+from mesh.local.requests.task_search import TaskPage
 
 if TYPE_CHECKING:
     from mesh.client.async_client import AsyncClient as AsyncClient

@@ -31,9 +31,6 @@ from mesh.client.core import OUTCOME_UNKNOWN, Awaited, ClientCore, ClientTask, Q
 from mesh.client.mapping import WINDOW, MapWindow
 from mesh.client.outcome import Outcome, outcome_of, value_of
 from mesh.limits import DRAWN_MARK
-from mesh.local.actors import ActorPage, page_wanted
-from mesh.local.codec import encode_arguments
-from mesh.local.conversion import read_sent
 from mesh.local.deciding import Decision, decision_of, wanted
 from mesh.local.errors import (
     UNREACHABLE,
@@ -55,23 +52,32 @@ from mesh.local.escalating import (
     task_of,
 )
 from mesh.local.grants import Grant
+from mesh.local.ipc.codec import encode_arguments
+from mesh.local.ipc.value_encoding import decode_answer, encode_inputs
 from mesh.local.messages import Ask, Cancel, LocalMessage, Ping, SettledTask
 from mesh.local.options import Backoff, Options, SkillLike, skill_named, typed
-from mesh.local.redrives import after_lost_answer, with_nonce
-from mesh.local.replication import unheard
-from mesh.local.resumed_streams import ResumingReader, StreamEvent
-from mesh.local.schedules import LISTED, SCHEDULE, schedule_changes, schedule_input, schedule_row
-from mesh.local.searching import MeshList, Moment, StepList, TaskPage, page_of, selection
-from mesh.local.streams import PARTS, Cursor, StreamReader
-from mesh.local.values import decode_answer, encode_inputs
+from mesh.local.requests.actor_pages import ActorPage, page_wanted
+from mesh.local.requests.partition_status import unheard
+from mesh.local.requests.redrives import after_lost_answer, with_nonce
+from mesh.local.requests.resumed_streams import ResumingReader, StreamEvent
+from mesh.local.requests.schedules import (
+    LISTED,
+    SCHEDULE,
+    schedule_changes,
+    schedule_input,
+    schedule_row,
+)
+from mesh.local.requests.streams import PARTS, Cursor, StreamReader
+from mesh.local.requests.task_search import MeshList, Moment, StepList, TaskPage, page_of, selection
+from mesh.local.values.conversion import read_sent
 
 if TYPE_CHECKING:
     from collections.abc import Callable, Coroutine
     from typing import Concatenate, Literal, TypeAlias
 
-    from mesh.agent.context import Context
+    from mesh.agent.context.context import Context
     from mesh.agent.outcome import Result
-    from mesh.local.board_requests import BoardAsked
+    from mesh.local.requests.board_requests import BoardAsked
     from mesh.local.run_history import RunHistory
 
 P = ParamSpec("P")
@@ -1125,7 +1131,7 @@ class AsyncCalls(AsyncTopicCalls):
             Refused: ``UnknownTask``, ``Unavailable``, ``NoWorkflow``, ``NoHistory``, ``Sensitive``,
                 or ``HistoryChanged`` if a long history keeps growing while it is read.
         """
-        from mesh.local.async_exports import read_history, with_blobs
+        from mesh.local.api.async_exports import read_history, with_blobs
 
         history = await read_history(self._ask_board, task, sensitive=sensitive)
         return await with_blobs(self._ask_board, history)

@@ -8,15 +8,15 @@ from typing import Any
 from mesh.client.async_waiting import AsyncCarrier
 from mesh.client.core import OUTCOME_UNKNOWN, Awaited, ClientCore, Question
 from mesh.limits import DRAWN_MARK
-from mesh.local.codec import encode_arguments
-from mesh.local.durations import retention_ms_of
 from mesh.local.errors import NoPeer, RateLimited, Refused
+from mesh.local.ipc.codec import encode_arguments
 from mesh.local.messages import Ask, LocalMessage
 from mesh.local.options import Options
-from mesh.local.replication import unheard
-from mesh.local.searching import MeshList
-from mesh.local.sizes import bytes_of
-from mesh.local.topics import PASSING, batches_of, checked_name, event_of, receipts_of
+from mesh.local.parsing.durations import retention_ms_of
+from mesh.local.parsing.sizes import bytes_of
+from mesh.local.requests.partition_status import unheard
+from mesh.local.requests.task_search import MeshList
+from mesh.local.requests.topics import PASSING, batches_of, checked_name, event_of, receipts_of
 
 PATIENCE_S, PAUSE_S = 60.0, 0.1
 """How long a publisher keeps trying by default, and how long it waits between two tries."""

@@ -19,13 +19,13 @@ from typing import Any
 import anyio
 import anyio.lowlevel
 
-from mesh.client import forks, homes
+from mesh.client import fork_safety, homes
 from mesh.client import transport as limits
 from mesh.client.core import Awaited, ClientCore
 from mesh.client.homes import Addresses, Homes, Introduction, pause_of
-from mesh.local.codec import RECEIVE_BYTES, ProtocolError
-from mesh.local.connecting import AGAIN_S, is_connected, open_socket
 from mesh.local.errors import ConnectionLost, NoPeer, Refused, Unauthorized
+from mesh.local.ipc.codec import RECEIVE_BYTES, ProtocolError
+from mesh.local.ipc.connecting import AGAIN_S, is_connected, open_socket
 from mesh.local.messages import Welcome
 
 PAUSE_MOST_S = 1.0
@@ -68,7 +68,7 @@ class AsyncTransport:
         self._problems = "no peer answers"
         self._ending = CLOSED
         self.welcome: Welcome | None = None
-        forks.follow(self)
+        fork_safety.follow(self)
 
     def forked(self) -> None:
         """This process is a child: the connection, and the loop, are its parent's."""

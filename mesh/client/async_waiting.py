@@ -13,7 +13,7 @@ from mesh.client.mapping import MapWindow
 from mesh.client.outcome import Outcome, outcome_of, value_of
 from mesh.local.errors import ConnectionLost, NoPeer
 from mesh.local.messages import Welcome
-from mesh.local.slots import Refuse, while_awaiting
+from mesh.local.workers.handler_slot import Refuse, while_awaiting
 
 
 class AsyncCarrier(Protocol):

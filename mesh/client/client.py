@@ -5,12 +5,12 @@ from collections.abc import Sequence
 from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
-from mesh.client.calls import Calls
 from mesh.client.core import ClientCore
+from mesh.client.generated.calls import Calls
 from mesh.client.homes import PathLike
 from mesh.client.routes import route_of
 from mesh.client.transport import Transport
-from mesh.local.slots import while_waiting
+from mesh.local.workers.handler_slot import while_waiting
 
 if TYPE_CHECKING:
     from ssl import SSLContext

@@ -32,8 +32,9 @@ import msgspec
 
 from mesh.client.outcome import PresumedExpired
 from mesh.limits import DRAWN_MARK, NUMBER_MARK
-from mesh.local.codec import ProtocolError, encode_value, pack, withdrawal
 from mesh.local.errors import RateLimited, Refused, Unauthorized, refusal_of, with_unknown_outcome
+from mesh.local.ipc.codec import ProtocolError, encode_value, pack, withdrawal
+from mesh.local.ipc.value_encoding import decode_answer, encode_inputs
 from mesh.local.messages import (
     NIL,
     Accepted,
@@ -50,7 +51,6 @@ from mesh.local.messages import (
 )
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.options import Options, SkillLike, milliseconds, reader_of, remaining_ms
-from mesh.local.values import decode_answer, encode_inputs
 
 CHUNK = 256
 """Tasks in one submission."""

@@ -12,8 +12,6 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path, PurePath
 
 from mesh.client.core import BUSY, DRAINING, UNAVAILABLE, ClientCore
-from mesh.local.codec import for_local, pack
-from mesh.local.discovery import find_folder, is_restarting, member_sockets
 from mesh.local.errors import (
     PeerFull,
     PeerLeft,
@@ -23,6 +21,8 @@ from mesh.local.errors import (
     refusal_of,
     why_not,
 )
+from mesh.local.ipc.codec import for_local, pack
+from mesh.local.ipc.discovery import find_folder, is_restarting, member_sockets
 from mesh.local.messages import Hello, LocalMessage, Ping, Pong, Welcome
 from mesh.local.messages import Refused as RefusedMessage
 

@@ -5,9 +5,9 @@ from typing import Any
 import msgspec
 
 from mesh.local.errors import MeshError, Refused, TaskFailed
+from mesh.local.ipc.value_encoding import value_of_done
 from mesh.local.messages import SettledTask
 from mesh.local.options import ReadValue
-from mesh.local.values import value_of_done
 
 MILLION = 1_000_000
 

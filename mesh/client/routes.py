@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from mesh.client.homes import Addresses, Homes, PathLike, addresses_of
-from mesh.local.discovery import find_folder
+from mesh.local.ipc.discovery import find_folder
 from mesh.local.options import Options
 
 if TYPE_CHECKING:

@@ -29,12 +29,12 @@ from collections.abc import Callable
 from functools import partial
 from typing import NamedTuple
 
-from mesh.client import forks, homes
+from mesh.client import fork_safety, homes
 from mesh.client.core import ClientCore
 from mesh.client.homes import Addresses, Homes, Introduction, pause_of
-from mesh.local.codec import RECEIVE_BYTES, ProtocolError, Unpacker, for_local
-from mesh.local.connecting import connected
 from mesh.local.errors import ConnectionLost, MeshError, NoPeer, Unauthorized
+from mesh.local.ipc.codec import RECEIVE_BYTES, ProtocolError, Unpacker, for_local
+from mesh.local.ipc.connecting import connected
 from mesh.local.messages import FromPeer, Welcome
 
 PING_S = 1.0
@@ -76,7 +76,7 @@ class Transport:
         self.home = ""
         """The socket of the peer that this client is connected to."""
         self._welcome: Welcome | None = None
-        forks.follow(self)
+        fork_safety.follow(self)
         _transports.add(self)
 
     def _begin(self) -> None:

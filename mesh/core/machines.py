@@ -27,7 +27,7 @@ from protocols.identity import Keyring
 from protocols.invitations.invitations import Invitations
 from protocols.machine import Machine
 from protocols.partitions.partitions import Partitions
-from protocols.partitions.store import Store
+from protocols.partitions.storage.store import Store
 from protocols.reloads import Reloads
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust

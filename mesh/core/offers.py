@@ -14,9 +14,9 @@ import msgspec
 
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.commands import Edit, WriteBoard
-from protocols.blackboard.crdts import Entry
 from protocols.blackboard.events import EntriesChanged
 from protocols.blackboard.keys import REGISTER
+from protocols.blackboard.values.crdts import Entry
 from protocols.identity import peer_of_text, text_id
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.commands import ClaimSeen, OfferGone, OfferSeen

@@ -68,7 +68,7 @@ from protocols.gossip.events import AnsweredIndirectly, PeerRevoked
 from protocols.gossip.messages import MemberRecord
 from protocols.identity import Keyring
 from protocols.machine import NEVER, Instant, Now
-from protocols.partitions.store import Store
+from protocols.partitions.storage.store import Store
 from protocols.signals import CredentialRenewed, MemberDown, MemberForgotten, MemberUp, SkillAdvert
 from protocols.tasks.adverts import advertised
 from protocols.tasks.commands import HostSkills, StopStartingJobs

@@ -23,7 +23,7 @@ from protocols.blobs.commands import ChunkRead
 from protocols.errors import StorageCorrupt
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
-from protocols.partitions.store import Row, Store
+from protocols.partitions.storage.store import Row, Store
 from protocols.wire import encode
 
 KEYRING, ENTROPY, STORE = "keyring", "entropy", "store"

@@ -28,7 +28,7 @@ from mesh.core.records import StepRecord
 from mesh.core.routing import COMMANDS
 from mesh.limits import UNDECODABLE
 from protocols.errors import MeshError
-from protocols.partitions.store import Row
+from protocols.partitions.storage.store import Row
 from protocols.wire import encode
 
 MAGIC = b"MESHREC\n"

@@ -32,7 +32,7 @@ from protocols.partitions.commands import COMMANDS as PARTITION_COMMANDS
 from protocols.partitions.commands import Commit
 from protocols.partitions.messages import KINDS as PARTITION_KINDS
 from protocols.partitions.routes import peer_of
-from protocols.partitions.store import Change
+from protocols.partitions.storage.store import Change
 from protocols.reloads import KINDS as RELOAD_KINDS
 from protocols.reloads import SendReload
 from protocols.signals import (

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any
 from urllib.parse import unquote
 
-from mesh.local.schema_keywords import NAMED, NESTED
+from mesh.local.values.schema_keywords import NAMED, NESTED
 
 PREFIX = "#/components/schemas/"
 DROPPED = ("$defs", "definitions", "$id", "$schema", "$anchor", "$ref", "$dynamicRef", "x-mesh")

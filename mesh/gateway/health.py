@@ -11,9 +11,9 @@ from starlette.responses import Response
 
 from mesh.gateway.problems import json_response, response_for
 from mesh.gateway.state import gateway_of
-from mesh.local.ask import NoAnswer, QuestionRefused, ask
-from mesh.local.discovery import member_sockets
 from mesh.local.errors import MeshError, Refused
+from mesh.local.ipc.discovery import member_sockets
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 
 FRESH_S = 1.0
 """How long a result is reused. The route needs no token, so it must not make work for a peer."""

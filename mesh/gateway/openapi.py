@@ -16,7 +16,7 @@ from mesh.gateway.components import PREFIX, Components, class_name
 from mesh.gateway.operations import KEY, KEY_PATTERN, LAST_EVENT, PREFER, TRACE, Operation
 from mesh.gateway.problems import JSON, PROBLEM, json_response
 from mesh.gateway.routes import backlog, blobs, questions, skills, streams, tasks, topics
-from mesh.local.sensitive import is_internal
+from mesh.local.values.sensitive import is_internal
 
 TEXT = {"type": "string"}
 HEADERS = {

@@ -13,7 +13,7 @@ from starlette.responses import Response
 
 from mesh.gateway.limits import RETRY_S
 from mesh.local.errors import Refused, Unauthorized
-from mesh.local.json_values import json_bytes
+from mesh.local.values.json_values import json_bytes
 
 JSON, PROBLEM = "application/json", "application/problem+json"
 DETAIL_LIMIT = 2000

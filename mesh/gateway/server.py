@@ -14,7 +14,7 @@ from mesh.gateway.app import application
 from mesh.gateway.connections import LimitedConnection
 from mesh.gateway.state import Gateway
 from mesh.gateway.websocket_guard import PONG_S, GuardedWebSocket
-from mesh.local.tunnel import PIECE_LIMIT
+from mesh.local.ipc.tunnel import PIECE_LIMIT
 
 
 class Server(uvicorn.Server):

@@ -26,11 +26,11 @@ from mesh.gateway import limits
 from mesh.gateway.auth import token_of
 from mesh.gateway.problems import json_response, problem, response_for
 from mesh.gateway.state import Quota, gateway_of
-from mesh.local.codec import LENGTH_BYTES, ProtocolError, pack
-from mesh.local.connecting import is_connected, open_socket
 from mesh.local.errors import MeshError, NoPeer, Refused, TokenUnconfirmed, Unauthorized
+from mesh.local.ipc.codec import LENGTH_BYTES, ProtocolError, pack
+from mesh.local.ipc.connecting import is_connected, open_socket
+from mesh.local.ipc.tunnel import PATH, PIECE_LIMIT, SUBPROTOCOL, UNCONFIRMED
 from mesh.local.messages import Pong
-from mesh.local.tunnel import PATH, PIECE_LIMIT, SUBPROTOCOL, UNCONFIRMED
 
 TUNNELS_LIMIT, TOKEN_TUNNELS_LIMIT = 256, 64
 """Open tunnels of all callers, and of one token. Each takes one of a peer's connections."""

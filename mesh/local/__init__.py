@@ -7,20 +7,20 @@ from importlib import import_module
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from mesh.local.async_blobs import AsyncBlobs as AsyncBlobs
-    from mesh.local.async_board import AsyncBoard as AsyncBoard
-    from mesh.local.async_tokens import AsyncTokens as AsyncTokens
-    from mesh.local.blobs import Blobs as Blobs
-    from mesh.local.board import Board as Board
-    from mesh.local.tokens import Tokens as Tokens
+    from mesh.local.api.async_blobs import AsyncBlobs as AsyncBlobs
+    from mesh.local.api.async_board import AsyncBoard as AsyncBoard
+    from mesh.local.api.async_tokens import AsyncTokens as AsyncTokens
+    from mesh.local.generated.blobs import Blobs as Blobs
+    from mesh.local.generated.board import Board as Board
+    from mesh.local.generated.tokens import Tokens as Tokens
 
 _HOMES = {
-    "AsyncBlobs": "mesh.local.async_blobs",
-    "AsyncBoard": "mesh.local.async_board",
-    "AsyncTokens": "mesh.local.async_tokens",
-    "Blobs": "mesh.local.blobs",
-    "Board": "mesh.local.board",
-    "Tokens": "mesh.local.tokens",
+    "AsyncBlobs": "mesh.local.api.async_blobs",
+    "AsyncBoard": "mesh.local.api.async_board",
+    "AsyncTokens": "mesh.local.api.async_tokens",
+    "Blobs": "mesh.local.generated.blobs",
+    "Board": "mesh.local.generated.board",
+    "Tokens": "mesh.local.generated.tokens",
 }
 """What most clients never use; by these names, hints can say it before it is loaded."""
 

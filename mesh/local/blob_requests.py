@@ -12,8 +12,8 @@ from typing import Any, BinaryIO
 
 import msgspec
 
-from mesh.local.board_requests import BoardAsked
 from mesh.local.errors import Refused
+from mesh.local.requests.board_requests import BoardAsked
 
 PIECE = 1024 * 1024
 """Bytes put and read at once."""

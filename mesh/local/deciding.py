@@ -7,8 +7,8 @@ from typing import Any, TypedDict
 
 import msgspec
 
+from mesh.local.ipc.value_encoding import SHARED, made_plain
 from mesh.local.options import SkillLike, checked_seconds, milliseconds, skill_named
-from mesh.local.values import SHARED, made_plain
 
 CLOSE_S = 60.0
 """How long voters may take where nothing else is said."""

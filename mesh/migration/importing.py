@@ -11,7 +11,7 @@ from mesh.migration.report import Duplicate, Report
 from mesh.migration.rows import rows_by_partition
 from mesh.migration.shards import Shards
 from protocols.machine import Now
-from protocols.partitions.store import Change
+from protocols.partitions.storage.store import Change
 
 
 class Import:

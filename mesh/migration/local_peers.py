@@ -6,7 +6,7 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from mesh.local.discovery import PeerEntry
+from mesh.local.ipc.discovery import PeerEntry
 from mesh.migration.old_journals import PeerState, migrated_set_aside, read_state, rewrite
 from mesh.migration.versions import has_old_journal
 from mesh.storage.errors import StorageFailed
@@ -22,8 +22,8 @@ from mesh.storage.keys import load_key, load_peer_keys
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
 from protocols.identity import peer_of_text
-from protocols.partitions.layout import read_founding, read_replicas
-from protocols.partitions.store import Change, ChangeRows, Write
+from protocols.partitions.storage.layout import read_founding, read_replicas
+from protocols.partitions.storage.store import Change, ChangeRows, Write
 
 WRITE_ROWS = 4096
 """Rows that go into a store in one transaction."""

@@ -9,7 +9,7 @@ from collections.abc import Iterable, Sequence
 
 import msgspec
 
-from mesh.local.discovery import natural_key
+from mesh.local.ipc.discovery import natural_key
 from mesh.migration.old_journals import PeerState
 from mesh.migration.old_records import Reader
 from protocols.errors import ConfigurationError

@@ -7,7 +7,7 @@ forwarding row there.
 from collections.abc import Iterator, Mapping
 
 from mesh.migration.copies import Copies, Copy
-from protocols.partitions.store import Change
+from protocols.partitions.storage.store import Change
 from protocols.tasks.ids import partition_of, partition_of_name
 from protocols.tasks.records import KeptTask
 from protocols.tasks.replication.tables import forwarding_row, register_row, rows_of

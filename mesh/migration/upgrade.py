@@ -40,8 +40,8 @@ from protocols.errors import ConfigurationError, StorageCorrupt
 from protocols.identity import peer_of_text
 from protocols.machine import Now
 from protocols.partitions.founding import found
-from protocols.partitions.members import site_at
-from protocols.partitions.store import Change
+from protocols.partitions.membership.members import site_at
+from protocols.partitions.storage.store import Change
 from protocols.signals import host_of
 
 LOCK_FILE = "migration.lock"

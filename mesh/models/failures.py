@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from mesh.agent.redaction import redactor
+from mesh.agent.masking.redaction import redactor
 
 REASON_LIMIT = 500
 """How many characters of an endpoint's error are quoted."""

@@ -15,10 +15,10 @@ from typing import Any, TypeVar, overload
 from urllib.parse import urlsplit
 
 from mesh.agent import Cancelled, Context, current_context
-from mesh.agent.notes import LABEL_LIMIT
-from mesh.agent.places import BRANCH, STEP
-from mesh.agent.redaction import redactor
+from mesh.agent.masking.redaction import redactor
+from mesh.agent.records.step_records import LABEL_LIMIT
 from mesh.agent.vault import vault
+from mesh.agent.workflow.step_positions import BRANCH, STEP
 from mesh.local.amounts import rate_of
 from mesh.local.options import checked_seconds, typed
 from mesh.models.errors import need

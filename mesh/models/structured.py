@@ -7,8 +7,8 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.conversion import convert
-from mesh.local.models import lifted, model_schema
+from mesh.local.values.conversion import convert
+from mesh.local.values.pydantic_types import lifted, model_schema
 
 _FENCED = re.compile(r"\s*```(?:json)?(.*)```\s*", re.S)
 _STRICT_KEYWORDS = frozenset({

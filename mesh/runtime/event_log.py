@@ -18,7 +18,7 @@ import msgspec
 import trio
 
 from mesh.core.outward import Accuse
-from mesh.local.json_values import json_bytes
+from mesh.local.values.json_values import json_bytes
 from protocols.backups import BackupReceived
 from protocols.blobs.events import (
     BlobCollected,
@@ -31,7 +31,6 @@ from protocols.blobs.messages import CopiesCounted, CopyMessageReceived
 from protocols.credentials import decode_chain
 from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import SECOND_NS, Instant
-from protocols.partitions.checksum import DAMAGED
 from protocols.partitions.events import (
     Committed,
     LeaderReported,
@@ -40,6 +39,7 @@ from protocols.partitions.events import (
     RouteChanged,
 )
 from protocols.partitions.routes import peer_of
+from protocols.partitions.storage.checksum import DAMAGED
 from protocols.reloads import ReloadReceived
 from protocols.signals import CredentialRenewed
 from protocols.tasks.events import (

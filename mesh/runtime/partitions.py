@@ -22,7 +22,7 @@ from mesh.storage.store.writer import StoreWriter
 from mesh.storage.watchdog import Watchdog
 from protocols.partitions.commands import RetireReplicas, TransferLeaderships
 from protocols.partitions.events import LeadershipEnded
-from protocols.partitions.store import Write, Written
+from protocols.partitions.storage.store import Write, Written
 from protocols.tasks.commands import FreezeLocalStore
 
 HAND_OVER_S = 1.0

@@ -5,9 +5,9 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
-from mesh.local.ask import ask
+from mesh.local.ipc.one_shot_request import ask
+from protocols.partitions.replica.status import ReplicaStatus
 from protocols.partitions.routes import Route
-from protocols.partitions.status import ReplicaStatus
 
 if TYPE_CHECKING:
     from protocols.partitions.partitions import Partitions

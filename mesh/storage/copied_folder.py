@@ -44,7 +44,8 @@ def recover_copied_folder(folder: MeshFolder) -> bool:
             writers[peer] = opened.enter_context(contextlib.closing(writer))
             if not (writer.is_copy or is_resumed):
                 return False
-        from protocols.partitions.refounding import refound  # Other starts need not import Raft.
+        # Other starts need not import Raft.
+        from protocols.partitions.recovery.refounding import refound
 
         readers = {
             peer: opened.enter_context(contextlib.closing(StoreReader(writer.path)))

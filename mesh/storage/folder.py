@@ -2,7 +2,7 @@
 
 ::
 
-    mesh.json            what is here, for clients too (mesh.local.discovery); written last
+    mesh.json            what is here, for clients too (mesh.local.ipc.discovery); written last
     root.pub             the mesh's id: the root's public key
     electorate           who votes in decisions, signed by the root
     root.key             the operator's; may be kept elsewhere
@@ -34,7 +34,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.discovery import (
+from mesh.local.ipc.discovery import (
     FOLDER_LINK,
     LOCK_FILE,
     MESH_FILE,

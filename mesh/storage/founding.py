@@ -10,7 +10,7 @@ import contextlib
 import msgspec
 
 from mesh.limits import UNDECODABLE
-from mesh.local.discovery import PeerEntry
+from mesh.local.ipc.discovery import PeerEntry
 from mesh.storage.files import refusing_unwritable, remove_durably, write_atomically
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import load_key
@@ -19,9 +19,9 @@ from mesh.storage.version_file import write_version
 from protocols.errors import ConfigurationError
 from protocols.identity import peer_of_text
 from protocols.partitions.founding import check_numbers, found
-from protocols.partitions.members import site_at
+from protocols.partitions.membership.members import site_at
+from protocols.partitions.membership.placement import Site
 from protocols.partitions.parameters import DEFAULT_PARTITIONS, REPLICATION_FACTORS
-from protocols.partitions.placement import Site
 from protocols.versions import NEWEST_VERSION
 
 

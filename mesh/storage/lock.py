@@ -11,7 +11,7 @@ import time
 from pathlib import Path
 from types import TracebackType
 
-from mesh.local.discovery import LOCK_FILE, running_pid
+from mesh.local.ipc.discovery import LOCK_FILE, running_pid
 from mesh.storage.files import error_type_for, write_atomically
 from protocols.errors import ResourceUnavailable
 

@@ -21,12 +21,12 @@ from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
 from protocols.errors import ConfigurationError, MeshError
 from protocols.identity import peer_of_text
-from protocols.partitions.layout import Founding, read_founding, read_replicas
-from protocols.partitions.members import Members
+from protocols.partitions.membership.members import Members
 from protocols.partitions.parameters import PartitionParameters
+from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.stored_replica import StoredReplica
 from protocols.partitions.routes import NO_GENERATION, Generation
-from protocols.partitions.stored_replica import StoredReplica
-from protocols.partitions.surroundings import Surroundings
+from protocols.partitions.storage.layout import Founding, read_founding, read_replicas
 
 
 class Recovery(msgspec.Struct, frozen=True):

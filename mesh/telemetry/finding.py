@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.discovery import read_mesh
+from mesh.local.ipc.discovery import read_mesh
 from mesh.telemetry import reading
 from mesh.telemetry.event_text import Names
 from mesh.telemetry.stories import TOLD, Family, LotStory, Stories, TaskStory

@@ -19,9 +19,9 @@ from prometheus_client.core import (
 )
 from prometheus_client.registry import Collector
 
-from mesh.local.ask import NoAnswer, QuestionRefused, ask
-from mesh.local.discovery import NoMesh, PeerEntry, read_mesh, running_pid
-from mesh.local.replication import ask_partitions
+from mesh.local.ipc.discovery import NoMesh, PeerEntry, read_mesh, running_pid
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+from mesh.local.requests.partition_status import ask_partitions
 from mesh.runtime.process_table import of_tree, processes
 from mesh.telemetry import health_metrics, reading
 from mesh.telemetry.measures import BOUNDS_S, Gauge, Measures

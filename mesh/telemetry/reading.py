@@ -16,7 +16,7 @@ from typing import Any
 import msgspec
 
 from mesh.limits import UNDECODABLE
-from mesh.local.discovery import NoMesh, read_mesh
+from mesh.local.ipc.discovery import NoMesh, read_mesh
 from mesh.telemetry.files import Follower, lines_of
 
 Event = dict[str, Any]

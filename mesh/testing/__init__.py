@@ -1,11 +1,11 @@
 """An in-memory mesh for testing agents, with real handlers, injected faults and virtual time."""
 
-from mesh.agent.replay import ReplayReport
+from mesh.agent.replay.comparison import ReplayReport
 from mesh.local.run_history import BadHistory, RunHistory
-from mesh.testing.agents import LogLine
-from mesh.testing.errors import BadRecording, ForeignAwait, NotRecorded, Violation
 from mesh.testing.local_mesh import LocalMesh
 from mesh.testing.replaying import ReplayMismatch, replay
+from simulations.executor.errors import BadRecording, ForeignAwait, NotRecorded, Violation
+from simulations.executor.hosted_agents import LogLine
 
 __all__ = [
     "BadHistory",

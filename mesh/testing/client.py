@@ -11,15 +11,15 @@ from mesh.client import Client
 from mesh.client.core import ClientCore
 from mesh.client.homes import SILENCE_S, Homes, summary
 from mesh.client.transport import FAIL_OVER_S, PAUSE_S, PING_S
-from mesh.local.codec import for_peer
 from mesh.local.errors import NOT_RUNNING, ConnectionLost, NoPeer, Unauthorized
+from mesh.local.ipc.codec import for_peer
 from mesh.local.messages import LocalMessage, Welcome
 from mesh.local.options import Options
 from mesh.runtime.access.guard import Guard
-from mesh.testing.executor import HandlerExecutor
 from protocols.machine import MICROSECOND_NS, Instant
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.executor.executor import HandlerExecutor
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 SOCKET_NS = 20 * MICROSECOND_NS
 """How long a message between a client and its home peer takes."""

@@ -5,13 +5,13 @@ import random
 import msgspec
 
 from mesh.storage.electorate import GENESIS_EPOCH
-from mesh.testing.executor import HandlerExecutor
 from protocols.machine import MILLISECOND_NS
 from protocols.voting.commands import AskVoter
 from protocols.voting.electorate import ELECTORS_LIMIT
-from simulations.clock import Clocks
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.executor.executor import HandlerExecutor
+from simulations.world.clock import Clocks
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 CLOCKS_APART_MS = 400
 """The maximum skew between the peers' wall clocks, as with network time synchronisation."""

@@ -7,15 +7,15 @@ import msgspec
 
 from mesh.testing.long_waits import LongWaits
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from simulations.faults import Injector
-from simulations.finding import find_scenario
-from simulations.network import NetworkConditions
-from simulations.observations import PeerStopped
-from simulations.peer import SimulatedPeer
+from simulations.faults.injector import Injector
 from simulations.plan import draw
 from simulations.scenario import Scenario
+from simulations.scenario_lookup import find_scenario
 from simulations.schedule import Cut, Fault, end_ms
-from simulations.world import World
+from simulations.world.network import NetworkConditions
+from simulations.world.observations import PeerStopped
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 FOREVER_MS = 1e12
 CALM = NetworkConditions()

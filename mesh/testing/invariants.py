@@ -12,32 +12,32 @@ import msgspec
 from mesh.testing.long_waits import is_away, kept
 from protocols.tasks.commands import AttachTasks, CancelTasks
 from protocols.tasks.events import TaskView
-from simulations.checkers.accepted import AcceptedTasksEnd
-from simulations.checkers.acknowledged import AcknowledgedResultsCount
-from simulations.checkers.answers import RequestsAreAnswered
-from simulations.checkers.attempts import AttemptsRunOnce, ResultsAreEarned
-from simulations.checkers.ballots import BallotsAreSound, NobodySignsAgainstItself
-from simulations.checkers.blame import NobodyHonestIsBlamed
-from simulations.checkers.board import (
+from simulations.checkers.actors.turns import TurnsEndByTheRules
+from simulations.checkers.blackboard.board import (
     BoardConverges,
     BoardKeepsWhatItAcknowledged,
     BoardMemoryFollowsLiveData,
 )
-from simulations.checkers.children import ChildrenFollow
-from simulations.checkers.claims import ClaimsAreHonoured
-from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons
-from simulations.checkers.exclusive import ExclusiveTasks
-from simulations.checkers.keys import OneKeyOneTask
-from simulations.checkers.membership import MembershipConverges, OnlyTheAdmittedAreMembers
+from simulations.checkers.blackboard.claims import ClaimsAreHonoured
+from simulations.checkers.cluster.blame import NobodyHonestIsBlamed
+from simulations.checkers.cluster.membership import MembershipConverges, OnlyTheAdmittedAreMembers
 from simulations.checkers.nothing_left import CoresHoldTheirInvariants, NothingIsLeft
-from simulations.checkers.ordered_log import LogIsLinearisable, OneLog
-from simulations.checkers.panels import PanelsAreDrawn
-from simulations.checkers.slots import OneWinnerPerSlot
-from simulations.checkers.turns import TurnsEndByTheRules
+from simulations.checkers.tasks.accepted import AcceptedTasksEnd
+from simulations.checkers.tasks.acknowledged import AcknowledgedResultsCount
+from simulations.checkers.tasks.answers import RequestsAreAnswered
+from simulations.checkers.tasks.attempts import AttemptsRunOnce, ResultsAreEarned
+from simulations.checkers.tasks.children import ChildrenFollow
+from simulations.checkers.tasks.ends import CancelledStaysCancelled, EndsHaveReasons
+from simulations.checkers.tasks.keys import OneKeyOneTask
+from simulations.checkers.tasks.slots import OneWinnerPerSlot
+from simulations.checkers.voting.ballots import BallotsAreSound, NobodySignsAgainstItself
+from simulations.checkers.voting.exclusive import ExclusiveTasks
+from simulations.checkers.voting.ordered_log import LogIsLinearisable, OneLog
+from simulations.checkers.voting.panels import PanelsAreDrawn
 from simulations.models.certificates import Electorate
-from simulations.observations import CancelAsked, PeerStarted
-from simulations.peer import SimulatedPeer
-from simulations.world import Checker, Violation, World
+from simulations.world.observations import CancelAsked, PeerStarted
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import Checker, Violation, World
 
 PEACE_S = 60.0
 """The seconds after the last fault within which all tasks end, except running handlers."""

@@ -13,16 +13,16 @@ from mesh.client.core import ClientCore
 from mesh.core.settings import CoreSettings
 from mesh.local.errors import Refused
 from mesh.local.options import SkillLike
-from mesh.testing.agents import HostedAgents, Hosts, LogLine, Takes
 from mesh.testing.client import LocalClient, VirtualTransport
 from mesh.testing.electorate import Voters, found_electorate
-from mesh.testing.executor import HandlerExecutor
 from mesh.testing.faults import Deaths, Faults
 from mesh.testing.invariants import Invariants
-from mesh.testing.recording import Recording
 from mesh.testing.targets import Targets
 from protocols.machine import SECOND_NS
-from simulations.world import World
+from simulations.executor.executor import HandlerExecutor
+from simulations.executor.hosted_agents import HostedAgents, Hosts, LogLine, Takes
+from simulations.executor.recording import Recording
+from simulations.world.world import World
 
 SEEDS = 2**32
 READY_S = 3.0

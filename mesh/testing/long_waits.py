@@ -10,8 +10,8 @@ from collections.abc import Iterable, Iterator
 from protocols.machine import SECOND_NS, Instant
 from protocols.tasks.events import TaskView
 from protocols.tasks.messages import AWAY, OPEN
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 LOOKED_NS = 2 * SECOND_NS
 """The interval between checks for idleness. Time is skipped after two idle checks in a row."""

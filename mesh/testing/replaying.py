@@ -4,11 +4,11 @@ from collections.abc import Callable
 from typing import Any
 
 from mesh.agent import Agent, Skill
-from mesh.agent.agent import Loop
-from mesh.agent.replay import ReplayReport
+from mesh.agent.declaration.agent import Loop
+from mesh.agent.replay.comparison import ReplayReport
 from mesh.local.run_history import PathLike, RunHistory
-from mesh.testing.replay_thread import replay_in_thread
 from protocols.tasks.skills import version_order
+from simulations.executor.replay_thread import replay_in_thread
 
 
 class ReplayMismatch(AssertionError):

@@ -3,8 +3,8 @@
 import msgspec
 
 from protocols.tasks.events import TasksAccepted, TasksTimed, Timing
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 MISSES_SHOWN = 10
 

@@ -8,8 +8,8 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.ask import NoAnswer, QuestionRefused, ask
-from mesh.runtime.local_server.decisions import read_decision
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+from mesh.runtime.local_server.views.certificates import read_decision
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import load_key
 from mesh.telemetry.event_text import Names

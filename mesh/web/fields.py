@@ -9,8 +9,8 @@ from typing import Any, Literal
 
 import msgspec
 
-from mesh.local.sensitive import MASK, is_marked
-from mesh.local.texts import parse_json
+from mesh.local.parsing.texts import parse_json
+from mesh.local.values.sensitive import MASK, is_marked
 from mesh.web.wording import as_json
 
 FIELDS_LIMIT = 50

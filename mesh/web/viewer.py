@@ -19,10 +19,10 @@ import msgspec
 from nicegui import background_tasks, ui
 
 from mesh.client import AsyncClient
-from mesh.local.ask import NoAnswer, QuestionRefused
 from mesh.local.errors import MeshError, Refused, Unauthorized
-from mesh.local.replication import unheard
-from mesh.runtime.local_server.step_masks import masked
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused
+from mesh.local.requests.partition_status import unheard
+from mesh.runtime.local_server.views.step_masks import masked
 from mesh.storage.folder import MeshFolder
 from mesh.telemetry.reading import sources
 from mesh.web.callers import Caller, sections_for, sees_everything

@@ -5,7 +5,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.json_values import json_bytes
+from mesh.local.values.json_values import json_bytes
 
 LINE_LIMIT = 200
 TEXT_LIMIT = 50_000

@@ -16,13 +16,11 @@ from collections.abc import Iterable, Iterator
 import msgspec
 
 from protocols.blackboard import records
-from protocols.blackboard.anti_entropy import AntiEntropy
 from protocols.blackboard.change_feed import Change, ChangeFeed, Prefix
 from protocols.blackboard.commands import WriteBoard
-from protocols.blackboard.crdts import Entry
 from protocols.blackboard.events import EntriesChanged
-from protocols.blackboard.garbage_collection import GarbageCollector
-from protocols.blackboard.local_writes import LocalWrites
+from protocols.blackboard.log.segments import Segment
+from protocols.blackboard.log.version_vectors import Chain, prefixes_of
 from protocols.blackboard.messages import (
     AskDelta,
     AskHashes,
@@ -42,15 +40,17 @@ from protocols.blackboard.messages import (
     WritersShown,
 )
 from protocols.blackboard.parameters import EVENT_KEYS_LIMIT, MEMBERS_LIMIT, BoardParameters
-from protocols.blackboard.policies import CompileSchema, Policies
-from protocols.blackboard.remote_writes import RemoteWrites
-from protocols.blackboard.repair import Repair
-from protocols.blackboard.replica import Replica, Rights
-from protocols.blackboard.segments import Segment
-from protocols.blackboard.shared_clock import SharedClock
 from protocols.blackboard.store import Store
-from protocols.blackboard.version_vectors import Chain, prefixes_of
-from protocols.blackboard.writers import Writers
+from protocols.blackboard.sync.anti_entropy import AntiEntropy
+from protocols.blackboard.sync.garbage_collection import GarbageCollector
+from protocols.blackboard.sync.repair import Repair
+from protocols.blackboard.sync.shared_clock import SharedClock
+from protocols.blackboard.values.crdts import Entry
+from protocols.blackboard.values.policies import CompileSchema, Policies
+from protocols.blackboard.values.replica import Replica, Rights
+from protocols.blackboard.writes.local_writes import LocalWrites
+from protocols.blackboard.writes.remote_writes import RemoteWrites
+from protocols.blackboard.writes.writers import Writers
 from protocols.effects import Effect
 from protocols.errors import Malformed
 from protocols.identity import Keyring

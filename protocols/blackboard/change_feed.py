@@ -9,9 +9,9 @@ tombstone lives. A cursor that is older than what was collected gets the whole s
 
 import msgspec
 
-from protocols.blackboard.crdts import Entry
+from protocols.blackboard.log.version_vectors import Chain, Vector, covers, prefixes_of, vector_of
 from protocols.blackboard.store import Store
-from protocols.blackboard.version_vectors import Chain, Vector, covers, prefixes_of, vector_of
+from protocols.blackboard.values.crdts import Entry
 from protocols.wire import decode_as
 
 CHANGES_LIMIT = 10_000

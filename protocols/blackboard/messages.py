@@ -4,14 +4,14 @@ from typing import Annotated
 
 import msgspec
 
-from protocols.blackboard.parameters import DELTA_PARTS_LIMIT, OMISSIONS_LIMIT
-from protocols.blackboard.segments import (
+from protocols.blackboard.log.segments import (
     GenerationField,
     SegmentPart,
     SequenceField,
     SignedHeader,
 )
-from protocols.blackboard.version_vectors import CHAINS_LIMIT, Vector
+from protocols.blackboard.log.version_vectors import CHAINS_LIMIT, Vector
+from protocols.blackboard.parameters import DELTA_PARTS_LIMIT, OMISSIONS_LIMIT
 from protocols.credentials import CHAIN_LIMIT
 from protocols.wire import CountField, Message, PeerIdField, SignatureField
 

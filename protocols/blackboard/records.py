@@ -2,8 +2,8 @@
 
 import msgspec
 
-from protocols.blackboard.segments import SegmentPart, SignedHeader
-from protocols.blackboard.version_vectors import Reach
+from protocols.blackboard.log.segments import SegmentPart, SignedHeader
+from protocols.blackboard.log.version_vectors import Reach
 
 
 class WriterKnown(msgspec.Struct, frozen=True, array_like=True, tag="board.writer"):

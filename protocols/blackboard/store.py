@@ -18,10 +18,19 @@ from heapq import heapify, heappop, heappush
 
 import msgspec
 
-from protocols.blackboard.causal_delivery import Gaps, HeldOp, HeldOps, Omission, Omissions
-from protocols.blackboard.chains import Chains, ChainState
+from protocols.blackboard.log.causal_delivery import Gaps, HeldOp, HeldOps, Omission, Omissions
+from protocols.blackboard.log.chains import Chains, ChainState
+from protocols.blackboard.log.ops import EncodedOp, Op, decode_op, decode_ops
+from protocols.blackboard.log.segments import (
+    Segment,
+    SegmentPart,
+    SignedHeader,
+    decode_header,
+    op_hash,
+    read_part,
+)
+from protocols.blackboard.log.version_vectors import Chain, prefixes_of, vector_of
 from protocols.blackboard.messages import LIVE_DIGEST_BYTES
-from protocols.blackboard.ops import EncodedOp, Op, decode_op, decode_ops
 from protocols.blackboard.parameters import OMISSIONS_LIMIT
 from protocols.blackboard.records import (
     ChainKept,
@@ -32,16 +41,7 @@ from protocols.blackboard.records import (
     SegmentKept,
     SpanPassed,
 )
-from protocols.blackboard.replica import Replica, give_back_room
-from protocols.blackboard.segments import (
-    Segment,
-    SegmentPart,
-    SignedHeader,
-    decode_header,
-    op_hash,
-    read_part,
-)
-from protocols.blackboard.version_vectors import Chain, prefixes_of, vector_of
+from protocols.blackboard.values.replica import Replica, give_back_room
 from protocols.errors import Malformed
 
 DotKey = tuple[bytes, int, int]

@@ -1,9 +1,9 @@
-"""What a peer asks of its partitions. `store.py` has the answers of the disk."""
+"""What a peer asks of its partitions. `storage/store.py` has the answers of the disk."""
 
 import msgspec
 
 from protocols.partitions.reports import ComparisonWanted
-from protocols.partitions.store import Change, ChecksumComputed, Written
+from protocols.partitions.storage.store import Change, ChecksumComputed, Written
 
 
 class Commit(msgspec.Struct, frozen=True, tag="partitions.commit", gc=False):

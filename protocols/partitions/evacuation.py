@@ -9,9 +9,9 @@ import msgspec
 from protocols.errors import Refused
 from protocols.machine import Instant
 from protocols.partitions.events import Evacuated
-from protocols.partitions.members import EVACUATIONS_LIMIT
+from protocols.partitions.membership.members import EVACUATIONS_LIMIT
 from protocols.partitions.messages import EvacuationDone, EvacuationWanted
-from protocols.partitions.surroundings import Surroundings
+from protocols.partitions.replica.replica_context import Surroundings
 
 
 class Evacuation(msgspec.Struct):

@@ -2,7 +2,7 @@
 
 import msgspec
 
-from protocols.partitions.recovery import HeldReplica
+from protocols.partitions.membership.lost_majority import HeldReplica
 from protocols.partitions.reports import Report
 from protocols.partitions.routes import Generation, Route
 from protocols.signals import SpaceLevel

@@ -8,7 +8,14 @@ from collections.abc import Sequence
 from hashlib import blake2b
 
 from protocols.errors import ConfigurationError
-from protocols.partitions.layout import (
+from protocols.partitions.membership.placement import Site, choose, voters_for
+from protocols.partitions.parameters import (
+    DEFAULT_PARTITIONS,
+    PARTITIONS_LIMIT,
+    REPLICATION_FACTORS,
+)
+from protocols.partitions.routes import FIRST_GENERATION, NONCE_BYTES, Generation
+from protocols.partitions.storage.layout import (
     DIGEST_BYTES,
     FOUNDING_KEY,
     PEER_SPACE,
@@ -17,14 +24,7 @@ from protocols.partitions.layout import (
     LogRecord,
     ReplicaRecord,
 )
-from protocols.partitions.parameters import (
-    DEFAULT_PARTITIONS,
-    PARTITIONS_LIMIT,
-    REPLICATION_FACTORS,
-)
-from protocols.partitions.placement import Site, choose, voters_for
-from protocols.partitions.routes import FIRST_GENERATION, NONCE_BYTES, Generation
-from protocols.partitions.store import Change, ChangeRows, Write
+from protocols.partitions.storage.store import Change, ChangeRows, Write
 from protocols.raft.configuration import Configuration
 from protocols.raft.storage import HardState, Snapshot
 from protocols.wire import encode

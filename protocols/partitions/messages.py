@@ -8,13 +8,13 @@ from typing import Annotated
 
 import msgspec
 
-from protocols.partitions.checksum import CHECKSUM_BYTES
-from protocols.partitions.layout import Founding
+from protocols.partitions.membership.lost_majority import HeldReplica
 from protocols.partitions.parameters import PARTITIONS_LIMIT
-from protocols.partitions.recovery import HeldReplica
 from protocols.partitions.reports import ComparisonWanted, Report
 from protocols.partitions.routes import NONCE_BYTES, PartitionField, Route
-from protocols.partitions.store import Change
+from protocols.partitions.storage.checksum import CHECKSUM_BYTES
+from protocols.partitions.storage.layout import Founding
+from protocols.partitions.storage.store import Change
 from protocols.raft.messages import RaftMessage
 from protocols.raft.storage import Snapshot
 from protocols.signals import SpaceUse
@@ -54,7 +54,7 @@ class Available(Message, frozen=True, array_like=True, tag="partitions.available
 
 
 class SpaceReport(Message, frozen=True, array_like=True, tag="partitions.space-report"):
-    """How much disk space the sender has left; see `space.py`."""
+    """How much disk space the sender has left; see `replica/disk_space.py`."""
 
     use: SpaceUse
 

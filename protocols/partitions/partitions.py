@@ -17,15 +17,6 @@ from protocols.effects import Effect
 from protocols.errors import Refused
 from protocols.machine import NEVER, SECOND_NS, Instant, Now, until_next_tick
 from protocols.partitions import commands, messages
-from protocols.partitions.commits import Commits
-from protocols.partitions.departure import (
-    Departure,
-    Holders,
-    awaited_by,
-    departure_of,
-    holders_of,
-    needing,
-)
 from protocols.partitions.evacuation import Evacuations
 from protocols.partitions.events import (
     LeaderReported,
@@ -33,31 +24,40 @@ from protocols.partitions.events import (
     ReplicasSurveyed,
     RouteChanged,
 )
-from protocols.partitions.following import Following
-from protocols.partitions.layout import (
+from protocols.partitions.membership.departure import (
+    Departure,
+    Holders,
+    awaited_by,
+    departure_of,
+    holders_of,
+    needing,
+)
+from protocols.partitions.membership.lost_majority import Condition, HeldReplica
+from protocols.partitions.membership.members import Members, Rights, all_have_right
+from protocols.partitions.parameters import (
+    DEFAULT_PARTITIONS,
+    REPLICATION_FACTORS,
+    PartitionParameters,
+)
+from protocols.partitions.recovery.founding_choice import Following
+from protocols.partitions.recovery.restored_copy import RestoredCopy
+from protocols.partitions.replica.commits import Commits
+from protocols.partitions.replica.leadership import Leadership
+from protocols.partitions.replica.local_replicas import LocalReplicas
+from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.running_replica import RunningReplica
+from protocols.partitions.replica.status import ReplicaStatus, held_replica, status_of
+from protocols.partitions.reports import Report
+from protocols.partitions.routes import Generation, Route, nonce_of, peer_of
+from protocols.partitions.storage.layout import (
     DIGEST_BYTES,
     FOUNDING_KEY,
     PEER_SPACE,
     Founding,
     read_founding,
 )
-from protocols.partitions.leader_rows import LeaderRows
-from protocols.partitions.leadership import Leadership
-from protocols.partitions.local_replicas import LocalReplicas
-from protocols.partitions.members import Members, Rights, all_have_right
-from protocols.partitions.parameters import (
-    DEFAULT_PARTITIONS,
-    REPLICATION_FACTORS,
-    PartitionParameters,
-)
-from protocols.partitions.recovery import Condition, HeldReplica
-from protocols.partitions.reports import Report
-from protocols.partitions.restored_copy import RestoredCopy
-from protocols.partitions.routes import Generation, Route, nonce_of, peer_of
-from protocols.partitions.running_replica import RunningReplica
-from protocols.partitions.status import ReplicaStatus, held_replica, status_of
-from protocols.partitions.store import Change, ChangeRows, ChecksumComputed, Store, Written
-from protocols.partitions.surroundings import Surroundings
+from protocols.partitions.storage.leader_rows import LeaderRows
+from protocols.partitions.storage.store import Change, ChangeRows, ChecksumComputed, Store, Written
 from protocols.signals import LEFT, CredentialRenewed, MemberDown, MemberUp
 from protocols.wire import encode
 

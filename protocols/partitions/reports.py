@@ -4,9 +4,9 @@ from typing import Annotated
 
 import msgspec
 
-from protocols.partitions.checksum import CHECKSUM_BYTES
 from protocols.partitions.parameters import REPLICAS_LIMIT
 from protocols.partitions.routes import PartitionField, ReplicaField, Route
+from protocols.partitions.storage.checksum import CHECKSUM_BYTES
 from protocols.wire import CountField
 
 

@@ -38,7 +38,7 @@ from simulations.adversaries.voting import (
     Shirker,
     Turncoat,
 )
-from simulations.adversary import Adversary
+from simulations.world.adversary import Adversary
 
 ADVERSARIES: dict[str, type[Adversary]] = {
     "garbler": Garbler,

@@ -4,9 +4,9 @@ import msgspec
 
 from protocols.auction.messages import Commit, Reveal, Unit
 from protocols.wire import encode, tag_of
-from simulations.adversary import Adversary
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.adversary import Adversary
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 REVEAL = encode(tag_of(Reveal))
 COMMIT = encode(tag_of(Commit))

@@ -4,7 +4,15 @@ import random
 
 import msgspec
 
-from protocols.blackboard.garbage_collection import FRONTIER_DOMAIN
+from protocols.blackboard.log.ops import Op, decode_op
+from protocols.blackboard.log.segments import (
+    NO_HEADER,
+    SegmentPart,
+    decode_header,
+    header_hash,
+    write_segment,
+)
+from protocols.blackboard.log.version_vectors import Reach
 from protocols.blackboard.messages import (
     BoardDigest,
     Delta,
@@ -15,21 +23,13 @@ from protocols.blackboard.messages import (
     Omitted,
     Push,
 )
-from protocols.blackboard.ops import Op, decode_op
-from protocols.blackboard.segments import (
-    NO_HEADER,
-    SegmentPart,
-    decode_header,
-    header_hash,
-    write_segment,
-)
-from protocols.blackboard.version_vectors import Reach
+from protocols.blackboard.sync.garbage_collection import FRONTIER_DOMAIN
 from protocols.errors import Malformed
 from protocols.machine import MILLISECOND_NS
 from protocols.wire import decode_frame, encode, tag_of
-from simulations.adversary import Adversary
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.adversary import Adversary
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 _decoders = {tag_of(kind): msgspec.msgpack.Decoder(kind) for kind in (Push, Delta, BoardDigest)}
 

@@ -5,9 +5,9 @@ import msgspec
 from mesh.core.bulk import Chunk
 from protocols.blobs.messages import BlobChunk
 from protocols.wire import encode, tag_of
-from simulations.adversary import Adversary
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.adversary import Adversary
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 PIECE, BLOB_CHUNK = (encode(tag_of(kind)) for kind in (Chunk, BlobChunk))
 WITHIN = 400

@@ -5,9 +5,9 @@ from protocols.gossip.messages import Digest, MemberVersion, Ping, PingRequest
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.messages import DescribeSkill, FindTask
 from protocols.wire import encode
-from simulations.adversary import Adversary
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.adversary import Adversary
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 EACH_TIME = 24
 

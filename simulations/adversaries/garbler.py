@@ -6,9 +6,9 @@ from mesh.core.admission import PLAIN_KINDS
 from protocols.blobs.messages import CopyReply, DropCopy, TakeCopy
 from protocols.partitions.messages import KINDS as PARTITION_KINDS
 from protocols.wire import encode_frame, tag_of
-from simulations.adversary import Adversary
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.adversary import Adversary
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 LEFT_OUT = (*PARTITION_KINDS, TakeCopy, DropCopy, CopyReply)
 """Nobody would take these: scenarios with liars have no partitions and no lasting copies."""

@@ -4,9 +4,9 @@ import hashlib
 
 from protocols.gossip.messages import MemberRecord
 from protocols.wire import Signed, encode, tag_of
-from simulations.adversary import Adversary
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.adversary import Adversary
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 
 class Ghosts(Adversary):

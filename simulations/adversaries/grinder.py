@@ -11,8 +11,8 @@ from protocols.voting.panels import Reveal, panel_of
 from protocols.voting.requests import REQUEST_DOMAIN, Request, ballot_id
 from protocols.wire import encode
 from simulations.adversaries.voting import VotingLiar, electors, seat_of
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 TRIES = 100
 

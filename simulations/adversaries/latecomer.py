@@ -4,9 +4,9 @@ import msgspec
 
 from protocols.tasks.messages import Outcome, Results
 from protocols.wire import encode, tag_of
-from simulations.adversary import Adversary
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.adversary import Adversary
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 RESULTS = encode(tag_of(Results))
 KEPT = 64

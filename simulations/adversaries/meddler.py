@@ -14,9 +14,9 @@ from protocols.tasks.messages import (
     ResultsAck,
 )
 from protocols.wire import encode
-from simulations.adversary import Adversary
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.adversary import Adversary
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 INTERVAL_NS = 5_000_000
 NOTICED_AFTER = 8

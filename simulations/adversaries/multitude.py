@@ -4,9 +4,9 @@ from protocols.gossip.messages import MemberRecord
 from protocols.machine import MILLISECOND_NS
 from protocols.wire import encode, seal
 from simulations.adversaries.slanderer import incarnation_of
-from simulations.adversary import Adversary
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.adversary import Adversary
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 FACES = 12
 

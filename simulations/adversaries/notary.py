@@ -16,8 +16,8 @@ from protocols.voting.rules import MEDIAN, parse_rule
 from protocols.voting.votes import FINALISE, NULLIFY, Proof, digest_of
 from protocols.wire import encode
 from simulations.adversaries.voting import EPOCH, VotingLiar, electors, seat_of, sign_vote
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 
 class Notary(VotingLiar):

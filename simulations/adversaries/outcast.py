@@ -5,9 +5,9 @@ import msgspec
 from protocols.machine import SECOND_NS
 from protocols.tasks.messages import Assign, Job
 from protocols.wire import encode, seal
-from simulations.adversary import Adversary
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.adversary import Adversary
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 
 class Outcast(Adversary):

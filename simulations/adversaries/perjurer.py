@@ -10,8 +10,8 @@ from protocols.voting.messages import OrderResult, OrderSent
 from protocols.voting.orders import digest_of_order
 from protocols.wire import encode
 from simulations.adversaries.voting import VotingLiar, electors, seat_of
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 MADE_UP = b"made up"
 

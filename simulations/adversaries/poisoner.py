@@ -6,9 +6,9 @@ from protocols.auction.messages import Decline, Invite
 from protocols.gossip.messages import Ack, Ping
 from protocols.tasks.messages import Assign, Beat, Results
 from protocols.wire import encode, tag_of
-from simulations.adversary import Adversary
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.adversary import Adversary
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 HUGE = 2**63 - 1
 

@@ -2,9 +2,9 @@
 
 from protocols.errors import Malformed
 from protocols.wire import decode_frame
-from simulations.adversary import Adversary
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.adversary import Adversary
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 KEPT = 400
 

@@ -3,9 +3,9 @@
 from protocols.gossip.messages import Accusation, MemberRecord
 from protocols.machine import MILLISECOND_NS
 from protocols.wire import Signed, encode, seal
-from simulations.adversary import Adversary
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.adversary import Adversary
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 
 def incarnation_of(peer: SimulatedPeer, subject: bytes) -> int:

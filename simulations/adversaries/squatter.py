@@ -1,6 +1,6 @@
 """A peer that advertises skills which its credential does not allow."""
 
-from simulations.adversary import Adversary
+from simulations.world.adversary import Adversary
 
 
 class Squatter(Adversary):

@@ -5,16 +5,16 @@ import random
 import msgspec
 
 from protocols.blackboard.commands import Edit
-from protocols.blackboard.edits import make_ops
+from protocols.blackboard.log.segments import NO_HEADER, header_hash, write_segment
 from protocols.blackboard.messages import Push
-from protocols.blackboard.segments import NO_HEADER, header_hash, write_segment
+from protocols.blackboard.writes.edits import make_ops
 from protocols.machine import MILLISECOND_NS
 from protocols.wire import encode
-from simulations.adversary import Adversary
 from simulations.clients.board import GUARD, GUARDED, KINDS
-from simulations.clock import EPOCH_WALL_NS
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.adversary import Adversary
+from simulations.world.clock import EPOCH_WALL_NS
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 GENERATION = 11
 TRESPASS = "trespass"

@@ -27,9 +27,9 @@ from protocols.voting.panels import LOT_BYTES
 from protocols.voting.rules import NO_CHOICE
 from protocols.voting.votes import FINALISE, NOTARISE, VOTE_DOMAIN, Vote, digest_of
 from protocols.wire import decode_frame, encode, tag_of
-from simulations.adversary import Adversary
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.adversary import Adversary
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 SIMPLEX = (VoteShown, ProofShown, Proposal, LogVote, LogProof, LogProposal)
 KINDS = (*SIMPLEX, AnswerShown, Question, Decided, LogBlock, OrderSent, OrderResult)

@@ -14,9 +14,9 @@ import msgspec
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import Drain
 from protocols.tasks.events import Drained
-from simulations.observations import JobHanded, PeerStarted
-from simulations.peer import SimulatedPeer
-from simulations.world import Violation, World
+from simulations.world.observations import JobHanded, PeerStarted
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import Violation, World
 
 CHECKED_EVERY_NS = 10 * SECOND_NS
 """Every second these checks took a third of a run. A table that is wrong stays so."""

@@ -12,14 +12,20 @@ from protocols.tasks.bounds import Terms
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.events import ChildrenSettled
 from protocols.tasks.state.task import DONE
-from simulations import counters
 from simulations.clients.callers import Callers, Manner
 from simulations.clients.runs import RunClients
-from simulations.counters import COUNTERS, CallAccepted, CallAnswered, CounterCall, draw_call
-from simulations.peer import SimulatedPeer
-from simulations.programs import encoded
 from simulations.schedule import Share
-from simulations.world import World
+from simulations.workloads import counters
+from simulations.workloads.counters import (
+    COUNTERS,
+    CallAccepted,
+    CallAnswered,
+    CounterCall,
+    draw_call,
+)
+from simulations.workloads.programs import encoded
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 CANCELLED_WITHIN_NS = 2 * SECOND_NS
 

@@ -8,10 +8,10 @@ import msgspec
 from protocols.auction.commands import SetPrice
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import TaskSpec
-from simulations.agents import POISON
 from simulations.clients.callers import Callers
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.modelled_agents import POISON
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 WORK = ("work", "1")
 LABEL = "gpu"

@@ -28,9 +28,9 @@ from protocols.tasks.commands import ReadEnds
 from protocols.tasks.events import EndedRun, EndsRead
 from protocols.tasks.messages import EndsTold, EndsWanted
 from protocols.tasks.replication.feeds import FIRST, LATER
-from simulations.peer import SimulatedPeer
 from simulations.schedule import Share
-from simulations.world import Violation, World
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import Violation, World
 
 PAUSE_NS = 1500 * MILLISECOND_NS
 """An archiver waits up to this long between two passes, and before a restart."""

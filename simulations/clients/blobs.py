@@ -22,10 +22,10 @@ from protocols.blobs.messages import CopiesCounted
 from protocols.blobs.naming import CHUNK_BYTES, Index, hashes_of, name_of
 from protocols.blobs.uploads import PUT
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from simulations.observations import DiskForgot, PeerStarted
-from simulations.peer import SimulatedPeer
 from simulations.schedule import Share
-from simulations.world import Violation, World
+from simulations.world.observations import DiskForgot, PeerStarted
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import Violation, World
 
 AGAIN_NS = 500 * MILLISECOND_NS
 MISSES_MOST = 5

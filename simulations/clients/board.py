@@ -15,10 +15,10 @@ from protocols.blackboard.commands import Edit, Once, WriteBoard
 from protocols.blackboard.events import BoardWritten
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.wire import encode
-from simulations.observations import DiskForgot
-from simulations.peer import SimulatedPeer
 from simulations.schedule import Share
-from simulations.world import Violation, World
+from simulations.world.observations import DiskForgot
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import Violation, World
 
 KINDS = (
     ("register", ("put",)),

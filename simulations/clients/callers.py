@@ -28,10 +28,10 @@ from protocols.tasks.events import (
     TasksAttached,
     TasksSettled,
 )
-from simulations.observations import PeerStopped, RequestRefused
-from simulations.peer import SimulatedPeer
-from simulations.promises import is_drawn
-from simulations.world import Violation, World
+from simulations.world.guaranteed_tasks import is_drawn
+from simulations.world.observations import PeerStopped, RequestRefused
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import Violation, World
 
 NOTICED_NS = 3 * SECOND_NS
 """A client leaves a peer that is silent for this long."""
@@ -203,7 +203,7 @@ class Callers:
             case SubmissionRefused() | RequestRefused() if event.request in self._by_request:
                 self._refused(world, self._by_request.pop(event.request), event.kind)
             case TasksAttached() if event.request in self._by_request:
-                # Whether these may be unknown is for `checkers/accepted.py` to say.
+                # Whether these may be unknown is for `checkers/tasks/accepted.py` to say.
                 self._ended(self._by_request.pop(event.request), list(event.unknown))
             case TasksSettled() | ChildrenSettled():
                 for settled in event.settled:

@@ -29,11 +29,11 @@ from protocols.tasks.events import (
 from protocols.tasks.messages import EraseWanted
 from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT
 from simulations.clients.callers import Callers
-from simulations.observations import Asked, EraseAsked
-from simulations.peer import SimulatedPeer
-from simulations.replica_disks import DiskReplica, partitions_on
 from simulations.schedule import Share
-from simulations.world import Violation, World
+from simulations.world.observations import Asked, EraseAsked
+from simulations.world.peer import SimulatedPeer
+from simulations.world.replica_disks import DiskReplica, partitions_on
+from simulations.world.world import Violation, World
 
 NUMBERS = 1 << 38
 """The first number of their requests; others count from elsewhere."""

@@ -8,9 +8,9 @@ import msgspec
 
 from protocols.tasks.commands import TaskSpec
 from simulations.clients.callers import Callers
-from simulations.programs import encoded
 from simulations.schedule import Share
-from simulations.world import World
+from simulations.workloads.programs import encoded
+from simulations.world.world import World
 
 SKILL = "render"
 LABEL_SETS = ((), ("gpu",), ("eu",), ("eu", "gpu"))

@@ -7,8 +7,8 @@ import msgspec
 
 from protocols.tasks.commands import TaskSpec
 from simulations.clients.callers import Callers
-from simulations.programs import LEAF, encoded
-from simulations.world import World
+from simulations.workloads.programs import LEAF, encoded
+from simulations.world.world import World
 
 KEYED = 0.5
 """The share of calls that have a caller's key. The others start on the fast path."""

@@ -24,14 +24,14 @@ from protocols.partitions.events import (
     LeadershipStarted,
     ReplicasCompared,
 )
-from protocols.partitions.leader_rows import LeaderRows
 from protocols.partitions.parameters import PARTITIONS_LIMIT
-from protocols.partitions.store import KEY_LIMIT, LAST_KEY, Row
+from protocols.partitions.storage.leader_rows import LeaderRows
+from protocols.partitions.storage.store import KEY_LIMIT, LAST_KEY, Row
 from simulations.models.partition_history import HEAD_KEY, History, Session, Version
-from simulations.observations import PeerStopped
-from simulations.peer import SimulatedPeer
 from simulations.schedule import Share
-from simulations.world import Violation, World
+from simulations.world.observations import PeerStopped
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import Violation, World
 
 KEYS = (
     b"",

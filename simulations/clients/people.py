@@ -19,11 +19,11 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.commands import AnswerQuestion, ListQuestions, SendToTask
 from protocols.tasks.events import GivenAnswered, QuestionsListed
 from protocols.tasks.messages import DONE
-from simulations.observations import AttemptBegan, MailboxClosed, MessageSent, StepSeen
-from simulations.peer import SimulatedPeer
-from simulations.programs import ANSWER, MESSAGE, MESSAGES, encoded
 from simulations.schedule import Share
-from simulations.world import Violation, World
+from simulations.workloads.programs import ANSWER, MESSAGE, MESSAGES, encoded
+from simulations.world.observations import AttemptBegan, MailboxClosed, MessageSent, StepSeen
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import Violation, World
 
 NUMBERS = 1 << 34
 """The first number of their requests; others count from elsewhere."""

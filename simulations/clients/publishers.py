@@ -18,10 +18,9 @@ from protocols.tasks.topics.requests import (
     TopicList,
 )
 from protocols.wire import encode
-from simulations.peer import SimulatedPeer
-from simulations.programs import encoded
 from simulations.schedule import Share
-from simulations.subscriptions import (
+from simulations.workloads.programs import encoded
+from simulations.workloads.subscriptions import (
     ORDERS,
     SUBSCRIPTIONS,
     TICKS,
@@ -29,7 +28,8 @@ from simulations.subscriptions import (
     EventSent,
     SubscriptionListed,
 )
-from simulations.world import World
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 NUMBERS = 1 << 44
 """The first number of these clients' requests. Other clients count from elsewhere."""

@@ -17,9 +17,9 @@ from protocols.tasks.commands import LookUpTask
 from protocols.tasks.events import ChildrenAccepted, TaskLookedUp, TasksAccepted, TasksSettled
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.state.task import SETTLED
-from simulations.observations import Asked
-from simulations.peer import SimulatedPeer
-from simulations.world import Violation, World
+from simulations.world.observations import Asked
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import Violation, World
 
 NUMBERS = 1 << 35
 """The first number of their requests; others count from elsewhere."""

@@ -9,11 +9,11 @@ from protocols.machine import SECOND_NS
 from protocols.tasks.commands import CancelTasks, RedriveTasks, TaskSpec
 from protocols.tasks.events import TasksSettled
 from simulations.clients.callers import Callers, Manner
-from simulations.observations import CancelAsked, RedriveAsked
-from simulations.peer import SimulatedPeer
-from simulations.programs import CREW, FLOW, RELAY, SAGA, WORKFLOWS, encoded
 from simulations.schedule import Share
-from simulations.world import World
+from simulations.workloads.programs import CREW, FLOW, RELAY, SAGA, WORKFLOWS, encoded
+from simulations.world.observations import CancelAsked, RedriveAsked
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 CANCELLED_WITHIN_NS = 8 * SECOND_NS
 REDRIVEN_WITHIN_NS = 3 * SECOND_NS

@@ -16,10 +16,10 @@ from protocols.tasks.events import TasksListed, TasksSettled
 from protocols.tasks.messages import Selection
 from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT
 from protocols.tasks.replication.text_rows import SUMMARIES, range_of
-from simulations.observations import Asked
-from simulations.peer import SimulatedPeer
-from simulations.replica_disks import committed_keys
-from simulations.world import Violation, World
+from simulations.world.observations import Asked
+from simulations.world.peer import SimulatedPeer
+from simulations.world.replica_disks import committed_keys
+from simulations.world.world import Violation, World
 
 SKILL = "work"
 NUMBERS = 1 << 39

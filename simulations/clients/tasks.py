@@ -8,13 +8,13 @@ import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.commands import CancelTasks, TaskSpec
-from simulations.agents import Behaviour, ModelledSkill
 from simulations.clients.callers import Callers, Manner
-from simulations.observations import CancelAsked
-from simulations.peer import SimulatedPeer
-from simulations.programs import NEST
 from simulations.schedule import Share
-from simulations.world import World
+from simulations.workloads.programs import NEST
+from simulations.world.modelled_agents import Behaviour, ModelledSkill
+from simulations.world.observations import CancelAsked
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 REUSED = 0.7
 """The share of callers' keys that are used again at any peer, at once or within two seconds."""

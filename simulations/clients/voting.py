@@ -26,11 +26,11 @@ from protocols.voting.electorate import ELECTORS_LIMIT
 from protocols.voting.events import ElectorateChanged, PutInOrderDone
 from protocols.voting.ledger import Acquire, Action, Release, Renew, Result, Transact
 from protocols.wire import encode
-from simulations.clock import Clocks
-from simulations.observations import PeerStarted
-from simulations.peer import SimulatedPeer
 from simulations.schedule import Share
-from simulations.world import World
+from simulations.world.clock import Clocks
+from simulations.world.observations import PeerStarted
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 ADOPTED_NS = MILLISECOND_NS
 """So long after its start a peer is told who the electors are."""

@@ -22,7 +22,7 @@ from protocols.gossip.commands import Advertise
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 from simulations.experiments.parallel import spread
 from simulations.experiments.stage import Stage, percentile
-from simulations.network import Network, NetworkConditions
+from simulations.world.network import Network, NetworkConditions
 
 CARRIER_BYTES = 42 + 52 + 52
 HEARTBEATS_A_SECOND = 1 / 2 + 1 / 5

@@ -27,7 +27,7 @@ from protocols.gossip.parameters import GossipParameters
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 from simulations.experiments.parallel import spread
 from simulations.experiments.stage import LOCAL_NETWORK, Stage, percentile
-from simulations.network import Network, NetworkConditions
+from simulations.world.network import Network, NetworkConditions
 
 PEERS = 128
 DURATION_NS = 60 * SECOND_NS

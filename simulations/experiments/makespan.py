@@ -29,11 +29,11 @@ from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS
 from protocols.tasks.commands import JobsEnded, SubmitTasks, TaskSpec
 from protocols.tasks.events import TasksSettled
 from protocols.tasks.messages import Outcome
-from simulations.agents import Handling, ModelledSkill, Workers, answer
-from simulations.network import NetworkConditions
-from simulations.observations import JobFinished
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.modelled_agents import Handling, ModelledSkill, Workers, answer
+from simulations.world.network import NetworkConditions
+from simulations.world.observations import JobFinished
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 TASKS = 300
 WORKERS = 10

@@ -11,9 +11,9 @@ from protocols.gossip.parameters import GossipParameters
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 from protocols.signals import MemberDown, MemberSuspected, MemberUp
 from simulations.adversaries import ADVERSARIES
-from simulations.network import Network, NetworkConditions
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.network import Network, NetworkConditions
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 LOCAL_NETWORK = NetworkConditions(
     delay_least_ns=300_000, delay_most_ns=2 * MILLISECOND_NS

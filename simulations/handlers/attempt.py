@@ -8,12 +8,12 @@ from typing import NoReturn
 import msgspec
 
 from mesh.agent import NoRetry
-from mesh.testing.coroutines import VirtualEvent
-from mesh.testing.waits import VirtualWaits
-from simulations.agents import Key
-from simulations.peer import SimulatedPeer
-from simulations.programs import Stumble
-from simulations.world import World
+from simulations.executor.coroutines import VirtualEvent
+from simulations.executor.waits import VirtualWaits
+from simulations.workloads.programs import Stumble
+from simulations.world.modelled_agents import Key
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 
 class Attempt:

@@ -1,4 +1,4 @@
-"""The handlers of the counter actors, and of those who call them; see `simulations/counters.py`.
+"""The handlers of the counter actors, and of those who call them; see `workloads/counters.py`.
 
 What a workflow does is drawn from its index, so every attempt does the same.
 """
@@ -10,8 +10,9 @@ from msgspec.structs import replace
 
 from mesh.agent import Agent, Context
 from mesh.local.errors import Refused, TaskFailed
-from simulations import counters
-from simulations.counters import (
+from simulations.handlers.attempt import ATTEMPT
+from simulations.workloads import counters
+from simulations.workloads.counters import (
     ADD,
     ENTER,
     SHARED_CALLS,
@@ -24,8 +25,7 @@ from simulations.counters import (
     TokenSpent,
     draw_call,
 )
-from simulations.handlers.attempt import ATTEMPT
-from simulations.programs import Stumble
+from simulations.workloads.programs import Stumble
 
 EXPIRE_S = 2
 

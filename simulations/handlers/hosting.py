@@ -10,25 +10,26 @@ from unittest.mock import patch
 
 import msgspec
 
-from mesh.agent import Agent, scheduler
+from mesh.agent import Agent
+from mesh.agent.workflow import scheduler
 from mesh.local.errors import TaskFailed
 from mesh.local.messages import Ask, Cancel, JobEnd, Keep, Part, Recall, Submit
 from mesh.runtime.local_server.connection import InsideLink
-from mesh.testing.agents import HandlerSkill, HostedAgents
-from mesh.testing.executor import HandlerExecutor, Job
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.actors import mailboxes
 from protocols.tasks.events import ChildrenAccepted, RunJobs, TasksAccepted
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import NOTE, Noted
-from simulations.agents import Key, Workers
+from simulations.executor.executor import HandlerExecutor, Job
+from simulations.executor.hosted_agents import HandlerSkill, HostedAgents
 from simulations.handlers import counters, plain, subscribers, workflows
 from simulations.handlers.attempt import ATTEMPT, Attempt
-from simulations.observations import ChildTold, HandlerRaised
-from simulations.peer import SimulatedPeer
-from simulations.programs import RACED, encoded
 from simulations.scenario import Scenario
-from simulations.world import World
+from simulations.workloads.programs import RACED, encoded
+from simulations.world.modelled_agents import Key, Workers
+from simulations.world.observations import ChildTold, HandlerRaised
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 
 class Handlers:

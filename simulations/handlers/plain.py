@@ -6,7 +6,7 @@ from typing import Any
 from mesh.agent import Context
 from mesh.local.errors import TaskFailed
 from simulations.handlers.attempt import ATTEMPT
-from simulations.programs import BROKEN, NEST, RELAY, Call, Stumble, calls_of
+from simulations.workloads.programs import BROKEN, NEST, RELAY, Call, Stumble, calls_of
 
 
 async def leaf(index: int, raced: int = 0) -> Any:

@@ -20,12 +20,12 @@ from protocols.tasks.commands import HostSkills, JobsEnded
 from protocols.tasks.events import RunJob, RunJobs
 from protocols.tasks.messages import NIL, RETURNED, Outcome
 from protocols.tasks.state.task import LOST
-from simulations.agents import Executor, Key, MakeExecutor, ModelledSkill, Workers
 from simulations.clients.fleet import LABEL_SETS, SKILL
-from simulations.observations import PeerStopped
-from simulations.peer import SimulatedPeer
 from simulations.scenario import Scenario
-from simulations.world import Violation, World
+from simulations.world.modelled_agents import Executor, Key, MakeExecutor, ModelledSkill, Workers
+from simulations.world.observations import PeerStopped
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import Violation, World
 
 SCHEMA = '{"x-mesh": {"wait_for_workers": true}}'
 DIAL_NS = 200 * MILLISECOND_NS

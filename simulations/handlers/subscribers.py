@@ -1,4 +1,4 @@
-"""The subscribers of a run's topics; see `simulations/subscriptions.py`."""
+"""The subscribers of a run's topics; see `simulations/workloads/subscriptions.py`."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -7,8 +7,14 @@ from typing import Any
 from mesh.agent import Agent, Context
 from simulations.handlers.attempt import ATTEMPT
 from simulations.handlers.counters import EXPIRE_S
-from simulations.programs import Stumble
-from simulations.subscriptions import RECEIPTS, SUBSCRIPTIONS, EventAnswered, EventSeen, EventSent
+from simulations.workloads.programs import Stumble
+from simulations.workloads.subscriptions import (
+    RECEIPTS,
+    SUBSCRIPTIONS,
+    EventAnswered,
+    EventSeen,
+    EventSent,
+)
 
 
 def declare(agent: Agent) -> None:

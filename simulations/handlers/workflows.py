@@ -9,21 +9,12 @@ from collections.abc import Callable
 from typing import Any
 
 from mesh.agent import Context, OutcomeUnknown, StepFailed
-from mesh.agent.journal import REPLACED
-from mesh.agent.steps import journal_of
+from mesh.agent.context.steps import journal_of
+from mesh.agent.workflow.step_runner import REPLACED
 from mesh.local.errors import Refused, TaskFailed
 from mesh.local.options import Backoff
 from simulations.handlers.attempt import ATTEMPT
-from simulations.observations import (
-    AttemptBegan,
-    MailboxClosed,
-    MessageSent,
-    StepRan,
-    StepSeen,
-    UndoRan,
-    UndoRegistered,
-)
-from simulations.programs import (
+from simulations.workloads.programs import (
     MESSAGE,
     Ask,
     Call,
@@ -42,6 +33,15 @@ from simulations.programs import (
     encoded,
     program_of,
     state_after,
+)
+from simulations.world.observations import (
+    AttemptBegan,
+    MailboxClosed,
+    MessageSent,
+    StepRan,
+    StepSeen,
+    UndoRan,
+    UndoRegistered,
 )
 
 STEP_ERRORS = (StepFailed, TaskFailed, OutcomeUnknown, Refused)

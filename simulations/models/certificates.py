@@ -13,8 +13,8 @@ import msgspec
 
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS
-from simulations.peer import SimulatedPeer
-from simulations.world import Violation, World
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import Violation, World
 
 FINALISE, NULLIFY = "finalise", "nullify"
 VOTE, ANSWER = "voting.mark", "voting.answer"

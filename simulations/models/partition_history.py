@@ -29,10 +29,10 @@ from itertools import islice
 
 import msgspec
 
-from protocols.partitions.checksum import checksum_of
 from protocols.partitions.routes import FIRST_GENERATION, Generation
-from protocols.partitions.store import Change, ChangeRows, Row, Write
-from simulations.world import Violation
+from protocols.partitions.storage.checksum import checksum_of
+from protocols.partitions.storage.store import Change, ChangeRows, Row, Write
+from simulations.world.world import Violation
 
 HEAD_KEY = b"m"
 """It sorts among the clients' keys, so a snapshot reads some rows before it and some after."""

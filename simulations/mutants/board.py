@@ -2,15 +2,16 @@
 
 from unittest.mock import patch
 
-from protocols.blackboard import remote_writes, segments
-from protocols.blackboard.anti_entropy import AntiEntropy
-from protocols.blackboard.causal_delivery import HeldOps
-from protocols.blackboard.garbage_collection import GarbageCollector
-from protocols.blackboard.local_writes import LocalWrites
-from protocols.blackboard.receipts import Receipts
-from protocols.blackboard.remote_writes import RemoteWrites
-from protocols.blackboard.repair import Repair
-from protocols.blackboard.replica import Rights
+from protocols.blackboard.log import segments
+from protocols.blackboard.log.causal_delivery import HeldOps
+from protocols.blackboard.sync.anti_entropy import AntiEntropy
+from protocols.blackboard.sync.garbage_collection import GarbageCollector
+from protocols.blackboard.sync.repair import Repair
+from protocols.blackboard.values.receipts import Receipts
+from protocols.blackboard.values.replica import Rights
+from protocols.blackboard.writes import remote_writes
+from protocols.blackboard.writes.local_writes import LocalWrites
+from protocols.blackboard.writes.remote_writes import RemoteWrites
 from protocols.blobs.replication import Replication
 from protocols.blobs.uploads import Holds
 from protocols.machine import Now

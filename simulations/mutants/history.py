@@ -6,7 +6,7 @@ from unittest.mock import patch
 import msgspec
 
 from mesh.archive.passes import Passes
-from protocols.partitions.running_replica import RunningReplica
+from protocols.partitions.replica.running_replica import RunningReplica
 from protocols.tasks import ended_runs
 from protocols.tasks.lifecycle.erasure import Erasure
 from protocols.tasks.paging import expiry, segment_builder

@@ -40,8 +40,8 @@ from protocols.tasks.worker.delivery import Delivery
 from protocols.tasks.worker.jobs import Hosted
 from protocols.tasks.worker.worker import Worker
 from protocols.trust import Trust
-from simulations.keyrings import SimulatedKeyring
 from simulations.mutants.patches import Mutant, Patch, Patches, nothing
+from simulations.world.keyrings import SimulatedKeyring
 
 
 def _gate_forgets() -> Patch:

@@ -6,26 +6,27 @@ from unittest.mock import patch
 import msgspec
 
 from protocols.errors import Refused
-from protocols.partitions import commits, members
 from protocols.partitions.commands import Commit, RetireReplicas
-from protocols.partitions.commits import Commits
 from protocols.partitions.evacuation import Evacuations
 from protocols.partitions.events import Committed
-from protocols.partitions.leader_rows import LeaderRows
-from protocols.partitions.leadership import Leadership
+from protocols.partitions.membership import members
 from protocols.partitions.partitions import Partitions
-from protocols.partitions.replacement import Replacement
-from protocols.partitions.snapshots import SnapshotSender
-from protocols.partitions.store import DeleteRows, DropSpace, Operation, Write
-from protocols.partitions.stored_replica import StoredReplica
-from protocols.partitions.write_queue import WriteQueue
+from protocols.partitions.replica import commits
+from protocols.partitions.replica.commits import Commits
+from protocols.partitions.replica.leadership import Leadership
+from protocols.partitions.replica.replacement import Replacement
+from protocols.partitions.replica.snapshots import SnapshotSender
+from protocols.partitions.replica.stored_replica import StoredReplica
+from protocols.partitions.storage.leader_rows import LeaderRows
+from protocols.partitions.storage.store import DeleteRows, DropSpace, Operation, Write
+from protocols.partitions.storage.write_queue import WriteQueue
 from protocols.raft import replica
 from protocols.raft.configuration import Configuration
 from protocols.raft.log import Log
 from protocols.raft.messages import VoteRequest
 from protocols.raft.replica import Replica
 from simulations.mutants.patches import Mutant, Patch
-from simulations.store import SimulatedStore
+from simulations.world.store import SimulatedStore
 
 FAR = 1 << 60
 

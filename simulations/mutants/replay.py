@@ -4,11 +4,11 @@ from collections.abc import Callable
 from typing import Any
 from unittest.mock import patch
 
-from mesh.agent import journal
-from mesh.agent.journal import Journal
-from mesh.agent.places import Branch, branch_of
-from mesh.agent.scheduler import Scheduler, Wait
-from mesh.agent.workflow_run import Undo, WorkflowRun
+from mesh.agent.workflow import step_runner
+from mesh.agent.workflow.scheduler import Scheduler, Wait
+from mesh.agent.workflow.step_positions import Branch, branch_of
+from mesh.agent.workflow.step_runner import Journal
+from mesh.agent.workflow.workflow_run import Undo, WorkflowRun
 from protocols.tasks.lifecycle import redrive_plan
 from protocols.tasks.messages import DONE, OPEN
 from protocols.tasks.placement import exclusive
@@ -32,7 +32,7 @@ def _branches_share_places() -> Patch:
     def first(place: str, number: int) -> Branch:
         return branch_of(place, 1)
 
-    return patch.object(journal, "branch_of", first)
+    return patch.object(step_runner, "branch_of", first)
 
 
 def _all_repeatable() -> Patch:

@@ -14,8 +14,8 @@ from protocols.voting.instances import Instance
 from protocols.voting.readmission import BallotReadmission, LogReadmission
 from protocols.voting.simplex import Proofs, Simplex
 from protocols.voting.votes import FINALISE, NULLIFY, Vote
-from simulations.keyrings import SimulatedKeyring
 from simulations.mutants.patches import Mutant, Patch, Patches, nothing
+from simulations.world.keyrings import SimulatedKeyring
 
 
 def _two_f_and_one() -> Patch:

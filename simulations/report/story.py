@@ -19,17 +19,17 @@ from protocols.tasks.events import (
     TasksAccepted,
     TasksSettled,
 )
-from simulations.observations import (
+from simulations.outcome import Outcome, execute
+from simulations.plan import Plan
+from simulations.schedule import Clock, Conditions, Slow, end_ms, kind_of
+from simulations.world.observations import (
     JobFinished,
     JobHanded,
     PeerStarted,
     PeerStopped,
     TasksLost,
 )
-from simulations.outcome import Outcome, execute
-from simulations.plan import Plan
-from simulations.schedule import Clock, Conditions, Slow, end_ms, kind_of
-from simulations.trace import FrameStrayed, TraceEntry, Tracer, Words
+from simulations.world.trace import FrameStrayed, TraceEntry, Tracer, Words
 
 BIN_S = 0.25
 """Messages and bytes are counted in stretches of so long."""

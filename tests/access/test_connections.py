@@ -9,7 +9,7 @@ import pytest
 
 from mesh import runtime
 from mesh.local import messages
-from mesh.local.codec import encode_value, pack, withdrawal
+from mesh.local.ipc.codec import encode_value, pack, withdrawal
 from mesh.local.messages import Ask, Attach, Hello, Ping, Submit, Watch
 from mesh.runtime.access import guard, requests, submissions, verbs
 from mesh.testing.client import ClientLink

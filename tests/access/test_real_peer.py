@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 
 from mesh import AsyncClient, Client, Unauthorized
-from mesh.cli.trace import trace
+from mesh.cli.observe.trace import trace
 from mesh.client.homes import Introduction
 from mesh.limits import ITEMS_LIMIT
-from mesh.local.codec import for_local, pack
-from mesh.local.discovery import member_sockets
+from mesh.local.ipc.codec import for_local, pack
+from mesh.local.ipc.discovery import member_sockets
 from mesh.local.messages import NIL, Hello, Submit, Welcome
 from mesh.runtime.access.guard import WATCHES_LIMIT
 from tests.access.refusals import kind

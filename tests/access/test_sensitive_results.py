@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from mesh import Agent, Context, Forbidden, Sensitive
-from mesh.local.sensitive import MASK
+from mesh.local.values.sensitive import MASK
 from mesh.testing import LocalMesh
 from protocols.tasks.catalogue import Catalogue
 

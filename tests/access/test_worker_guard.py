@@ -3,8 +3,8 @@
 import pytest
 
 from mesh.local import messages as local
-from mesh.local.codec import encode_value
-from mesh.runtime import probe
+from mesh.local.ipc.codec import encode_value
+from mesh.runtime import builtin_agent
 from mesh.runtime.remote import guard as limits
 from mesh.runtime.remote.guard import WorkerGuard
 from protocols.errors import Refused
@@ -111,7 +111,7 @@ def test_only_the_built_in_skills_may_have_their_names():
     guard = WorkerGuard("w1", ())
     assert refusal(guard, register(name="echo")) == "SkillConflict"
     assert refusal(guard, register(name="crash", version="2")) == "SkillConflict"
-    skills = [skill.declaration() for skill in probe.agent.skills.values()]
+    skills = [skill.declaration() for skill in builtin_agent.agent.skills.values()]
     assert guard.screen(local.Register(agent="probe", skills=skills))
 
 

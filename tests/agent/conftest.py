@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from mesh.agent.loop import LoopHost
+from mesh.agent.process.loop import LoopHost
 
 
 @pytest.fixture(scope="module", params=["asyncio", "trio"])

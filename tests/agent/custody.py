@@ -9,11 +9,11 @@ import msgspec
 import trio
 
 from mesh.agent import Agent, Context
-from mesh.agent.children import Children
-from mesh.agent.coroutines import CoroutineRunner
-from mesh.agent.execution import end_away, end_with_error, end_with_value, metered
-from mesh.agent.loop import LoopHost
-from mesh.agent.parking import Parking
+from mesh.agent.jobs.children import Children
+from mesh.agent.jobs.parking import Parking
+from mesh.agent.process.coroutine_handlers import CoroutineRunner
+from mesh.agent.process.execution import end_away, end_with_error, end_with_value, metered
+from mesh.agent.process.loop import LoopHost
 from mesh.local.messages import (
     NIL,
     Accepted,

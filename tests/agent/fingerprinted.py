@@ -10,7 +10,7 @@ import logging
 import pathlib
 import shutil
 
-from mesh.agent.fingerprints import of_function
+from mesh.agent.records.fingerprints import of_function
 
 
 def model(*texts): ...

@@ -2,12 +2,12 @@
 
 import pytest
 
-from mesh.agent.redaction import Redactor, SensitiveValues, using
-from mesh.agent.signature import returned_by
+from mesh.agent.masking.redaction import Redactor, SensitiveValues, using
+from mesh.agent.signatures.signature import returned_by
 from mesh.core.schemas import compile_schema
-from mesh.local.codec import encode_arguments, encode_value
-from mesh.local.conversion import read_sent
-from mesh.local.values import decode_value, encode_inputs
+from mesh.local.ipc.codec import encode_arguments, encode_value
+from mesh.local.ipc.value_encoding import decode_value, encode_inputs
+from mesh.local.values.conversion import read_sent
 from tests.agent.signatures import signature_of
 
 

@@ -5,9 +5,9 @@ from typing import Any
 import msgspec
 
 from mesh.agent import Agent
-from mesh.agent.agent import Skill
-from mesh.agent.signature import Signature
-from mesh.local.values import encode_plain
+from mesh.agent.declaration.agent import Skill
+from mesh.agent.signatures.signature import Signature
+from mesh.local.ipc.value_encoding import encode_plain
 
 
 def signature_of(function: Any) -> Signature:

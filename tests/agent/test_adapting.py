@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from mesh.agent import Agent, Context, Result
-from mesh.agent.signature import InvalidInput
+from mesh.agent.signatures.signature import InvalidInput
 from mesh.client import Client
 from tests.local.fake_peer import running_peer
 

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from mesh.agent import Agent, Bid, Offer
-from mesh.agent.asking import Asking, Bounded, NoAnswer
-from mesh.agent.loop import LoopHost
-from mesh.agent.pricing import Handler
-from mesh.local.codec import pack
+from mesh.agent.declaration.pricing import Handler
+from mesh.agent.process.bid_health_polling import Asking, Bounded, NoAnswer
+from mesh.agent.process.loop import LoopHost
+from mesh.local.ipc.codec import pack
 from mesh.local.messages import Health, LocalMessage, Price, SkillPrice
 from tests.agent.endings import ENDINGS
 from tests.processes.rig import until

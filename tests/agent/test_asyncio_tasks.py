@@ -9,7 +9,7 @@ import anyio
 import pytest
 
 from mesh.agent import Refused
-from mesh.agent.loop import LoopHost
+from mesh.agent.process.loop import LoopHost
 from tests.agent.custody import decode, refusal_of
 from tests.agent.strict_runs import awaited, rounds, strict, value_of
 
@@ -163,7 +163,7 @@ def test_a_race_that_a_timer_has_won_before_it_begins_stops_a_strict_run(loop):
 
 @pytest.mark.parametrize("stays", [True, False])
 def test_an_item_that_another_task_takes_in_a_replay_is_not_done_again(loop, monkeypatch, stays):
-    monkeypatch.setattr("mesh.agent.scheduler.LATE_S", 0.01 if stays else 60)
+    monkeypatch.setattr("mesh.agent.workflow.scheduler.LATE_S", 0.01 if stays else 60)
     delays = {"a": 0, "b": 1}
 
     async def body(ctx):
@@ -205,7 +205,7 @@ def test_a_redrive_does_not_wait_for_a_task_behind_the_lock_of_the_redriven_step
 
 
 def test_a_replay_gives_up_on_a_task_that_waits_for_a_later_step(loop, monkeypatch):
-    monkeypatch.setattr("mesh.agent.scheduler.LATE_S", 0.01)
+    monkeypatch.setattr("mesh.agent.workflow.scheduler.LATE_S", 0.01)
     delays = {"a": 0, "b": 1}
 
     async def body(ctx):

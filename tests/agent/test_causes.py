@@ -3,8 +3,8 @@
 import pytest
 import trio
 
-from mesh.agent.causes import Causes
-from mesh.agent.places import Branch
+from mesh.agent.workflow.failure_causes import Causes
+from mesh.agent.workflow.step_positions import Branch
 
 
 @pytest.mark.parametrize(

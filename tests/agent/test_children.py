@@ -2,11 +2,11 @@ import msgspec
 import pytest
 import trio
 
-from mesh.agent.children import Children
+from mesh.agent.jobs.children import Children
 from mesh.local.errors import Refused
+from mesh.local.ipc.value_encoding import encode_value
 from mesh.local.messages import Keep, Kept, KeptStep, LocalJob, LocalMessage, Recall
 from mesh.local.messages import Refused as RefusedMessage
-from mesh.local.values import encode_value
 
 JOB = LocalJob(job=7, task="parent", attempt=2, skill="write", version="1", input=encode_value({}))
 

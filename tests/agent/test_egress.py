@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from mesh import Context, Refused
-from mesh.agent import egress, masks, redaction
-from mesh.agent.redaction import CleanStream, Redactor, SensitiveValues, using
+from mesh.agent.masking import egress, masks, redaction
+from mesh.agent.masking.redaction import CleanStream, Redactor, SensitiveValues, using
+from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import NIL, Keep, LocalJob, LocalMessage, Log
-from mesh.local.values import decode_value
 from mesh.sensitive_spans import values_at
 
 

@@ -10,11 +10,11 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from mesh.agent import wording
-from mesh.agent.execution import ERROR_TEXT_LIMIT, end_with_error
-from mesh.agent.redaction import CleanStream
+from mesh.agent.failures import error_text
+from mesh.agent.masking.redaction import CleanStream
+from mesh.agent.process.execution import ERROR_TEXT_LIMIT, end_with_error
 from mesh.client import Client, TaskFailed
-from mesh.local.codec import for_peer, pack
+from mesh.local.ipc.codec import for_peer, pack
 from mesh.local.messages import Ended
 from tests.agent.endings import ENDINGS, Endless
 from tests.local.fake_peer import FakePeer, running_peer
@@ -135,7 +135,7 @@ def test_what_a_handler_says_is_no_reason_for_a_failure(client: Client, kind: st
 
 
 def test_an_error_whose_text_never_ends_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(wording, "TEXT_S", 0.05)
+    monkeypatch.setattr(error_text, "TEXT_S", 0.05)
     asked_by = []
 
     class Asked(Endless):

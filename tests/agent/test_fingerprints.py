@@ -17,8 +17,13 @@ from hypothesis import strategies as st
 import mesh
 from mesh import Agent, Client, Sensitive
 from mesh.agent import WorkflowChanged
-from mesh.agent.fingerprints import PYTHON, RECORDED_MODULES, SENSITIVE_ARGUMENTS, of_function
-from mesh.agent.history import History, Request
+from mesh.agent.records.fingerprints import (
+    PYTHON,
+    RECORDED_MODULES,
+    SENSITIVE_ARGUMENTS,
+    of_function,
+)
+from mesh.agent.workflow.history import History, Request
 from mesh.local.messages import KeptStep
 from mesh.models import Model
 from tests.agent.fingerprinted import fingerprints

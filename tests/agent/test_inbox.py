@@ -14,7 +14,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from mesh.local.codec import for_peer, pack
+from mesh.local.ipc.codec import for_peer, pack
 from mesh.local.messages import Ended, LocalJob, Return, Run, Stop, Waiting
 
 pytestmark = pytest.mark.processes
@@ -22,7 +22,8 @@ pytestmark = pytest.mark.processes
 AGENT = """
 import threading, time
 from mesh import Agent, Context
-from mesh.agent import inbox, threads
+from mesh.agent.process import inbox
+from mesh.agent.process import thread_handlers as threads
 
 threads.SHORT_US = 10**9  # every job counts as short, however busy the machine is
 agent = Agent("short")
@@ -55,7 +56,7 @@ async def other() -> list[str]:
 COROUTINES = """
 import pathlib, threading, time
 from mesh import Agent
-from mesh.agent import inbox
+from mesh.agent.process import inbox
 
 agent = Agent("coroutines")
 readers = []

@@ -5,7 +5,7 @@ from typing import Any
 import pytest
 
 from mesh.agent import Context
-from mesh.agent.fingerprints import ITEMS_LIMIT
+from mesh.agent.records.fingerprints import ITEMS_LIMIT
 from tests.agent.custody import Custody
 
 SIZE = 2 * ITEMS_LIMIT

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from mesh.agent.loading import load_agents
-from mesh.local.agent_files import BadAgentFile, resolved_target, targets_of
+from mesh.agent.process.loading import load_agents
+from mesh.local.workers.agent_files import BadAgentFile, resolved_target, targets_of
 
 
 def test_a_file_saved_twice_in_a_second_is_read_as_it_is_now(

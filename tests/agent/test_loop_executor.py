@@ -3,7 +3,7 @@
 import asyncio
 import threading
 
-from mesh.agent.loop import LoopHost
+from mesh.agent.process.loop import LoopHost
 
 MORE_THAN_ASYNCIO_HAS = 40
 

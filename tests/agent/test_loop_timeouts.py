@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from mesh.agent import Context
-from mesh.agent.loop import LoopHost
+from mesh.agent.process.loop import LoopHost
 from mesh.local.messages import JobEnd
 from tests.agent.custody import Custody, decode, refusal_of
 

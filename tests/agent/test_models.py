@@ -9,7 +9,7 @@ from pydantic import BaseModel, Field
 
 from mesh import Sensitive
 from mesh.agent import Agent
-from mesh.agent.signature import InvalidInput, InvalidOutput
+from mesh.agent.signatures.signature import InvalidInput, InvalidOutput
 from mesh.core.schemas import compile_schema
 from mesh.testing import LocalMesh
 from tests.agent.signatures import read, signature_of, write

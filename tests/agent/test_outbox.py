@@ -5,8 +5,8 @@ import socket
 
 import pytest
 
-from mesh.agent import outbox
-from mesh.local.codec import for_peer
+from mesh.agent.process import outbox
+from mesh.local.ipc.codec import for_peer
 from mesh.local.messages import Cancel, Ended, JobEnd
 
 FIRST, SECOND, THIRD = (Cancel(request=number, task="t") for number in (1, 2, 3))

@@ -1,6 +1,6 @@
 import trio
 
-from mesh.agent.parking import Parking
+from mesh.agent.jobs.parking import Parking
 from mesh.local.messages import LocalMessage, Park
 
 

@@ -9,7 +9,7 @@ import trio
 from mesh import Context, Refused
 from mesh.local.messages import Ask
 from mesh.local.messages import Refused as Refusal
-from mesh.local.strong_requests import Grant
+from mesh.local.requests.strong_requests import Grant
 from tests.agent.custody import Custody
 
 SETTLED = [{"done": True, "reason": "", "version": 7, "values": [["k", 1, 7]]}]
@@ -130,7 +130,7 @@ async def test_an_attempt_that_was_replaced_does_not_repeat_its_write(
             return []
         raise Refused("Superseded", "another attempt has taken over")
 
-    monkeypatch.setattr("mesh.agent.children.Children.recall", superseded)
+    monkeypatch.setattr("mesh.agent.jobs.children.Children.recall", superseded)
     custody = custody_of(swap, ["NoQuorum"])
     assert "Superseded" in (await custody.attempt()).error_message
     assert (tries(custody), custody.steps) == (1, {})
@@ -163,7 +163,7 @@ async def test_a_blob_is_waited_for_unless_the_caller_has_set_a_limit(
     async def flow(ctx: Context, wait: float | None) -> str:
         return (await ctx.blobs.get(BLOB, wait=wait)).decode()
 
-    monkeypatch.setattr("mesh.local.async_blobs.AsyncBlobs.get", get)
+    monkeypatch.setattr("mesh.local.api.async_blobs.AsyncBlobs.get", get)
     custody = Custody(flow)
     for _ in ("the first run", "a replay"):
         assert await custody.value(wait=None) == "content"

@@ -1,6 +1,6 @@
 """Places of steps."""
 
-from mesh.agent.places import PLACE_MOST, branch_of, keyed, named
+from mesh.agent.workflow.step_positions import PLACE_MOST, branch_of, keyed, named
 
 WIRE_MOST = 128
 

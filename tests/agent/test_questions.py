@@ -6,7 +6,8 @@ import msgspec
 import pytest
 
 from mesh.agent import Refused
-from mesh.agent.questions import (
+from mesh.agent.masking.redaction import redactor
+from mesh.agent.records.question_records import (
     ABOUT_LIMIT,
     NOTHING,
     OPTIONS_LIMIT,
@@ -15,7 +16,6 @@ from mesh.agent.questions import (
     Question,
     question_of,
 )
-from mesh.agent.redaction import redactor
 
 
 def asked(text: str = "Publish this?", **given: Any) -> Question:

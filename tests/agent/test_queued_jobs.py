@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from mesh.agent import Agent
-from mesh.agent.coroutines import CoroutineRunner
-from mesh.agent.threads import ThreadRunner
+from mesh.agent.process.coroutine_handlers import CoroutineRunner
+from mesh.agent.process.thread_handlers import ThreadRunner
 from mesh.local.messages import LocalJob
 
 agent = Agent("queues")

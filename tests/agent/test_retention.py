@@ -4,7 +4,7 @@ from datetime import timedelta
 
 import pytest
 
-from mesh.local.discovery import PeerEntry
+from mesh.local.ipc.discovery import PeerEntry
 from mesh.runtime.process.peer import core_settings
 from protocols.machine import SECOND_NS
 from tests.agent.skill_schemas import known, schema_of

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from mesh.agent import Agent, Backoff, Context, NoRetry, RetryAfter, TaskFailed, WorkflowChanged
-from mesh.agent.execution import end_with_error
+from mesh.agent.process.execution import end_with_error
 from mesh.local.options import Options
 from tests.agent.custody import Custody
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.agent.redaction import CleanStream, Redactor, SensitiveValues, using
+from mesh.agent.masking.redaction import CleanStream, Redactor, SensitiveValues, using
 from mesh.agent.vault import SECRETS_FILE, BadSecrets, NoSecret, Vault, read_sources
 
 
@@ -84,7 +84,7 @@ def test_a_secret_is_what_an_editor_saved_without_its_mark(tmp_path: Path, encod
 
 
 def test_what_is_printed_is_clean(monkeypatch: pytest.MonkeyPatch) -> None:
-    from mesh.agent import redaction
+    from mesh.agent.masking import redaction
 
     made = Redactor()
     made.keep_out("a-value", "key")

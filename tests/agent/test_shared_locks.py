@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from mesh.agent.loop import LoopHost
+from mesh.agent.process.loop import LoopHost
 from mesh.integrations.durable import units
 from tests.agent.custody import decode
 from tests.agent.strict_runs import awaited, cancel, rounds, strict, value_of
@@ -89,7 +89,7 @@ def test_replays_do_not_deadlock(loop, has_tasks, is_crossed):
 
 @each_gather
 def test_a_replay_keeps_its_order_however_long_others_hold_a_permit(loop, monkeypatch, has_tasks):
-    monkeypatch.setattr("mesh.agent.scheduler.LATE_S", 0.01)
+    monkeypatch.setattr("mesh.agent.workflow.scheduler.LATE_S", 0.01)
     limit = asyncio.BoundedSemaphore(2)
     custody = overtaking(limit, limit, has_tasks, [])
     first = value_of(custody, loop)
@@ -100,7 +100,7 @@ def test_a_replay_keeps_its_order_however_long_others_hold_a_permit(loop, monkey
 @pytest.mark.parametrize("has_later_record", [True, False])
 def test_undo_steps_behind_a_busy_lock_are_found(loop, monkeypatch, has_later_record):
     for name in ("IN_VAIN_S", "QUIET_S"):
-        monkeypatch.setattr(f"mesh.agent.workflow_run.{name}", 0.01)
+        monkeypatch.setattr(f"mesh.agent.workflow.workflow_run.{name}", 0.01)
     lock, undone = asyncio.Lock(), []
 
     async def unbook(thing):

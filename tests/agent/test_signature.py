@@ -8,9 +8,9 @@ import numpy as np
 import pytest
 
 from mesh.agent import Context, Result
-from mesh.agent.signature import InvalidInput, InvalidOutput
+from mesh.agent.signatures.signature import InvalidInput, InvalidOutput
 from mesh.limits import ITEMS_LIMIT
-from mesh.local.values import encode_plain
+from mesh.local.ipc.value_encoding import encode_plain
 from tests.agent.signatures import read, signature_of, write
 
 

@@ -7,7 +7,8 @@ import anyio
 import pytest
 import trio
 
-from mesh.agent import Context, StepFailed, step_threads
+from mesh.agent import Context, StepFailed
+from mesh.agent.jobs import step_threads
 from tests.agent.custody import Custody, decode
 
 PATIENCE_S = 10

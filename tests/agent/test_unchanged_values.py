@@ -26,12 +26,12 @@ from pydantic import (
 
 from mesh import Sensitive
 from mesh.agent import Agent
-from mesh.agent.signature import InvalidInput, InvalidOutput, returned_by
-from mesh.local.board_requests import Edits, Entry, checked, typed
-from mesh.local.conversion import convert
-from mesh.local.sensitive import Marks
-from mesh.local.streams import StreamReader
-from mesh.local.values import decode_value, encode_inputs, encode_plain, made_plain
+from mesh.agent.signatures.signature import InvalidInput, InvalidOutput, returned_by
+from mesh.local.ipc.value_encoding import decode_value, encode_inputs, encode_plain, made_plain
+from mesh.local.requests.board_requests import Edits, Entry, checked, typed
+from mesh.local.requests.streams import StreamReader
+from mesh.local.values.conversion import convert
+from mesh.local.values.sensitive import Marks
 from mesh.testing import LocalMesh
 from tests.agent.round_trips import (
     PRIVATE_WAYS,

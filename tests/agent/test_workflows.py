@@ -20,9 +20,9 @@ from mesh.agent import (
     StepFailed,
     TaskFailed,
 )
-from mesh.agent.loop import LoopHost
-from mesh.agent.notes import Noted
-from mesh.agent.questions import Question
+from mesh.agent.process.loop import LoopHost
+from mesh.agent.records.question_records import Question
+from mesh.agent.records.step_records import Noted
 from mesh.local.messages import KeptStep, Submit
 from protocols.tasks import messages
 from tests.agent.custody import Custody, Port, decode, raw

@@ -10,7 +10,7 @@ from mesh.archive.archiver import Archiver
 from mesh.archive.errors import ArchiveError, StoreUnavailable
 from mesh.archive.files import Archive
 from mesh.archive.stores import Folder
-from mesh.local.sensitive import MASK
+from mesh.local.values.sensitive import MASK
 from tests.archive.scripted import ScriptedMesh, plainly, run
 
 SECRET = b'{"properties":{"password":{"sensitive":true}}}'

@@ -8,7 +8,7 @@ from mesh.archive.files import Archive
 from mesh.archive.live import LiveRuns
 from mesh.archive.queries import check_query, opened
 from mesh.archive.rows import COLUMNS
-from mesh.local.sensitive import MASK
+from mesh.local.values.sensitive import MASK
 from protocols.tasks.marks import ALL_MARKED
 from protocols.tasks.messages import NIL, DetailsPage, MarkedValue, StepDetail, StepTold
 from protocols.wire import encode

@@ -9,7 +9,7 @@ from mesh.core.records import encode_entries
 from protocols.blobs.naming import hashes_of, name_of
 from protocols.blobs.records import ShelvedBlob
 from protocols.identity import text_id
-from protocols.partitions.store import Row
+from protocols.partitions.storage.store import Row
 from protocols.voting.ledger import Ledger
 
 MESH, HOUR_NS = b"m" * 32, 3600 * 10**9

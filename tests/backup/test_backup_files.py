@@ -11,7 +11,7 @@ from mesh.backup.format import BackupError
 from mesh.backup.pruning import delete_abandoned, prune
 from mesh.backup.reader import backup_ids, open_backup, open_recent
 from mesh.backup.verifying import verify
-from protocols.partitions.store import Row
+from protocols.partitions.storage.store import Row
 from tests.backup.backup_files import BLOB, MESH, PEER, ROWS, SECTIONS, begun, written
 
 

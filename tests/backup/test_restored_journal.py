@@ -6,7 +6,7 @@ from mesh.backup import restore_journal
 from mesh.backup.reader import open_backup
 from mesh.storage.blobs import BlobStore
 from protocols.blobs.records import HeldBlob
-from protocols.partitions.store import Row
+from protocols.partitions.storage.store import Row
 from protocols.voting.ledger import Acquire, Ledger, Renew
 from protocols.wire import encode
 from tests.backup.backup_files import BLOB, SECTIONS, written

@@ -12,11 +12,11 @@ from trio.testing import MockClock
 from mesh.runtime.backups import source, spool
 from mesh.runtime.backups.descriptions import LENGTH_BYTES, SpoolStatus
 from protocols.backups import BackupReceived, BackupRequest, SendBackup
-from protocols.partitions.leader_rows import LeaderRows
 from protocols.partitions.routes import FIRST_GENERATION
-from protocols.partitions.store import Change
+from protocols.partitions.storage.leader_rows import LeaderRows
+from protocols.partitions.storage.store import Change
 from protocols.tasks.leader_check import ConfirmedLeader
-from simulations.store import SimulatedStore
+from simulations.world.store import SimulatedStore
 from tests.core.lone_core import LoneCore
 
 

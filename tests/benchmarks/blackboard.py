@@ -16,14 +16,14 @@ from pathlib import Path
 
 from mesh.client import Client
 from mesh.core.records import StepRecord, encode_entries
-from mesh.runtime.local_server.vectors import VectorIndex
+from mesh.runtime.local_server.query.vectors import VectorIndex
 from mesh.runtime.process.peer import reading_back
 from mesh.runtime.process.prefork import calm_collector
 from mesh.storage.journal import Journal
 from protocols.blackboard.commands import Edit, WriteBoard
+from protocols.blackboard.log.segments import Segment, write_segment
 from protocols.blackboard.messages import KINDS, AskOps, AskSketch, Push, Sketch
-from protocols.blackboard.reconciliation import FIRST_SYMBOLS, ITEM_BYTES, Symbols, grown
-from protocols.blackboard.segments import Segment, write_segment
+from protocols.blackboard.sync.reconciliation import FIRST_SYMBOLS, ITEM_BYTES, Symbols, grown
 from protocols.effects import Effect, Persist, Send
 from protocols.identity import Ed25519Keyring
 from protocols.machine import MILLISECOND_NS, Now
@@ -279,6 +279,6 @@ def _watched() -> Figure:
 
 
 def _sockets(folder: Path) -> list[Path]:
-    from mesh.local.discovery import sockets
+    from mesh.local.ipc.discovery import sockets
 
     return [path for _, path in sockets(folder)]

@@ -12,7 +12,7 @@ from pathlib import Path
 import psutil
 
 from mesh.client import Client
-from mesh.local.discovery import sockets
+from mesh.local.ipc.discovery import sockets
 from tests.benchmarks.figures import Figure, local_mesh, median
 
 MIB = 1024 * 1024

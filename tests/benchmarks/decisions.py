@@ -15,7 +15,7 @@ import msgspec
 import trio
 
 from mesh.client import AsyncClient, Client, Decision
-from mesh.runtime.local_server.decisions import read_decision
+from mesh.runtime.local_server.views.certificates import read_decision
 from mesh.storage.keys import load_key
 from protocols.identity import text_id
 from protocols.voting.certificate import CertificateFile

@@ -8,7 +8,7 @@ import psutil
 from playwright.sync_api import Browser, Page
 
 from mesh import Client
-from mesh.local.discovery import sockets
+from mesh.local.ipc.discovery import sockets
 from tests.benchmarks.figures import Figure, median, replicated_mesh
 from tests.browser.chromium import chromium, visit
 from tests.web.serving import served

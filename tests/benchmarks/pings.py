@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterator
 from multiprocessing.connection import Connection
 from pathlib import Path
 
-from mesh.local.codec import pack
-from mesh.local.discovery import sockets
+from mesh.local.ipc.codec import pack
+from mesh.local.ipc.discovery import sockets
 from mesh.local.messages import Hello, Ping
 from tests.benchmarks.figures import Figure
 

@@ -12,7 +12,7 @@ from simulations.clients.tasks import Load
 from simulations.plan import Plan, draw
 from simulations.run import Report, Run
 from simulations.scenario import SCENARIOS, Scenario
-from simulations.world import World
+from simulations.world.world import World
 from tests.benchmarks.figures import Figure
 
 SEEDS = range(1, 5)

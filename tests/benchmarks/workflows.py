@@ -10,8 +10,8 @@ from pathlib import Path
 import psutil
 
 from mesh.client import Client
-from mesh.local.ask import ask
-from mesh.local.discovery import sockets
+from mesh.local.ipc.discovery import sockets
+from mesh.local.ipc.one_shot_request import ask
 from tests.benchmarks.figures import Figure, check_replicated, median, mesh, replicated_mesh
 
 STEPS = 200

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from mesh import Agent, Context, TaskFailed
-from mesh.agent import spending
+from mesh.agent.context import spending
 from mesh.testing import LocalMesh
 from protocols.tasks import bounds
 from protocols.tasks.limits import budgets, gatekeeper, rates

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from mesh import Agent, Context, NoRetry, Refused, Restart, Rewind, TaskFailed
 from mesh.agent import current_context
-from mesh.local.resumed_streams import PAGE_PARTS, ResumingReader
+from mesh.local.requests.resumed_streams import PAGE_PARTS, ResumingReader
 from mesh.testing import LocalMesh
 
 agent, relays = Agent("writers"), Agent("relays")

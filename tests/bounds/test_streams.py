@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import pytest
 
 from mesh import Agent, Context, NoRetry, Restart, TaskFailed
-from mesh.local.streams import StreamReader
+from mesh.local.requests.streams import StreamReader
 from mesh.testing import LocalMesh
 from protocols.tasks.worker import streams
 

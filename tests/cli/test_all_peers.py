@@ -5,11 +5,11 @@ from typing import Any
 
 import pytest
 
-from mesh.cli import local_peers
-from mesh.local import ask as asking
-from mesh.local import discovery
-from mesh.local.ask import NoAnswer
+from mesh.cli.terminal import local_peers
 from mesh.local.errors import NoPeer
+from mesh.local.ipc import discovery
+from mesh.local.ipc import one_shot_request as asking
+from mesh.local.ipc.one_shot_request import NoAnswer
 from mesh.local.messages import Welcome
 
 

@@ -8,7 +8,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from mesh.agent.vault import BadSecrets, read_sources
-from mesh.cli import input_files
+from mesh.cli.inputs import input_files
 from mesh.client.outcome import Outcome
 from mesh.runtime.process import launcher
 from tests.cli.verbs import Said

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from mesh.cli.stories import ballot_lines, ballot_of, ballot_story
+from mesh.cli.tasks.why import ballot_lines, ballot_of, ballot_story
 from mesh.telemetry import finding
 from tests.cli.task_story import story
 from tests.telemetry import recorded

@@ -5,10 +5,10 @@ import math
 
 import pytest
 
-from mesh.cli.board_files import checked_entries, exported
-from mesh.cli.input_files import BadInput
-from mesh.cli.output import json_text, print_line
-from mesh.local.board_requests import Entry
+from mesh.cli.data.board_files import checked_entries, exported
+from mesh.cli.inputs.input_files import BadInput
+from mesh.cli.terminal.output import json_text, print_line
+from mesh.local.requests.board_requests import Entry
 
 
 def read(tmp_path, text):

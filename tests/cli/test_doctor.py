@@ -19,9 +19,9 @@ from mesh.cli.doctor import workflows as workflow_checks
 from mesh.cli.doctor.doctor import doctor, told
 from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.peers import Seen
-from mesh.local import discovery
-from mesh.local.ask import QuestionRefused
-from mesh.local.discovery import NoMesh
+from mesh.local.ipc import discovery
+from mesh.local.ipc.discovery import NoMesh
+from mesh.local.ipc.one_shot_request import QuestionRefused
 from mesh.runtime.process.peer import noting_damage
 from mesh.storage import authority
 from mesh.storage.authority import create_mesh, enrol
@@ -222,7 +222,7 @@ def test_tasks_on_their_way_into_partitions_are_reported_only_if_they_are_stuck(
 
     clock = SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append)
     monkeypatch.setattr(import_checks, "time", clock)
-    monkeypatch.setattr("mesh.local.ask.ask", ask)
+    monkeypatch.setattr("mesh.local.ipc.one_shot_request.ask", ask)
     found = list(import_checks.look({"one": Path("unused")}, [{"leader": leader}]))
     expected = [("one", str(reported))] if reported else []
     assert [(each.subject, each.found.split()[0]) for each in found] == expected
@@ -299,7 +299,7 @@ def test_what_keeps_a_member_away_is_told(
     def ask(address: Path, verb: str, *arguments: Any, **options: Any) -> Any:
         return {"missing": [missing]} if verb == "reach" else []
 
-    monkeypatch.setattr("mesh.local.ask.ask", ask)
+    monkeypatch.setattr("mesh.local.ipc.one_shot_request.ask", ask)
     status = {"members": [row], "electorate": {"epoch": 1, "electors": ["one", "b"]}}
     told = list(peer_checks.look(MeshOfNobody(folder), [seen("one", status=status)]))
     (member,) = [each for each in told if each.check == "member"]

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from mesh.cli.doctor import skills
-from mesh.local.ask import NoAnswer, QuestionRefused
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused
 
 LED = [{"leader": "peer-1"}]
 
@@ -61,7 +61,7 @@ class Peer:
 @pytest.fixture
 def peer(monkeypatch):
     made = Peer()
-    monkeypatch.setattr("mesh.local.ask.ask", made.ask)
+    monkeypatch.setattr("mesh.local.ipc.one_shot_request.ask", made.ask)
     return made
 
 

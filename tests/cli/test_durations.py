@@ -2,7 +2,7 @@ import pytest
 import typer
 
 from mesh.cli.app import app
-from mesh.cli.options import parse_seconds
+from mesh.cli.terminal.options import parse_seconds
 
 
 @pytest.mark.parametrize(

@@ -6,9 +6,9 @@ import sys
 
 import pytest
 
-from mesh.cli import input_files
-from mesh.cli.input_files import BadInput, InputFile
-from mesh.cli.tables import Columns
+from mesh.cli.inputs import input_files
+from mesh.cli.inputs.csv_inputs import Columns
+from mesh.cli.inputs.input_files import BadInput, InputFile
 
 ORDER = {
     "type": "object",

@@ -9,8 +9,8 @@ import uuid
 import pytest
 from pydantic import BaseModel
 
-from mesh.agent.signature import InvalidInput
-from mesh.cli.input_formats import check_with_formats
+from mesh.agent.signatures.signature import InvalidInput
+from mesh.cli.inputs.input_formats import check_with_formats
 from tests.agent.signatures import read, signature_of
 
 

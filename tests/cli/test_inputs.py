@@ -7,7 +7,7 @@ import sys
 import pytest
 import typer
 
-from mesh.cli.inputs import mistaken_texts, parse_inputs, value_given, vector_given
+from mesh.cli.inputs.arguments import mistaken_texts, parse_inputs, value_given, vector_given
 
 
 def test_words_become_one_object():

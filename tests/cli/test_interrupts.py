@@ -6,8 +6,8 @@ import sys
 
 import pytest
 
-from mesh.cli import interrupts, local_peers
-from mesh.cli.interrupts import many_go_on, on_interrupt
+from mesh.cli.terminal import interrupts, local_peers
+from mesh.cli.terminal.interrupts import many_go_on, on_interrupt
 from mesh.local.errors import NoPeer
 
 
@@ -22,7 +22,7 @@ def test_ctrl_c_says_what_goes_on_and_is_status_130(capsys, monkeypatch):
 def test_sigterm_says_what_goes_on_as_ctrl_c_does():
     script = (
         "import signal\n"
-        "from mesh.cli.interrupts import on_interrupt\n"
+        "from mesh.cli.terminal.interrupts import on_interrupt\n"
         "with on_interrupt(lambda: 'a task goes on'):\n"
         "    print('waits', flush=True)\n"
         "    signal.pause()\n"
@@ -39,7 +39,7 @@ def test_sigterm_says_what_goes_on_as_ctrl_c_does():
 
 def test_a_second_ctrl_c_leaves_at_once():
     script = (
-        "from mesh.cli.interrupts import on_interrupt\n"
+        "from mesh.cli.terminal.interrupts import on_interrupt\n"
         "with on_interrupt(lambda: print('asks', flush=True) or input()):\n"
         "    raise KeyboardInterrupt\n"
     )

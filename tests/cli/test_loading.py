@@ -39,14 +39,15 @@ def test_a_call_loads_nothing_heavy_and_no_other_verb(tmp_path):
     assert loaded & HEAVY == set()
     own = {name.removeprefix("mesh.cli.") for name in loaded if name.startswith("mesh.cli.")}
     assert own == {
-        "budgets", "commands", "inputs", "interrupts", "options", "output", "target", "verbs",
-        "work",
+        "commands", "verbs", "inputs", "inputs.arguments",
+        "tasks", "tasks.budgets", "tasks.call_and_submit",
+        "terminal", "terminal.interrupts", "terminal.options", "terminal.output", "terminal.target",
     }  # fmt: skip
 
 
 def test_a_client_loads_nothing_heavy():
     _, _, loaded = python("import sys; from mesh import Client; print('\\nloaded:', *sys.modules)")
-    assert loaded & {*HEAVY, "subprocess", "typer", "mesh.local.board_requests"} == set()
+    assert loaded & {*HEAVY, "subprocess", "typer", "mesh.local.requests.board_requests"} == set()
 
 
 def helps(command, parent=None):

@@ -5,9 +5,11 @@ import contextlib
 import pytest
 
 from mesh.agent import Agent
-from mesh.cli import local_peers, remove, schedules, search, tasks
-from mesh.cli.output import TIMED_OUT
-from mesh.local.schedules import LISTED
+from mesh.cli.cluster import drain_and_remove
+from mesh.cli.tasks import schedules, search, tasks
+from mesh.cli.terminal import local_peers
+from mesh.cli.terminal.output import TIMED_OUT
+from mesh.local.requests.schedules import LISTED
 from tests.testing.workflow_rig import local_mesh
 
 agent = Agent("numbers")
@@ -46,7 +48,7 @@ def test_cancelling_by_key_reaches_the_tasks_of_all_pages(mesh, capsys, monkeypa
     delay(mesh, "old", 8)
     delay(mesh, "new", 4)
     monkeypatch.setattr("sys.stderr.isatty", lambda: True)
-    monkeypatch.setattr("mesh.cli.output.REFRESH_S", 0)
+    monkeypatch.setattr("mesh.cli.terminal.output.REFRESH_S", 0)
     tasks.cancel(key="old")
     said = capsys.readouterr()
     assert said.out == "8 cancelled\n"
@@ -91,6 +93,6 @@ def test_the_schedules_of_all_pages_are_listed_and_found(mesh, capsys):
 def test_removing_a_peer_looks_at_the_dead_letters_of_all_pages(mesh, monkeypatch):
     for handle in mesh.client.submit_many(broken, [{"n": n} for n in range(7)]):
         assert handle.outcome().state == "dead"
-    monkeypatch.setattr(remove, "DEAD_LISTED", 3)
-    monkeypatch.setattr(remove, "ask_peer", lambda _, *asked: mesh.client.ask(*asked))
-    assert len({row["task"] for row in remove._dead_letters(None)}) == 7  # noqa: SLF001
+    monkeypatch.setattr(drain_and_remove, "DEAD_LISTED", 3)
+    monkeypatch.setattr(drain_and_remove, "ask_peer", lambda _, *asked: mesh.client.ask(*asked))
+    assert len({row["task"] for row in drain_and_remove._dead_letters(None)}) == 7  # noqa: SLF001

@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from mesh.cli.output import fail, line_of, plain, print_json, print_table, print_value
-from mesh.cli.top import drawn
+from mesh.cli.observe.top import drawn
+from mesh.cli.terminal.output import fail, line_of, plain, print_json, print_table, print_value
 from tests.cli.hostile_text import HARMLESS, HOSTILE
 
 

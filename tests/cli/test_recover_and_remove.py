@@ -7,12 +7,12 @@ from unittest.mock import Mock
 import pytest
 import typer
 
-from mesh.local.leaving import few_peers_warning
+from mesh.local.wording.drain_warnings import few_peers_warning
 from mesh.runtime.process import launcher
 from tests.cli.hostile_text import HARMLESS, HOSTILE
 
-recover = importlib.import_module("mesh.cli.recover")
-remove = importlib.import_module("mesh.cli.remove")
+recover = importlib.import_module("mesh.cli.cluster.recover")
+remove = importlib.import_module("mesh.cli.cluster.drain_and_remove")
 
 
 def test_recover_names_a_split_instead_of_suggesting_to_give_up_data(monkeypatch, capsys):
@@ -81,7 +81,9 @@ def test_a_drain_says_when_it_leaves_a_single_copy(states, blocked, remedy, monk
     told = {"state": state, "idle": True, "undecided": 0, "blocked": blocked}
     monkeypatch.setattr(remove, "open_folder", lambda _: folder)
     monkeypatch.setattr(remove, "ask_peer", lambda *_, **__: told)
-    monkeypatch.setattr("mesh.local.leaving.ask", lambda _, verb, **__: answers[verb])
+    monkeypatch.setattr(
+        "mesh.local.wording.drain_warnings.ask", lambda _, verb, **__: answers[verb]
+    )
     monkeypatch.setattr(remove, "_voters", lambda _: set(states))
     remove.drain("b")
     said = capsys.readouterr().err
@@ -98,7 +100,7 @@ def test_a_drain_says_when_it_leaves_a_single_copy(states, blocked, remedy, monk
 def test_the_voter_of_two_is_named_only_once_it_is_known(voters, said, monkeypatch):
     entry = SimpleNamespace(name="b", id="b", socket="b.sock")
     members = [{"id": name, "name": name, "state": "alive"} for name in "abc"]
-    monkeypatch.setattr("mesh.local.leaving.ask", lambda *_, **__: members)
+    monkeypatch.setattr("mesh.local.wording.drain_warnings.ask", lambda *_, **__: members)
     assert said in few_peers_warning(entry, [entry], set(voters), 1.0)
 
 
@@ -106,7 +108,7 @@ def test_the_refusal_of_another_peer_drives_no_terminal_and_forges_no_line(monke
     told = {"state": "draining", "idle": True, "undecided": 0, "blocked": f"{HOSTILE}\nforged"}
     monkeypatch.setattr(remove, "open_folder", Mock())
     monkeypatch.setattr(remove, "ask_peer", lambda *_, **__: told)
-    monkeypatch.setattr("mesh.local.leaving.quorum_warning", lambda *_: "")
+    monkeypatch.setattr("mesh.local.wording.drain_warnings.quorum_warning", lambda *_: "")
     with pytest.raises(SystemExit):
         remove.drain("b", wait=True, timeout=0.01)
     for printed in capsys.readouterr():

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from mesh.cli.output import NO_PEER, USAGE
-from mesh.cli.reload import reload
+from mesh.cli.cluster.reload import reload
+from mesh.cli.terminal.output import NO_PEER, USAGE
 from mesh.runtime.process import launcher
 from protocols.errors import ConfigurationError
 

@@ -4,8 +4,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from mesh.cli import electors, remove
-from mesh.local.ask import QuestionRefused
+from mesh.cli.cluster import drain_and_remove, electors
+from mesh.local.ipc.one_shot_request import QuestionRefused
 from protocols.errors import ConfigurationError
 from protocols.identity import text_id
 
@@ -24,11 +24,11 @@ def test_a_removal_waits_for_electors_that_are_slow_to_commit(monkeypatch, capsy
 
     clock = SimpleNamespace(monotonic=lambda: sum(slept), sleep=slept.append)
     monkeypatch.setattr(electors, "time", clock)
-    monkeypatch.setattr("mesh.local.ask.ask", ask)
+    monkeypatch.setattr("mesh.local.ipc.one_shot_request.ask", ask)
     monkeypatch.setattr("mesh.storage.electorate.present_root", lambda *_: None)
     monkeypatch.setattr("protocols.voting.electorate.make_bundle", lambda *_: b"")
     leaving = SimpleNamespace(name="peer-4", id=IDS[3])
-    remove._leave_electorate(None, leaving, None, [STAYING])  # noqa: SLF001
+    drain_and_remove._leave_electorate(None, leaving, None, [STAYING])  # noqa: SLF001
     assert "peer-4 was an elector, which leaves 3" in capsys.readouterr().err
 
 
@@ -47,11 +47,11 @@ def test_a_removal_accepts_that_an_earlier_proposal_is_committed_meanwhile(monke
         is_committed = asked.count(verb) > looks
         return {"epoch": int(is_committed), "electors": IDS[: 4 - is_committed], "quorum": 3}
 
-    monkeypatch.setattr("mesh.local.ask.ask", ask)
+    monkeypatch.setattr("mesh.local.ipc.one_shot_request.ask", ask)
     monkeypatch.setattr("mesh.storage.electorate.present_root", lambda *_: None)
     monkeypatch.setattr("protocols.voting.electorate.make_bundle", lambda *_: b"")
     leaving = SimpleNamespace(name="peer-4", id=IDS[3])
-    remove._leave_electorate(None, leaving, None, [STAYING])  # noqa: SLF001
+    drain_and_remove._leave_electorate(None, leaving, None, [STAYING])  # noqa: SLF001
 
 
 @pytest.mark.parametrize("has_key", [True, False])
@@ -67,11 +67,11 @@ def test_a_refused_removal_asks_for_the_root_key_only_if_it_is_missing(
         if not has_key:
             raise ConfigurationError("root.key is missing")
 
-    monkeypatch.setattr("mesh.local.ask.ask", ask)
+    monkeypatch.setattr("mesh.local.ipc.one_shot_request.ask", ask)
     monkeypatch.setattr("mesh.storage.electorate.present_root", present_root)
     leaving = SimpleNamespace(name="peer-2", id=IDS[1])
     with pytest.raises(SystemExit) as end:
-        remove._leave_electorate(None, leaving, None, [STAYING])  # noqa: SLF001
+        drain_and_remove._leave_electorate(None, leaving, None, [STAYING])  # noqa: SLF001
     told = capsys.readouterr().err
     assert end.value.code == 1
     assert ("--root-key" in told) != has_key

@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from mesh.cli import electors
+from mesh.cli.cluster import electors
 from mesh.cli.doctor.hosts import findings, hosts_of
 from protocols.errors import ConfigurationError
 

@@ -1,6 +1,6 @@
 """What `mesh why` prints of a task's story."""
 
-from mesh.cli.stories import task_lines
+from mesh.cli.tasks.why import task_lines
 from tests.cli.task_story import story
 
 

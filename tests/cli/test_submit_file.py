@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 
 from mesh.agent import Agent
-from mesh.cli import submit_file, work
-from mesh.cli.input_files import InputFile
-from mesh.cli.interrupts import INTERRUPTED
-from mesh.cli.output import FAILED, USAGE
+from mesh.cli.inputs.input_files import InputFile
+from mesh.cli.tasks import call_and_submit, submit_file
+from mesh.cli.terminal.interrupts import INTERRUPTED
+from mesh.cli.terminal.output import FAILED, USAGE
 from tests.testing.workflow_rig import local_mesh
 
 agent = Agent("numbers")
@@ -42,7 +42,7 @@ def submit(mesh, tmp_path, capsys):
         file.write_text("".join(json.dumps(each) + "\n" for each in inputs))
         status = 0
         try:
-            work.submit("double", file=file, key=key, **options)
+            call_and_submit.submit("double", file=file, key=key, **options)
         except SystemExit as ended:
             status = ended.code
         said = capsys.readouterr()
@@ -128,7 +128,7 @@ def test_ids_that_cannot_be_printed_end_the_command_with_its_key(submit):
 
 def test_only_a_terminal_shows_the_number_of_accepted_tasks_as_it_grows(submit, monkeypatch):
     summary = "70 tasks accepted, with the key 'job'\n"
-    monkeypatch.setattr("mesh.cli.output.REFRESH_S", 0)
+    monkeypatch.setattr("mesh.cli.terminal.output.REFRESH_S", 0)
     assert submit(numbers(70))[2] == summary
     monkeypatch.setattr("sys.stderr.isatty", lambda: True)
     _, ids, said = submit(numbers(70))

@@ -8,8 +8,9 @@ from unittest.mock import MagicMock
 import pytest
 import typer
 
-from mesh.cli import output, tasks, work
-from mesh.cli.output import FAILED, TIMED_OUT
+from mesh.cli.tasks import call_and_submit, tasks
+from mesh.cli.terminal import output
+from mesh.cli.terminal.output import FAILED, TIMED_OUT
 from mesh.local.errors import Refused
 
 
@@ -123,4 +124,4 @@ def test_a_submission_that_takes_long_says_what_it_waits_for(
     monkeypatch.setattr("mesh.client.Client", lambda **_: client)
     monkeypatch.setattr(output, "SLOW_S", 0.0)
     monkeypatch.setattr(output, "say", said.put)
-    work.submit("echo", key="k")
+    call_and_submit.submit("echo", key="k")

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator
 import pytest
 
 from mesh import Agent, Context, RetryAfter
-from mesh.cli.stories import task_lines
+from mesh.cli.tasks.why import task_lines
 from mesh.testing import LocalMesh
 from tests.web import travel
 

@@ -7,8 +7,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from mesh.cli.local_peers import ask_peer
-from mesh.cli.output import NO_PEER
+from mesh.cli.terminal.local_peers import ask_peer
+from mesh.cli.terminal.output import NO_PEER
 from mesh.client import Client
 from mesh.local.errors import NoPeer, nobody_answers
 from mesh.runtime.process import converging, launcher

@@ -6,7 +6,7 @@ from pathlib import Path
 import trio
 
 from mesh import Agent
-from mesh.runtime import probe
+from mesh.runtime import builtin_agent
 from tests.local.fake_peer import FakePeer, running_peer
 
 agent = Agent("gates", loop="trio")
@@ -22,4 +22,4 @@ async def held(gate: str) -> str:
 
 def gated_peer(folder: Path, name: str = "peer-1") -> AbstractContextManager[FakePeer]:
     """Return a peer in a thread that hosts `held` and the built-in skills."""
-    return running_peer(folder, name, agents=(probe.agent, agent))
+    return running_peer(folder, name, agents=(builtin_agent.agent, agent))

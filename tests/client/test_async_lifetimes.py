@@ -10,7 +10,7 @@ import pytest
 
 from mesh.client import AsyncClient, ConnectionLost, NoPeer, TaskFailed
 from mesh.client import transport as transport_module
-from mesh.local.values import decode_value
+from mesh.local.ipc.value_encoding import decode_value
 from protocols.tasks.commands import CancelTasks
 from tests.client.interruptions import once_accepted
 from tests.local.fake_peer import FakePeer, running_peer

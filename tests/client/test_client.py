@@ -11,7 +11,7 @@ import pytest
 
 from mesh.client import Client, NoPeer, Refused, TaskFailed, homes
 from mesh.client import transport as transport_module
-from mesh.runtime.probe import echo
+from mesh.runtime.builtin_agent import echo
 from tests.client import stations
 from tests.client.gates import gated_peer
 from tests.local.fake_peer import FakePeer, running_peer

@@ -4,11 +4,11 @@ import weakref
 from typing import Any
 
 from mesh.client.core import ATTACHES_LIMIT, CHUNK, FOLLOWED_LIMIT, ClientCore, ClientTask
-from mesh.local.codec import for_peer
 from mesh.local.errors import Refused
+from mesh.local.ipc.codec import for_peer
+from mesh.local.ipc.value_encoding import encode_inputs
 from mesh.local.messages import Accepted, Attached, Settled, SettledTask
 from mesh.local.options import Options
-from mesh.local.values import encode_inputs
 
 
 def said(core: ClientCore) -> list[Any]:

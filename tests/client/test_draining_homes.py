@@ -7,10 +7,10 @@ import pytest
 from mesh.client import Client
 from mesh.client.core import DRAINING, ClientCore, ClientTask
 from mesh.client.homes import Homes
+from mesh.local.ipc.value_encoding import encode_inputs
 from mesh.local.messages import Accepted, Settled, SettledTask
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.options import Options
-from mesh.local.values import encode_inputs
 from tests.client.gates import gated_peer
 from tests.local.fake_peer import FakePeer
 

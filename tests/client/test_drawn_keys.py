@@ -6,12 +6,12 @@ import pytest
 from mesh.client.core import FOLLOWED_LIMIT, GRACE_S, ClientTask, advice_for
 from mesh.client.outcome import error_of
 from mesh.limits import DRAWN_MARK, NUMBER_MARK
-from mesh.local.codec import encode_value, for_peer
 from mesh.local.errors import Refused
+from mesh.local.ipc.codec import encode_value, for_peer
+from mesh.local.ipc.value_encoding import encode_inputs
 from mesh.local.messages import Accepted, Answer, Ask, SettledTask, Submit
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.options import Options
-from mesh.local.values import encode_inputs
 from protocols.tasks.requests.submissions import OVERTIME_NS
 from tests.client.scripted_core import Talk
 

@@ -3,11 +3,11 @@
 import pytest
 
 from mesh.client.core import UNCONFIRMED, ClientCore, ClientTask
-from mesh.local.codec import for_peer
+from mesh.local.ipc.codec import for_peer
+from mesh.local.ipc.value_encoding import encode_inputs
 from mesh.local.messages import Accepted, Settled, SettledTask, Submit
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.options import Options
-from mesh.local.values import encode_inputs
 
 
 def begin(core: ClientCore) -> ClientTask:

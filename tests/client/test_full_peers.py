@@ -13,12 +13,12 @@ import pytest
 from mesh.client import AsyncClient, Client, Refused, transport
 from mesh.client.core import ClientCore, Question
 from mesh.client.homes import Homes, tries
-from mesh.local.codec import for_peer, pack
 from mesh.local.errors import NoPeer
+from mesh.local.ipc.codec import for_peer, pack
+from mesh.local.ipc.value_encoding import encode_inputs
 from mesh.local.messages import Ping, Pong, Submit, Welcome
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.options import Options
-from mesh.local.values import encode_inputs
 from tests.client.gates import gated_peer
 from tests.local.fake_peer import FakePeer, running_peer
 

@@ -1,12 +1,12 @@
 """A request for which every peer hangs up is given up, and not sent for ever."""
 
 from mesh.client.core import ClientCore, Question
-from mesh.local.codec import for_peer
 from mesh.local.errors import Refused
+from mesh.local.ipc.codec import for_peer
+from mesh.local.ipc.value_encoding import encode_inputs, encode_value
 from mesh.local.messages import Answer, Ask, Submit
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.options import Options
-from mesh.local.values import encode_inputs, encode_value
 
 HUNG_UP = RefusedMessage(request=0, kind="Malformed", message="not a message")
 

@@ -8,11 +8,11 @@ import pytest
 from mesh.client import Refused
 from mesh.client.core import ClientCore
 from mesh.client.transport import Transport
-from mesh.local.codec import for_peer, pack
+from mesh.local.ipc.codec import for_peer, pack
+from mesh.local.ipc.value_encoding import encode_inputs
 from mesh.local.messages import Ping, Pong, Submit, Welcome
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.options import Options
-from mesh.local.values import encode_inputs
 
 
 def serve(listener, *, stays):

@@ -11,7 +11,7 @@ from mesh import Agent
 from mesh.client import AsyncClient, Client
 from mesh.client.core import ClientCore
 from mesh.client.mapping import WINDOW_BYTES, MapWindow
-from mesh.local.codec import encode_value
+from mesh.local.ipc.codec import encode_value
 from mesh.local.messages import Accepted, Settled, SettledTask
 from mesh.local.options import Options
 from protocols.tasks.commands import SubmitTasks

@@ -10,8 +10,8 @@ import anyio
 import pytest
 
 from mesh.client import AsyncClient, Client, ConnectionLost, core, transport
-from mesh.local.codec import encode_value
 from mesh.local.errors import Refused as ClientRefused
+from mesh.local.ipc.codec import encode_value
 from mesh.local.messages import Accepted, Answer
 from protocols.errors import Refused
 from protocols.tasks.commands import CancelTasks

@@ -8,10 +8,17 @@ import anyio
 import pytest
 
 from mesh import AsyncClient, Client, NoPeer, Refused
-from mesh.cli import decisions, tasks, topics, work
+from mesh.cli.data import decisions, topics
+from mesh.cli.tasks import call_and_submit, tasks
 from mesh.client import transport
 from mesh.client.core import ClientCore
-from mesh.local.discovery import RESTART_S, RESTARTING_FILE, STARTING_S, is_restarting, note_restart
+from mesh.local.ipc.discovery import (
+    RESTART_S,
+    RESTARTING_FILE,
+    STARTING_S,
+    is_restarting,
+    note_restart,
+)
 from mesh.runtime.process import launcher
 from mesh.storage.lock import FolderLock
 from tests.processes.rig import finish, until
@@ -39,10 +46,10 @@ def test_the_wait_for_a_restart_is_limited(tmp_path):
 
 LIMITED = {
     "client": lambda at: Client(at, restart_timeout=0.01),
-    "call --wait": lambda at: work.call("echo", wait=0.0, deadline=600, folder=at),
-    "call --deadline": lambda at: work.call("echo", deadline=0.01, folder=at),
-    "submit": lambda at: work.submit("echo", deadline=0.01, folder=at),
-    "stream": lambda at: work.read_stream("a", wait=0.01, folder=at),
+    "call --wait": lambda at: call_and_submit.call("echo", wait=0.0, deadline=600, folder=at),
+    "call --deadline": lambda at: call_and_submit.call("echo", deadline=0.01, folder=at),
+    "submit": lambda at: call_and_submit.submit("echo", deadline=0.01, folder=at),
+    "stream": lambda at: call_and_submit.read_stream("a", wait=0.01, folder=at),
     "task": lambda at: tasks.task("a", wait=True, timeout=0.01, folder=at),
     "publish": lambda at: topics.publish("a", patience=0.01, folder=at),
     "decide": lambda at: decisions.decide("echo", deadline=0.01, folder=at),

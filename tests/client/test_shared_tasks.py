@@ -1,10 +1,10 @@
 """Several callers of one client wait for the same task, as they do in a gateway."""
 
 from mesh.client.core import ClientCore
-from mesh.local.codec import for_peer
+from mesh.local.ipc.codec import for_peer
+from mesh.local.ipc.value_encoding import encode_inputs
 from mesh.local.messages import Accepted, Settled, SettledTask
 from mesh.local.options import Options
-from mesh.local.values import encode_inputs
 
 
 def test_one_callers_deadline_does_not_cost_another_its_result():

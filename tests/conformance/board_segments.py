@@ -3,9 +3,9 @@
 import msgspec
 
 from protocols.blackboard.commands import Edit
-from protocols.blackboard.edits import make_ops
-from protocols.blackboard.replica import Replica
-from protocols.blackboard.segments import NO_HEADER, Segment, header_hash, write_segment
+from protocols.blackboard.log.segments import NO_HEADER, Segment, header_hash, write_segment
+from protocols.blackboard.values.replica import Replica
+from protocols.blackboard.writes.edits import make_ops
 from protocols.identity import Ed25519Keyring
 from protocols.wire import encode
 

@@ -11,7 +11,15 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from protocols.blackboard.garbage_collection import FRONTIER_DOMAIN
+from protocols.blackboard.log.ops import decode_op
+from protocols.blackboard.log.segments import (
+    SegmentPart,
+    header_hash,
+    is_signed,
+    op_hash,
+    read_part,
+)
+from protocols.blackboard.log.version_vectors import Reach
 from protocols.blackboard.messages import (
     KINDS,
     AskDelta,
@@ -35,15 +43,7 @@ from protocols.blackboard.messages import (
     Stored,
     WritersShown,
 )
-from protocols.blackboard.ops import decode_op
-from protocols.blackboard.segments import (
-    SegmentPart,
-    header_hash,
-    is_signed,
-    op_hash,
-    read_part,
-)
-from protocols.blackboard.version_vectors import Reach
+from protocols.blackboard.sync.garbage_collection import FRONTIER_DOMAIN
 from protocols.wire import Codec, encode, tag_of
 from tests.conformance.board_segments import (
     GENERATION,

@@ -16,11 +16,11 @@ from mesh.core.records import decode_records, encode_entries
 from mesh.core.schemas import compile_schema
 from protocols.blackboard import records
 from protocols.blackboard.blackboard import Blackboard
-from protocols.blackboard.garbage_collection import FRONTIER_DOMAIN
+from protocols.blackboard.log.segments import NO_HEADER, op_hash, write_segment
+from protocols.blackboard.log.version_vectors import Reach
 from protocols.blackboard.messages import Frontier
 from protocols.blackboard.parameters import BoardParameters
-from protocols.blackboard.segments import NO_HEADER, op_hash, write_segment
-from protocols.blackboard.version_vectors import Reach
+from protocols.blackboard.sync.garbage_collection import FRONTIER_DOMAIN
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.trust import Trust
 from protocols.versions import FIRST_VERSION, ActiveVersion

@@ -3,12 +3,13 @@
 import msgspec
 import pytest
 
-from protocols.partitions import layout, messages
-from protocols.partitions.checksum import checksum_of
-from protocols.partitions.recovery import HeldReplica
+from protocols.partitions import messages
+from protocols.partitions.membership.lost_majority import HeldReplica
 from protocols.partitions.reports import ComparisonWanted, ReplicaReport, Report
 from protocols.partitions.routes import Generation, Route
-from protocols.partitions.store import Change, Row
+from protocols.partitions.storage import layout
+from protocols.partitions.storage.checksum import checksum_of
+from protocols.partitions.storage.store import Change, Row
 from protocols.raft import messages as raft
 from protocols.raft.configuration import Configuration
 from protocols.raft.storage import Entry, HardState, Snapshot

@@ -10,8 +10,8 @@ from typing import Any
 
 import pytest
 
-from mesh.cli.decisions import verify
-from mesh.runtime.local_server.decisions import read_decision
+from mesh.cli.data.decisions import verify
+from mesh.runtime.local_server.views.certificates import read_decision
 from mesh.storage.keys import create_key
 from protocols.identity import text_id
 from tests.conformance import other_language

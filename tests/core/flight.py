@@ -22,14 +22,14 @@ from mesh.storage.capture import Serialise
 from mesh.storage.recorder import steps_bytes_for
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.partitions.founding import found
-from protocols.partitions.placement import Site
-from protocols.partitions.store import Write, Written
+from protocols.partitions.membership.placement import Site
+from protocols.partitions.storage.store import Write, Written
 from protocols.tasks.commands import HostSkills, JobsEnded, SubmitTasks, TaskSpec
 from protocols.tasks.events import RunJobs, TasksSettled
 from protocols.tasks.messages import Outcome
 from protocols.tasks.skills import SkillSpec
 from protocols.wire import encode
-from simulations.store import SimulatedStore
+from simulations.world.store import SimulatedStore
 from tests.core.lone_core import ROOT, LoneCore
 
 INPUT = msgspec.Raw(msgspec.msgpack.encode({"text": "x" * 200}))

@@ -18,7 +18,7 @@ from protocols.credentials import (
 from protocols.identity import Ed25519Keyring
 from protocols.machine import SECOND_NS, Now
 from protocols.versions import FIRST_VERSION, Software
-from simulations.store import SimulatedStore
+from simulations.world.store import SimulatedStore
 
 WALL_S = 1_000_000
 LIFE_S = 10_000

@@ -9,9 +9,9 @@ from mesh.core.outward import Accuse
 from protocols.gossip.messages import MemberRecord, Ping
 from protocols.machine import SECOND_NS
 from protocols.wire import encode, seal
-from simulations.keyrings import real_keyrings
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.keyrings import real_keyrings
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 
 def two_peers() -> tuple[World, SimulatedPeer, SimulatedPeer]:

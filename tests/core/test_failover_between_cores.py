@@ -10,9 +10,9 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.routes import peer_of
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import TasksAccepted, TaskView
-from simulations.agents import Behaviour, ModelledSkill
-from simulations.peer import SimulatedPeer
-from simulations.world import Layout, World
+from simulations.world.modelled_agents import Behaviour, ModelledSkill
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import Layout, World
 
 SKILL = ModelledSkill("work", 8, timeout_ms=9000, behaviour=Behaviour(duration_ms=1500))
 

@@ -18,10 +18,10 @@ from protocols.voting.commands import AdoptElectorate, OpenBallot
 from protocols.voting.events import BallotDecided
 from protocols.voting.messages import Want
 from protocols.wire import encode
-from simulations.adversary import Adversary
-from simulations.agents import Behaviour, ModelledSkill
-from simulations.observations import Sent
-from simulations.world import Layout, World
+from simulations.world.adversary import Adversary
+from simulations.world.modelled_agents import Behaviour, ModelledSkill
+from simulations.world.observations import Sent
+from simulations.world.world import Layout, World
 
 SECRET = "the-other-team's-input"
 INPUT = encode({"index": 1, "text": SECRET})

@@ -6,9 +6,9 @@ import pytest
 from protocols.gossip.events import PeerRevoked
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.commands import SubmitTasks, TaskSpec
-from simulations.agents import Behaviour, ModelledSkill
-from simulations.observations import JobHanded
-from simulations.world import World
+from simulations.world.modelled_agents import Behaviour, ModelledSkill
+from simulations.world.observations import JobHanded
+from simulations.world.world import World
 
 SKILL = ModelledSkill("work", 1, behaviour=Behaviour(duration_ms=50))
 

@@ -10,12 +10,12 @@ from mesh.core.recorded_core import RecordedStore, Tape
 from mesh.core.recording import Entry, Scanned, Steps, read_blocks
 from protocols.errors import StorageCorrupt
 from protocols.partitions.commands import Commit
-from protocols.partitions.store import LAST_KEY, Change, ChangeRows, Write
-from protocols.partitions.stored_log import CACHE_BYTES
+from protocols.partitions.replica.stored_log import CACHE_BYTES
+from protocols.partitions.storage.store import LAST_KEY, Change, ChangeRows, Write
 from protocols.wire import encode
-from simulations.answers import Answers, Diverged, ReplayedStore
+from simulations.recorded_answers import Answers, Diverged, ReplayedStore
 from simulations.reexecute import reexecute
-from simulations.store import SimulatedStore
+from simulations.world.store import SimulatedStore
 from tests.core.flight import Flight
 
 LARGE = bytes(CACHE_BYTES + 1)

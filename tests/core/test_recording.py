@@ -16,7 +16,7 @@ from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.commands import AnswerQuestion, Drain, QuestionsTold, SubmitTasks, TaskSpec
 from protocols.wire import encode
-from simulations.answers import Diverged
+from simulations.recorded_answers import Diverged
 from simulations.reexecute import Moment, NotReplayable, is_recording, reexecute
 from tests.core.flight import INPUT, Flight
 

@@ -36,11 +36,11 @@ from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import ChildrenSettled, TasksSettled
 from protocols.tasks.ids import keyed_id, partition_of
 from protocols.wire import MESSAGE_LIMIT, MESSAGES_PER_FRAME_LIMIT, Codec, encode
-from simulations.agents import Behaviour, ModelledSkill
-from simulations.keyrings import keyrings_of
-from simulations.network import NetworkConditions
-from simulations.peer import SimulatedPeer
-from simulations.world import Layout, World
+from simulations.world.keyrings import keyrings_of
+from simulations.world.modelled_agents import Behaviour, ModelledSkill
+from simulations.world.network import NetworkConditions
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import Layout, World
 
 SKILL = ModelledSkill("work", 8, timeout_ms=9000, behaviour=Behaviour(duration_ms=20))
 PARTITIONS = 4

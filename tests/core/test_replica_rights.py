@@ -13,8 +13,8 @@ from protocols.credentials import ROLE_NO_REPLICAS
 from protocols.gossip.commands import ShowCredential
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions import messages
-from protocols.partitions.layout import read_founding
 from protocols.partitions.routes import Generation, Route, nonce_of, peer_of
+from protocols.partitions.storage.layout import read_founding
 from protocols.raft.messages import TimeoutNow
 from protocols.signals import CredentialRenewed
 from protocols.tasks.commands import LookUpTask, SubmitTasks, TaskSpec
@@ -23,10 +23,10 @@ from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import Adopt, ClaimKeys, JobKey, SubmitAnswer, SubmitBatch, SwapAnswer
 from protocols.tasks.parameters import TERM
 from protocols.wire import encode
-from simulations.agents import Behaviour, ModelledSkill
-from simulations.observations import Sent
-from simulations.peer import SimulatedPeer
-from simulations.world import Layout, World
+from simulations.world.modelled_agents import Behaviour, ModelledSkill
+from simulations.world.observations import Sent
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import Layout, World
 
 SKILL = ModelledSkill("work", 8, timeout_ms=9000, behaviour=Behaviour(duration_ms=500))
 TASK = keyed_id("default", "key")

@@ -6,10 +6,10 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from mesh.agent.loading import load_agents
+from mesh.agent.process.loading import load_agents
 from mesh.demo.face import AGENTS_BY_PEER
-from mesh.local.codec import encode_value
 from mesh.local.errors import TaskFailed
+from mesh.local.ipc.codec import encode_value
 
 
 class Ended(NamedTuple):

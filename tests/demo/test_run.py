@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from mesh.agent.loading import load_agents
+from mesh.agent.process.loading import load_agents
 from mesh.client import Client
 from mesh.demo.chaos import Chaos
 from mesh.demo.crew import Arrival, Stream, TaskWentWrong, gather_all

@@ -15,7 +15,7 @@ from mesh.agent import Agent, Context, NoRetry, OutcomeUnknown, StepFailed, Unan
 from mesh.agent.combining import Best, Deliberate, Vote
 from mesh.agent.current import current_context
 from mesh.local.options import Backoff
-from mesh.local.streams import Restart
+from mesh.local.requests.streams import Restart
 from tests.differential import programs as op
 from tests.differential.outside import Outside, Trace
 from tests.differential.values import VALUES

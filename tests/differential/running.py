@@ -100,9 +100,9 @@ class Driver:
         RUNS.update(enumerate(self.runs))
         with ExitStack() as stack:
             if self.conditions.suspends:
-                stack.enter_context(mock.patch("mesh.agent.steps.SHORT_SLEEP_S", 0))
-                stack.enter_context(mock.patch("mesh.agent.journal.SHORT_SLEEP_S", 0))
-                stack.enter_context(mock.patch("mesh.agent.scheduler.AWAY_S", 0))
+                stack.enter_context(mock.patch("mesh.agent.context.steps.SHORT_SLEEP_S", 0))
+                stack.enter_context(mock.patch("mesh.agent.workflow.step_runner.SHORT_SLEEP_S", 0))
+                stack.enter_context(mock.patch("mesh.agent.workflow.scheduler.AWAY_S", 0))
             mesh = stack.enter_context(self.mesh)
             for number, run in RUNS.items():
                 client = mesh.client.options(key=f"run {number}", budget={"tokens": 10**6})

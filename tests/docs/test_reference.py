@@ -11,8 +11,8 @@ from typer.core import TyperCommand, TyperGroup
 from mesh.agent import rules
 from mesh.cli.app import app
 from mesh.client import Client
-from mesh.local.async_board import AsyncBoard
-from mesh.local.board import Board
+from mesh.local.api.async_board import AsyncBoard
+from mesh.local.generated.board import Board
 from tests.support.paths import ROOT
 
 PAGE = (ROOT / "docs" / "reference" / "cli.md").read_text()

@@ -9,12 +9,12 @@ STRONG, DECIDE, ELECTORS = "strong", "decide", "electors"
 SOURCES = {
     "protocols/voting/orders.py": STRONG,
     "mesh/runtime/local_server/arguments.py": STRONG,
-    "mesh/runtime/local_server/strong.py": STRONG,
-    "mesh/local/strong_requests.py": STRONG,
+    "mesh/runtime/local_server/data/strong.py": STRONG,
+    "mesh/local/requests/strong_requests.py": STRONG,
     "protocols/voting/ballots.py": DECIDE,
     "protocols/voting/ballot.py": DECIDE,
     "protocols/voting/chain.py": ELECTORS,
-    "mesh/runtime/local_server/ballots.py": DECIDE,
+    "mesh/runtime/local_server/data/ballots.py": DECIDE,
 }
 """Whatever raises `Refused` there, and what for."""
 

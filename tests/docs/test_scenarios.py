@@ -5,7 +5,6 @@ import re
 import msgspec
 import pytest
 
-from simulations.agents import Behaviour
 from simulations.clients.actors import ActorLoad
 from simulations.clients.agents import AgentLoad
 from simulations.clients.blobs import BlobLoad
@@ -15,6 +14,7 @@ from simulations.clients.tasks import Load
 from simulations.clients.voting import VotingLoad
 from simulations.scenario import Rates, Scenario
 from simulations.schedule import KINDS
+from simulations.world.modelled_agents import Behaviour
 from tests.support.paths import ROOT
 
 PAGE = (ROOT / "docs" / "reference" / "scenarios.md").read_text(encoding="utf-8")

@@ -4,7 +4,7 @@ import asyncio
 import threading
 
 from mesh.gateway import health
-from mesh.local.ask import NoAnswer
+from mesh.local.ipc.one_shot_request import NoAnswer
 from tests.processes.rig import PATIENCE_S
 
 

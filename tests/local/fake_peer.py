@@ -19,7 +19,7 @@ import trio
 
 from mesh.agent import Agent
 from mesh.local.messages import Welcome
-from mesh.runtime import probe
+from mesh.runtime import builtin_agent
 from mesh.runtime.local_server.server import LocalServer
 from mesh.runtime.workers.host import WorkerHost
 from protocols.errors import Refused
@@ -364,7 +364,7 @@ class FakePeer:
             self.folder, self.name, self.socket, self.driver, self._grace_s
         )
         for agent in self._agents:
-            self.host.add_agent(agent, probe.__file__)
+            self.host.add_agent(agent, builtin_agent.__file__)
         with self._scope:
             async with trio.open_nursery() as nursery:
                 await nursery.start(self.server.serve, self.socket)
@@ -412,7 +412,7 @@ def running_peer(
     name: str = "peer-1",
     *,
     files: Sequence[str] = (),
-    agents: Sequence[Agent] = (probe.agent,),
+    agents: Sequence[Agent] = (builtin_agent.agent,),
     grace_s: float = GRACE_S,
 ) -> Iterator[FakePeer]:
     """A peer in a thread, for the time of a test."""

@@ -4,7 +4,7 @@ import socket
 from pathlib import Path
 from typing import Any
 
-from mesh.local.codec import encode_value, for_local, pack
+from mesh.local.ipc.codec import encode_value, for_local, pack
 from mesh.local.messages import Hello, LocalMessage, Submit, Welcome
 
 NO_VALUES = {

@@ -9,14 +9,14 @@ import msgspec
 import pydantic
 import pytest
 
-from mesh.local.async_board import AsyncBoard
-from mesh.local.board import Board
-from mesh.local.board_requests import DEPOSIT_MOST, MICRO, BoardAsked, Edits
-from mesh.local.embedding import packed
+from mesh.local.api.async_board import AsyncBoard
 from mesh.local.errors import Refused
-from mesh.local.strong import StrongBoard
-from mesh.local.strong_requests import TTL_MOST_S
-from protocols.blackboard.pheromones import AMOUNT_LIMIT
+from mesh.local.generated.board import Board
+from mesh.local.generated.strong import StrongBoard
+from mesh.local.requests.board_requests import DEPOSIT_MOST, MICRO, BoardAsked, Edits
+from mesh.local.requests.embedding import packed
+from mesh.local.requests.strong_requests import TTL_MOST_S
+from protocols.blackboard.values.pheromones import AMOUNT_LIMIT
 from protocols.voting.ledger import TTL_MOST_MS
 
 

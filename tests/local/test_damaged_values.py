@@ -4,11 +4,11 @@ import msgspec
 import pytest
 
 from mesh.local.errors import Refused, TaskFailed
+from mesh.local.ipc.value_encoding import decode_answer, value_of_done
 from mesh.local.messages import SettledTask
-from mesh.local.sizes import bytes_of
-from mesh.local.values import decode_answer, value_of_done
+from mesh.local.parsing.sizes import bytes_of
 from protocols.errors import StorageCorrupt
-from protocols.partitions.layout import decode_stored
+from protocols.partitions.storage.layout import decode_stored
 
 
 @pytest.mark.parametrize("data", [b"\x91\xa1\xff", b"\x91" * 500_000, b"\x92"], ids=len)

@@ -5,8 +5,8 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from mesh.local.codec import encode_value
 from mesh.local.deciding import AFTERWARDS_S, CLOSE_S, decision_of, wanted
+from mesh.local.ipc.codec import encode_value
 
 
 def test_a_decision_is_asked_for_with_all_that_was_said() -> None:

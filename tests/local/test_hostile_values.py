@@ -8,11 +8,11 @@ from typing import Any
 import msgspec
 import pytest
 
-from mesh.local import codec
-from mesh.local.codec import encode_value
+from mesh.local.ipc import codec
+from mesh.local.ipc.codec import encode_value
 from mesh.local.messages import NIL, Answer, Ask, JobEnd, Log, Ping, Pong, Refused
-from mesh.runtime.local_server import tasks
-from mesh.runtime.local_server.step_masks import decoded
+from mesh.runtime.local_server.tasks import tasks
+from mesh.runtime.local_server.views.step_masks import decoded
 from mesh.runtime.workers.attempts import RunningJob, log_event, outcome_of
 from protocols.tasks.events import RunJob
 from protocols.tasks.messages import Outcome

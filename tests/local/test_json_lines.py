@@ -10,9 +10,9 @@ import msgspec
 import pytest
 
 from mesh.client import Client
-from mesh.local import json_lines
-from mesh.local.codec import ProtocolError
-from mesh.local.json_lines import LineReader, pack_line
+from mesh.local.ipc import json_lines
+from mesh.local.ipc.codec import ProtocolError
+from mesh.local.ipc.json_lines import LineReader, pack_line
 from mesh.local.messages import Answer, LocalJob, Register, Run, Submit
 from tests.local.fake_peer import FakePeer, running_peer, until
 from tests.local.raw_client import NO_VALUES

@@ -11,7 +11,7 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.local.codec import encode_value, for_local, pack, withdrawal
+from mesh.local.ipc.codec import encode_value, for_local, pack, withdrawal
 from mesh.local.messages import (
     PROTOCOL,
     Accepted,
@@ -30,8 +30,8 @@ from mesh.local.messages import (
     Submit,
     Watch,
 )
+from mesh.runtime.builtin_agent import agent as probe_agent
 from mesh.runtime.local_server.connection import LINGER_S, Flusher, LocalConnection
-from mesh.runtime.probe import agent as probe_agent
 from protocols.errors import ConfigurationError
 from tests.local.fake_peer import FakeDriver, FakePeer, make_peer, running_peer
 from tests.local.raw_client import Wire

@@ -11,10 +11,10 @@ import pytest
 
 from mesh.agent import Agent
 from mesh.client import Client
-from mesh.local.codec import encode_value
 from mesh.local.errors import Refused
+from mesh.local.ipc.codec import encode_value
+from mesh.local.ipc.value_encoding import encode_plain
 from mesh.local.options import EXCLUSIVE_LIMIT, Changes, HandlerChanges, Options
-from mesh.local.values import encode_plain
 from protocols.tasks import parameters
 
 agent = Agent("a")

@@ -60,8 +60,8 @@ MADE: dict[type, Any] = {
 
 def _modules() -> Iterator[ModuleType]:
     yield from (mesh.client, mesh.agent)
-    for found in pkgutil.iter_modules(mesh.local.__path__):
-        yield importlib.import_module(f"mesh.local.{found.name}")
+    for found in pkgutil.walk_packages(mesh.local.__path__, "mesh.local."):
+        yield importlib.import_module(found.name)
 
 
 def _is_value(found: object) -> bool:

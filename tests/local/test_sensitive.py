@@ -7,8 +7,8 @@ import msgspec
 import pytest
 
 from mesh.core.schemas import compile_schema
-from mesh.local import sensitive
-from mesh.local.sensitive import MASK, SCHEMA_DEPTH, Marks, Sensitive, is_marked
+from mesh.local.values import sensitive
+from mesh.local.values.sensitive import MASK, SCHEMA_DEPTH, Marks, Sensitive, is_marked
 
 Word = Annotated[str, Sensitive]
 

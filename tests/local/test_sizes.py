@@ -3,7 +3,7 @@
 import pytest
 
 from mesh.agent import Agent
-from mesh.local.sizes import bytes_of
+from mesh.local.parsing.sizes import bytes_of
 
 
 @pytest.mark.parametrize(

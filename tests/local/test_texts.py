@@ -5,7 +5,7 @@ import io
 
 import pytest
 
-from mesh.local.texts import parse_json, parse_toml, read_at_most, text_of
+from mesh.local.parsing.texts import parse_json, parse_toml, read_at_most, text_of
 
 
 @pytest.mark.parametrize(

@@ -16,8 +16,8 @@ import pytest
 from pydantic import BaseModel
 
 from mesh.local.errors import Refused
-from mesh.local.plain import ARRAY_LIMIT
-from mesh.local.values import canonical, decode_value, encode_inputs, encode_plain
+from mesh.local.ipc.value_encoding import canonical, decode_value, encode_inputs, encode_plain
+from mesh.local.values.plain import ARRAY_LIMIT
 
 MOMENT = datetime.datetime(2026, 12, 24, 18, tzinfo=datetime.UTC)
 

@@ -7,7 +7,7 @@ import trio
 
 from mesh import Agent
 from mesh.client import Client, TaskFailed
-from mesh.runtime import probe
+from mesh.runtime import builtin_agent
 from tests.local.fake_peer import FakePeer, running_peer, until
 
 INLINE = """
@@ -164,7 +164,7 @@ def test_one_waiting_coroutine_does_not_hold_up_the_others(tmp_path: Path) -> No
         return n
 
     with (
-        running_peer(tmp_path, agents=(probe.agent, agent)) as peer,
+        running_peer(tmp_path, agents=(builtin_agent.agent, agent)) as peer,
         Client(address=peer.socket) as client,
     ):
         handles = [client.submit("meet", n=0)]

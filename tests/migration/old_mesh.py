@@ -13,8 +13,8 @@ from mesh.storage.keys import load_key
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
 from protocols.identity import peer_of_text
-from protocols.partitions.layout import read_replicas
-from protocols.partitions.store import LAST_KEY
+from protocols.partitions.storage.layout import read_replicas
+from protocols.partitions.storage.store import LAST_KEY
 from protocols.tasks.messages import CALL, NIL, OPEN
 from protocols.tasks.records import Accepted, End, Envelope, KeptStep, KeptTask, TasksKept
 from protocols.wire import encode

@@ -6,7 +6,7 @@ from mesh.migration.copies import Copy
 from mesh.migration.duplicates import merge
 from mesh.migration.rows import rows_by_partition, runs_of
 from mesh.migration.shards import Source
-from protocols.partitions.store import Change
+from protocols.partitions.storage.store import Change
 from protocols.tasks.bounds import Account, ScheduleState
 from protocols.tasks.ids import keyed_id, partition_of, partition_of_name
 from protocols.tasks.replication.tables import forwarding_row, register_row, rows_of

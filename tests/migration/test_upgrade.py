@@ -8,7 +8,7 @@ import sqlite3
 import pytest
 
 from mesh.core.records import SetAside, decode_entries, encode_entries
-from mesh.local.discovery import SeedEntry
+from mesh.local.ipc.discovery import SeedEntry
 from mesh.migration.automatic import migrate_if_needed
 from mesh.migration.upgrade import export, migrate
 from mesh.migration.versions import has_old_journal

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from mesh.local.codec import encode_value, for_local, pack
 from mesh.local.errors import Refused
+from mesh.local.ipc.codec import encode_value, for_local, pack
 from mesh.local.messages import Accepted, Hello, Submit
 from tests.processes.rig import PATIENCE_S
 

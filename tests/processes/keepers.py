@@ -9,8 +9,8 @@ from typing import Any
 from mesh.client import Client, MeshError
 from protocols.identity import peer_of_text
 from protocols.machine import SECOND_NS
+from protocols.partitions.membership.placement import leader_order
 from protocols.partitions.parameters import PartitionParameters
-from protocols.partitions.placement import leader_order
 from tests.processes.rig import AGENTS, LocalMesh, until
 
 KEPT = str(AGENTS / "kept.py")

@@ -20,7 +20,7 @@ from mesh.runtime.process import peer, prefork
 from protocols.errors import Refused
 from protocols.partitions.commands import Commit, CompareReplicas
 from protocols.partitions.events import Committed, LeadershipEnded, ReplicasCompared
-from protocols.partitions.store import LAST_KEY, Change
+from protocols.partitions.storage.store import LAST_KEY, Change
 
 
 class Waiter:

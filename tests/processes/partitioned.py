@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from mesh.local.ask import NoAnswer, QuestionRefused, ask
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 from mesh.runtime.process import launcher
 from mesh.storage.founding import FoundingSettings
 from tests.processes.rig import PATIENCE_S, POLL_S, RUNNING, LocalMesh, until

@@ -16,7 +16,7 @@ import msgspec
 import psutil
 
 from mesh.client import Client
-from mesh.local.ask import NoAnswer, QuestionRefused, ask
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 from mesh.runtime.process import launcher
 from mesh.runtime.process.converging import wait_converged
 from mesh.runtime.process.serve_file import Serving, command

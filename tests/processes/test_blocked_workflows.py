@@ -17,7 +17,7 @@ from pathlib import Path
 import anyio
 
 from mesh import Agent, Context
-from mesh.agent.blocked_replays import CHECKS_LIMIT
+from mesh.agent.process.blocked_replays import CHECKS_LIMIT
 from mesh.local.messages import Kept, Stop
 from mesh.runtime.workers.host import STOP_GRACE_S
 

@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from mesh.client import AsyncClient, Refused
-from mesh.local.board_requests import Change, Edits
 from mesh.local.errors import MeshError
+from mesh.local.requests.board_requests import Change, Edits
 from tests.processes.accusations import accusations
 from tests.processes.rig import PATIENCE_S, LocalMesh, local_mesh, until
 

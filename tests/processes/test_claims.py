@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.cli.stories import task_lines
+from mesh.cli.tasks.why import task_lines
 from mesh.client import Handle
 from tests.processes.rig import LANES, PATIENCE_S, local_mesh, until
 

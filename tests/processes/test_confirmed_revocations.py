@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.local.ask import QuestionRefused, ask
+from mesh.local.ipc.one_shot_request import QuestionRefused, ask
 from protocols.identity import text_id
 from tests.processes.rig import finish, local_mesh, start_cli, until
 

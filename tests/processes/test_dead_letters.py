@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from mesh.cli.tasks import redrive
+from mesh.cli.tasks.tasks import redrive
 from mesh.client import Refused, TaskFailed
-from mesh.local.ask import NoAnswer, ask
+from mesh.local.ipc.one_shot_request import NoAnswer, ask
 from tests.processes.rig import AGENTS, LocalMesh, local_mesh, until, until_done
 
 
@@ -73,7 +73,9 @@ def test_a_redrive_that_is_sent_again_takes_effect_once(
             answer = client.redrive(task, "unknown")
         else:
             error = NoAnswer("the connection broke", refused=True)
-            monkeypatch.setattr("mesh.local.ask.ask", partial(lose_first_answer, ask, error))
+            monkeypatch.setattr(
+                "mesh.local.ipc.one_shot_request.ask", partial(lose_first_answer, ask, error)
+            )
             with pytest.raises(SystemExit):
                 redrive([task, "unknown"], folder=fragile.path, as_json=True)
             answer = json.loads(capsys.readouterr().out)

@@ -12,7 +12,7 @@ import pytest
 import trio
 
 from mesh.client import AsyncClient, Client, Decision, Refused
-from mesh.runtime.local_server.ballots import ROOM_S
+from mesh.runtime.local_server.data.ballots import ROOM_S
 from protocols.quorum import tolerated
 from protocols.voting.ballots import PER_OPENER_LIMIT
 from tests.processes.rig import (

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from mesh.local.ask import ask
+from mesh.local.ipc.one_shot_request import ask
 from mesh.runtime.process import launcher
 from tests.processes.rig import AGENTS, LocalMesh, local_mesh, start_cli, until
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from mesh.cli.stories import task_lines
+from mesh.cli.tasks.why import task_lines
 from mesh.client import Client, Refused, TaskFailed
 from protocols.tasks.placement.scheduler import DIRECT_SLOTS
 from tests.processes.rig import LANES, PATIENCE_S, LocalMesh, local_mesh, until

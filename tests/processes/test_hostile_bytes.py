@@ -10,7 +10,7 @@ import psutil
 import pytest
 import trio
 
-from mesh.local.codec import pack as pack_local
+from mesh.local.ipc.codec import pack as pack_local
 from mesh.local.messages import Hello, Submit
 from mesh.runtime.transport import handshake, inbound, sockets
 from mesh.runtime.transport.monitor import LinkEvent

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.local.discovery import RECORDING_MB
+from mesh.local.ipc.discovery import RECORDING_MB
 from mesh.storage.recorder import IMAGE_SHARE
 from simulations.reexecute import NotReplayable, reexecute
 from tests.processes.rig import local_mesh, until

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 import trio
 
-from mesh.local.ask import ask
 from mesh.local.errors import Refused
+from mesh.local.ipc.one_shot_request import ask
 from mesh.storage.keys import load_peer_keys
 from tests.processes.intruders import shake_hands
 from tests.processes.rig import CREW, LocalMesh, local_mesh, until

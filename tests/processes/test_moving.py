@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from mesh import AsyncClient
-from mesh.agent.loading import load_agents
+from mesh.agent.process.loading import load_agents
 from mesh.testing import ReplayMismatch, replay
 from tests.processes.rig import local_mesh, until, until_done
 

@@ -12,7 +12,7 @@ from mesh.runtime.process.serve_file import Serving
 from mesh.storage.copied_folder import recover_copied_folder
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.tables import prefix_of
-from protocols.partitions.layout import read_replicas
+from protocols.partitions.storage.layout import read_replicas
 from tests.processes.keepers import KEPT, lose, marks, until_ended
 from tests.processes.rig import PATIENCE_S, LocalMesh, local_mesh, start_serving, until
 

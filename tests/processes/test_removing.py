@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from mesh.client import Refused
-from mesh.local.ask import ask
+from mesh.local.ipc.one_shot_request import ask
 from mesh.runtime.process import launcher
 from mesh.storage import authorities
 from protocols.credentials import decode_chain

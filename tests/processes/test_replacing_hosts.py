@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from mesh.local.ask import ask
+from mesh.local.ipc.one_shot_request import ask
 from tests.processes.rig import AGENTS, RUNNING, LocalMesh, until, until_done
 
 pytestmark = pytest.mark.slow

@@ -25,12 +25,12 @@ from protocols.blackboard.commands import Once, WriteBoard
 from protocols.blackboard.records import FloorKept, SegmentKept, WriterKnown
 from protocols.errors import ConfigurationError
 from protocols.identity import text_id
-from protocols.partitions.store import Row
+from protocols.partitions.storage.store import Row
 from protocols.tasks.records import SpecRecorded, TasksErasedRecorded, TasksKept
 from protocols.versions import NEWEST_VERSION
-from simulations.keyrings import real_keyrings
-from simulations.replica_disks import image_of, replicas_in
-from simulations.world import World
+from simulations.world.keyrings import real_keyrings
+from simulations.world.replica_disks import image_of, replicas_in
+from simulations.world.world import World
 from tests.backup.backup_files import SECTIONS, begun
 from tests.processes.agents import bank
 from tests.processes.rig import LocalMesh, finish, start_cli

@@ -10,9 +10,9 @@ from functools import partial
 import psutil
 import pytest
 
-from mesh.agent.left_threads import LEFT_LIMIT
-from mesh.agent.workflow_run import CHILD_GRACE_S
-from mesh.local.worker_command import RETIRING_LIMIT
+from mesh.agent.jobs.leaked_threads import LEFT_LIMIT
+from mesh.agent.workflow.workflow_run import CHILD_GRACE_S
+from mesh.local.workers.worker_command import RETIRING_LIMIT
 from protocols.tasks.parameters import LEASE_TTL_MS
 from tests.processes.fleet import first_line, invite, started
 from tests.processes.gates import PATIENCE_S, TENANTS, Call

@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from mesh.local.ask import ask
+from mesh.local.ipc.one_shot_request import ask
 from mesh.storage.folder import MeshFolder
 from protocols.credentials import SignedCredential, decode_chain
 from tests.processes.rig import RUNNING, LocalMesh, finish, start_cli, until

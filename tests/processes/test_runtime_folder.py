@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.local.discovery import running_meshes
+from mesh.local.ipc.discovery import running_meshes
 from tests.processes.rig import local_mesh, until
 
 

@@ -15,7 +15,7 @@ import time
 import pytest
 
 from mesh.cli.doctor.doctor import examine
-from mesh.cli.stories import spent
+from mesh.cli.tasks.why import spent
 from mesh.telemetry import finding
 from tests.processes.rig import PATIENCE_S, LocalMesh, start_cli, until
 from tests.support.paths import ROOT

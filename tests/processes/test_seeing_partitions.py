@@ -9,8 +9,8 @@ from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.tables import prefix_of
 from mesh.storage.store.writer import StoreWriter
 from protocols.identity import peer_of_text
-from protocols.partitions.layout import read_replicas
-from protocols.partitions.store import Change, ChangeRows, Write
+from protocols.partitions.storage.layout import read_replicas
+from protocols.partitions.storage.store import Change, ChangeRows, Write
 from tests.processes.keepers import until_balanced
 from tests.processes.rig import LocalMesh, finish, local_mesh, start_cli, until
 

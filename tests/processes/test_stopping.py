@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.local.ask import ask
+from mesh.local.ipc.one_shot_request import ask
 from mesh.runtime.process import launcher
 from mesh.runtime.process.serve_file import Serving
 from tests.processes.rig import (

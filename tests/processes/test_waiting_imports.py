@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from mesh.local.ask import ask
+from mesh.local.ipc.one_shot_request import ask
 from tests.processes.rig import LocalMesh, local_mesh, until
 
 

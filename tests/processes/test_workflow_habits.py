@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from mesh.agent.step_threads import ACTIVE_LIMIT
+from mesh.agent.jobs.step_threads import ACTIVE_LIMIT
 from mesh.client import Client, TaskFailed
 from tests.processes.keepers import marks
 from tests.processes.rig import AGENTS, PATIENCE_S, LocalMesh, local_mesh, until, until_done

@@ -9,9 +9,9 @@ from typing import Any
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
+from protocols.blackboard.log.ops import Op
+from protocols.blackboard.log.segments import NO_HEADER, Segment, write_segment
 from protocols.blackboard.messages import Push, WritersShown
-from protocols.blackboard.ops import Op
-from protocols.blackboard.segments import NO_HEADER, Segment, write_segment
 from protocols.wire import encode
 from tests.protocols.blackboard.boards import Boards, Peer
 

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from protocols.blackboard.keys import COUNTER, SET
-from protocols.blackboard.ops import DELETE, PUT, Op
+from protocols.blackboard.log.ops import DELETE, PUT, Op
 from protocols.errors import Refused
 from protocols.wire import encode
 from tests.properties.board_writers import SMALL, SYNC, WRITERS, everybody_hears_everybody

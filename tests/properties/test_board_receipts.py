@@ -5,8 +5,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from protocols.blackboard.commands import Once
-from protocols.blackboard.edits import OpBuilder
-from protocols.blackboard.receipts import is_receipt
+from protocols.blackboard.values.receipts import is_receipt
+from protocols.blackboard.writes.edits import OpBuilder
 from tests.protocols.blackboard.board_values import Writer, edit
 
 KEYS = {"increment": "a/counter", "append": "a/log", "deposit": "a/pheromone"}

@@ -4,9 +4,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from protocols.blackboard.commands import Edit
-from protocols.blackboard.edits import ACTIONS
 from protocols.blackboard.keys import TYPES
-from protocols.blackboard.ops import decode_op
+from protocols.blackboard.log.ops import decode_op
+from protocols.blackboard.writes.edits import ACTIONS
 from protocols.errors import Refused
 from protocols.wire import encode
 from tests.protocols.blackboard.boards import Boards, Peer

@@ -7,9 +7,9 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from protocols.blackboard.commands import Edit
-from protocols.blackboard.crdts import read
 from protocols.blackboard.keys import TYPES
-from protocols.blackboard.ops import Op
+from protocols.blackboard.log.ops import Op
+from protocols.blackboard.values.crdts import read
 from protocols.errors import Refused
 from tests.properties.board_writers import SMALL, SYNC, WRITERS, everybody_hears_everybody
 from tests.protocols.blackboard.board_values import Writer, edit, live_of, register_of

@@ -16,11 +16,11 @@ from mesh.core.restoring import restored_core
 from mesh.core.schemas import compile_schema
 from protocols.machine import SECOND_NS
 from protocols.tasks.records import SpecRecorded
-from simulations import peer as simulated
 from simulations.plan import Plan
 from simulations.run import Run
 from simulations.schedule import Crash, Cut, DiskTrouble, Pause
-from simulations.store import SimulatedStore
+from simulations.world import peer as simulated
+from simulations.world.store import SimulatedStore
 from tests.simulation.schedules import SMALL, faults
 
 LONG = msgspec.structs.replace(SMALL, duration_s=22.0)

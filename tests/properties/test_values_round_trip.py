@@ -17,8 +17,8 @@ from hypothesis import seed as hypothesis_seed
 from hypothesis import strategies as st
 from pydantic import SecretStr
 
-from mesh.agent.signature import returned_by
-from mesh.local.values import encode_inputs
+from mesh.agent.signatures.signature import returned_by
+from mesh.local.ipc.value_encoding import encode_inputs
 from tests.agent.round_trips import PRIVATE_WAYS, as_input, as_step, function_of, redactor
 from tests.properties.typed_values import (
     Colour,

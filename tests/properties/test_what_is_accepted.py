@@ -14,23 +14,23 @@ from mesh.core.admission import WIRE_KINDS
 from mesh.core.outward import Accuse, Execute, Notify
 from mesh.core.restoring import restored_core
 from mesh.limits import DEPTH_LIMIT, ITEMS_LIMIT, VALUE_LIMIT
-from mesh.local.codec import ProtocolError, for_local, for_peer, pack
+from mesh.local.ipc.codec import ProtocolError, for_local, for_peer, pack
 from mesh.local.messages import Accepted, Ended, JobEnd, LocalJob, Refused, Run, Settled, Submit
 from mesh.runtime.local_server.connection import InsideLink
-from mesh.runtime.local_server.tasks import TaskService
+from mesh.runtime.local_server.tasks.tasks import TaskService
 from mesh.runtime.workers.attempts import RunningJob, outcome_of
 from protocols.identity import text_id
 from protocols.machine import Now
 from protocols.partitions.commands import ProposeCommits
 from protocols.partitions.founding import found
-from protocols.partitions.placement import Site
-from protocols.partitions.store import Write, Written
+from protocols.partitions.membership.placement import Site
+from protocols.partitions.storage.store import Write, Written
 from protocols.tasks.commands import HostSkills, JobsEnded, LookUpTask
 from protocols.tasks.events import RunJobs, TaskLookedUp
 from protocols.tasks.messages import NO_TIME_MS, Assign, Job, Results
 from protocols.tasks.skills import SkillSpec
 from protocols.wire import BULK_LIMIT, Codec, encode
-from simulations.store import SimulatedStore
+from simulations.world.store import SimulatedStore
 from tests.core.lone_core import LoneCore
 
 WIRE = Codec(WIRE_KINDS)

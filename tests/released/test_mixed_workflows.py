@@ -6,7 +6,7 @@ from contextlib import contextmanager
 import pytest
 
 from mesh import Client
-from mesh.agent.left_threads import LEFT_LIMIT
+from mesh.agent.jobs.leaked_threads import LEFT_LIMIT
 from mesh.runtime.workers.host import STOP_GRACE_S
 from tests.processes.fleet import first_line
 from tests.processes.gates import TENANTS, Call

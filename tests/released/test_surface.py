@@ -24,20 +24,24 @@ MODULES = {
     ),
 }
 """The public modules of each; a name after a colon is the only public one of its module."""
+MOVED = {
+    "mesh.agent.spending:Reservation": "mesh.agent.context.spending:Reservation",
+    "mesh.local.searching:MeshList": "mesh.local.requests.task_search:MeshList",
+    "mesh.local.searching:StepList": "mesh.local.requests.task_search:StepList",
+}
+"""Classes whose members are public, but for which no release has offered an import path."""
 MODULES[THIRD] = (
     *MODULES[SECOND],
     *MODULES[SECOND_WITH_FRAMEWORKS],
     # People are given objects of these classes.
-    "mesh.agent.spending:Reservation",
-    "mesh.local.async_blobs:AsyncBlobs",
-    "mesh.local.async_board:AsyncBoard",
-    "mesh.local.async_tokens:AsyncTokens",
-    "mesh.local.blobs:Blobs",
-    "mesh.local.board:Board",
+    *MOVED,
+    "mesh.local:AsyncBlobs",
+    "mesh.local:AsyncBoard",
+    "mesh.local:AsyncTokens",
+    "mesh.local:Blobs",
+    "mesh.local:Board",
+    "mesh.local:Tokens",
     "mesh.local.grants:Grant",
-    "mesh.local.searching:MeshList",
-    "mesh.local.searching:StepList",
-    "mesh.local.tokens:Tokens",
     "mesh.topic_format:TopicEvent",
 )
 
@@ -50,8 +54,9 @@ MODULES[THIRD] = (
 def surfaces(request, tmp_path_factory):
     """What a release offers, and what the version at hand does."""
     folder, release = tmp_path_factory.mktemp("surface"), request.param
-    versions = (release.at(folder), at_hand(folder))
-    return [version.program("surface.py", *MODULES[release]) for version in versions]
+    names = MODULES[release]
+    was = release.at(folder).program("surface.py", *names)
+    return was, at_hand(folder).program("surface.py", *(MOVED.get(name, name) for name in names))
 
 
 def accepts(now, was):
@@ -87,7 +92,7 @@ def test_python_names_take_what_they_took(surfaces):
     for module, names in was["modules"].items():
         public = set(names) | set(dir(builtins))
         for name, before in names.items():
-            now = found["modules"][module].get(name)
+            now = found["modules"][MOVED.get(module, module)].get(name)
             if now is None:
                 broken.append(f"{module}.{name} is gone")
                 continue

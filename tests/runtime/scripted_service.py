@@ -4,10 +4,10 @@ from typing import Any
 
 import msgspec
 
+from mesh.local.ipc.value_encoding import encode_value
 from mesh.local.messages import Keep, LocalMessage, Recall, Submit
-from mesh.local.values import encode_value
 from mesh.runtime.local_server.connection import InsideLink
-from mesh.runtime.local_server.tasks import TaskService
+from mesh.runtime.local_server.tasks.tasks import TaskService
 from protocols.errors import Refused as RefusedCommand
 from protocols.tasks import events
 from protocols.tasks.ids import partition_of

@@ -12,12 +12,18 @@ import trio
 import trio.testing
 
 from mesh.core.outward import Execute, Notify
-from mesh.local.async_blobs import AsyncBlobs
-from mesh.local.board_requests import BoardAsked
+from mesh.local.api.async_blobs import AsyncBlobs
 from mesh.local.errors import Refused as LocalRefused
+from mesh.local.requests.board_requests import BoardAsked
 from mesh.runtime.event_log import public
-from mesh.runtime.local_server import blobs
-from mesh.runtime.local_server.blobs import PIECE_LIMIT, UPLOADS_LIMIT, BlobService, DiskQueue, Work
+from mesh.runtime.local_server.data import blobs
+from mesh.runtime.local_server.data.blobs import (
+    PIECE_LIMIT,
+    UPLOADS_LIMIT,
+    BlobService,
+    DiskQueue,
+    Work,
+)
 from mesh.storage.blobs import PARTS_LIMIT, BlobStore
 from protocols.blobs.commands import FetchBlob
 from protocols.blobs.events import BlobKept

@@ -4,7 +4,7 @@ import trio.testing
 
 from mesh.core.outward import Accuse
 from mesh.runtime.driver import Driver, SystemClock
-from mesh.runtime.local_server.board import BoardService
+from mesh.runtime.local_server.data.board import BoardService
 from protocols.blackboard.commands import WriteBoard
 from protocols.blackboard.events import BoardWritten
 from tests.protocols.blackboard.boards import Peer

@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 
-from mesh.runtime.local_server import queries
-from mesh.runtime.local_server.queries import BoardFollower, Change
-from protocols.blackboard.crdts import Entry
+from mesh.runtime.local_server.query import queries
+from mesh.runtime.local_server.query.queries import BoardFollower, Change
 from protocols.blackboard.events import EntriesChanged
+from protocols.blackboard.values.crdts import Entry
 
 
 class Board:

@@ -4,7 +4,7 @@ from typing import Any
 
 import pytest
 
-from mesh.runtime.local_server.decisions import described
+from mesh.runtime.local_server.views.certificates import described
 from tests.protocols.voting.machines import BallotMesh
 
 

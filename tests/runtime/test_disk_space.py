@@ -9,8 +9,8 @@ import pytest
 from mesh.runtime.disk_space import measure
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
-from protocols.partitions.space import level_of
-from protocols.partitions.store import Change, ChangeRows, Write
+from protocols.partitions.replica.disk_space import level_of
+from protocols.partitions.storage.store import Change, ChangeRows, Write
 
 MIB, GIB = 2**20, 2**30
 

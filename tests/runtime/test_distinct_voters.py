@@ -2,7 +2,7 @@
 
 import pytest
 
-from mesh.runtime.local_server.ballots import shared_by
+from mesh.runtime.local_server.data.ballots import shared_by
 
 VOTERS = [("a", ("gpu", "model:x", "host:1")), ("b", ("model:y", "host:2")), ("c", ("model:z",))]
 

@@ -14,8 +14,8 @@ from mesh.runtime.membership.surveys import Surveys
 from protocols.errors import Refused
 from protocols.gossip.commands import Leave
 from protocols.partitions.commands import Evacuate
-from protocols.partitions.departure import Departure
 from protocols.partitions.events import Evacuated
+from protocols.partitions.membership.departure import Departure
 from protocols.tasks.commands import Drain, EmptyLocalStore
 from protocols.tasks.events import Drained
 

@@ -4,7 +4,7 @@ import msgspec
 import pytest
 import trio
 
-from mesh.runtime.local_server.runs import RunService
+from mesh.runtime.local_server.tasks.runs import RunService
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
 from protocols.tasks.events import RunAnswered, TasksListed

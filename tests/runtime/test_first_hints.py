@@ -6,7 +6,7 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.runtime.local_server.hints import until_partitions_are_known
+from mesh.runtime.local_server.tasks.key_hints import until_partitions_are_known
 
 
 class Joining:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.local.discovery import PeerEntry
+from mesh.local.ipc.discovery import PeerEntry
 from mesh.runtime.process import converging, launcher
 from mesh.storage.authority import create_mesh
 from mesh.storage.folder import MeshFolder

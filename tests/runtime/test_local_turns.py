@@ -5,7 +5,7 @@ from unittest import mock
 
 import trio
 
-from mesh.local.codec import pack
+from mesh.local.ipc.codec import pack
 from mesh.local.messages import Ping, Refused
 from mesh.runtime.local_server import server
 from mesh.runtime.local_server.connection import LocalConnection

@@ -2,7 +2,7 @@
 
 import pytest
 
-from mesh.runtime.local_server.decisions import look_alikes
+from mesh.runtime.local_server.views.certificates import look_alikes
 
 
 @pytest.mark.parametrize(

@@ -8,7 +8,7 @@ import trio
 import trio.testing
 
 from mesh.local.messages import SettledTask
-from mesh.runtime.local_server.outcomes import KEEPER_S, RETURN_S, OutcomeService
+from mesh.runtime.local_server.tasks.outcomes import KEEPER_S, RETURN_S, OutcomeService
 from protocols.errors import Refused
 from protocols.tasks import commands, events
 from tests.runtime.scripted_service import settled, view

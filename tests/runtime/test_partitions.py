@@ -14,7 +14,7 @@ from mesh.storage.store.writer import StoreWriter
 from mesh.storage.watchdog import Watchdog
 from protocols.errors import StorageCorrupt
 from protocols.partitions.commands import RetireReplicas
-from protocols.partitions.store import Written
+from protocols.partitions.storage.store import Written
 from protocols.tasks.commands import FreezeLocalStore
 from tests.runtime.transport_rig import MemoryJournal, NotingCore
 from tests.storage.opened_store import MESH, PATIENCE_S, PEER, put

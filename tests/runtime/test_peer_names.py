@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from mesh.runtime.local_server.views import Views
+from mesh.runtime.local_server.views.core_views import Views
 from protocols.identity import text_id
 
 ME, AWAY, NAMELESS = (letter * 32 for letter in (b"a", b"b", b"c"))

@@ -6,7 +6,7 @@ import trio.testing
 
 from mesh.local.messages import Replayed
 from mesh.runtime.local_server.connection import InsideLink
-from mesh.runtime.local_server.replays import REPLAYS_LIMIT, ReplayService
+from mesh.runtime.local_server.tasks.replays import REPLAYS_LIMIT, ReplayService
 from protocols.errors import Refused
 
 ASKED = {"skill": "order", "version": "2", "task": "t"}

@@ -5,7 +5,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from mesh.local.discovery import PeerEntry, SeedEntry
+from mesh.local.ipc.discovery import PeerEntry, SeedEntry
 from mesh.runtime.process.peer import CONTACTS_LIMIT, contacts
 from mesh.runtime.process.serve_file import (
     AS_UP,

@@ -10,10 +10,16 @@ from typing import Any
 import msgspec
 import pytest
 
-from mesh.runtime.local_server import sql, sql_tables
-from mesh.runtime.local_server.sql import NotYetAnswered, Parameters, Question, Rows, SideDatabase
-from protocols.blackboard.crdts import Entry
+from mesh.runtime.local_server.query import sql, sql_tables
+from mesh.runtime.local_server.query.sql import (
+    NotYetAnswered,
+    Parameters,
+    Question,
+    Rows,
+    SideDatabase,
+)
 from protocols.blackboard.keys import PHEROMONE, REGISTER, SET
+from protocols.blackboard.values.crdts import Entry
 from protocols.errors import Refused
 
 OWN = "me"

@@ -2,10 +2,10 @@
 
 import pytest
 
-from mesh.local.codec import encode_value
-from mesh.local.sensitive import MASK
-from mesh.runtime.local_server.step_masks import SEARCHED_BYTES, SECRETS_LIMIT, StepMasks
-from mesh.runtime.local_server.step_rows import step_rows
+from mesh.local.ipc.codec import encode_value
+from mesh.local.values.sensitive import MASK
+from mesh.runtime.local_server.views.step_masks import SEARCHED_BYTES, SECRETS_LIMIT, StepMasks
+from mesh.runtime.local_server.views.step_rows import step_rows
 from protocols.tasks.messages import ASK, NIL, DetailsPage, MarkedValue, StepDetail, StepTold
 
 SCHEMA = b'{"properties": {"secret": {"sensitive": true}}}'

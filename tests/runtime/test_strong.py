@@ -7,7 +7,7 @@ import pytest
 import trio
 import trio.testing
 
-from mesh.runtime.local_server.strong import StrongService
+from mesh.runtime.local_server.data.strong import StrongService
 from protocols.errors import Refused
 from protocols.voting.commands import PutInOrder, TakeBack
 from protocols.voting.events import PutInOrderDone

@@ -5,6 +5,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from mesh.local.ipc.value_encoding import encode_value
 from mesh.local.messages import (
     Accepted,
     Cancel,
@@ -15,9 +16,8 @@ from mesh.local.messages import (
     Settled,
     Submit,
 )
-from mesh.local.values import encode_value
-from mesh.runtime.local_server import tasks
 from mesh.runtime.local_server.connection import InsideLink
+from mesh.runtime.local_server.tasks import tasks
 from protocols.errors import Refused as RefusedCommand
 from protocols.identity import text_id
 from protocols.tasks import commands, events

@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 import trio
 
-from mesh.runtime.telling import AT_ONCE, NotTold, Teller, placed, teller_of
+from mesh.runtime.question_notifier import AT_ONCE, NotTold, Teller, placed, teller_of
 from protocols.errors import ConfigurationError
 from protocols.tasks.commands import QuestionsTold
 from protocols.tasks.events import QuestionOpened

@@ -2,7 +2,7 @@
 
 import pytest
 
-from mesh.runtime.local_server.runs import RunService
+from mesh.runtime.local_server.tasks.runs import RunService
 from protocols.errors import Refused
 from protocols.tasks.events import RunAnswered
 

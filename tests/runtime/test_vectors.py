@@ -6,8 +6,8 @@ import random
 
 import pytest
 
-from mesh.runtime.local_server import vectors
-from mesh.runtime.local_server.vectors import VectorIndex
+from mesh.runtime.local_server.query import vectors
+from mesh.runtime.local_server.query.vectors import VectorIndex
 from protocols.errors import Refused
 
 

@@ -7,8 +7,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
-from mesh.local.codec import pack
 from mesh.local.grants import Grant
+from mesh.local.ipc.codec import pack
 from mesh.local.messages import NIL, Ended, JobEnd, LocalJob, Ping, Run
 from mesh.runtime.access.tokens import unconfirmed
 from mesh.runtime.local_server.connection import Flusher

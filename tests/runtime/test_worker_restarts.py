@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 import trio
 
-from mesh.local.worker_command import EXIT_BAD_AGENT
+from mesh.local.workers.worker_command import EXIT_BAD_AGENT
 from mesh.runtime.workers.worker_process import EXIT_NO_PYTHON, WorkerProcess
 from tests.runtime.transport_rig import eventually
 

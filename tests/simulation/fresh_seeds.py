@@ -16,8 +16,8 @@ from pathlib import Path
 
 import msgspec
 
-from mesh.cli.output import FAILED, USAGE, print_json, say
-from mesh.cli.sim import INTERRUPTED, outcome_lines, plan_file, save_plan, stops_by_signal
+from mesh.cli.sim.scenarios import INTERRUPTED, outcome_lines, plan_file, save_plan, stops_by_signal
+from mesh.cli.terminal.output import FAILED, USAGE, print_json, say
 from simulations.plan import draw
 from simulations.scenario import SCENARIOS
 from simulations.sweep import WorkerDied, run_all

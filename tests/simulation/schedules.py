@@ -2,7 +2,6 @@
 
 from hypothesis import strategies as st
 
-from simulations.agents import Behaviour
 from simulations.clients.tasks import Load
 from simulations.scenario import Scenario
 from simulations.schedule import (
@@ -18,6 +17,7 @@ from simulations.schedule import (
     Restore,
     Slow,
 )
+from simulations.world.modelled_agents import Behaviour
 
 PEERS = 3
 DURATION_S = 3.0

@@ -7,8 +7,8 @@ import msgspec
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import TaskSpec
 from protocols.wire import encode
-from simulations.agents import ModelledSkill
-from simulations.world import Checker, World
+from simulations.world.modelled_agents import ModelledSkill
+from simulations.world.world import Checker, World
 
 INPUT = {"index": 7}
 SPEC = TaskSpec(skill="work", input=msgspec.Raw(encode(INPUT)))

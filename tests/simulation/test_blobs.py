@@ -10,9 +10,9 @@ from protocols.blobs.events import BlobFetched
 from protocols.blobs.naming import SIZE_LIMIT, hashes_of, name_of
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import MemberDown, MemberSuspected
-from simulations.network import NetworkConditions
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.network import NetworkConditions
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 BANDWIDTH = 12_500_000
 """Bytes a second: 100 Mbit/s."""

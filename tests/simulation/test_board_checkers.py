@@ -5,8 +5,8 @@ import pytest
 from protocols.blackboard.commands import Edit, WriteBoard
 from protocols.machine import SECOND_NS
 from protocols.wire import encode
-from simulations.checkers.board import BoardConverges
-from simulations.world import Violation, World
+from simulations.checkers.blackboard.board import BoardConverges
+from simulations.world.world import Violation, World
 
 
 def meeting() -> World:

@@ -5,9 +5,13 @@ import pytest
 from protocols.blackboard.commands import Edit, WriteBoard
 from protocols.machine import SECOND_NS
 from protocols.wire import encode
-from simulations.checkers.board import BoardConverges, BoardKeepsWhatItAcknowledged, readings
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.checkers.blackboard.board import (
+    BoardConverges,
+    BoardKeepsWhatItAcknowledged,
+    readings,
+)
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 ENDS_S = 400
 """The credential of whoever goes is good for so long; clocks may differ by five minutes more."""

@@ -28,21 +28,21 @@ from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import JobKey, Outcome, Rejected, Results, ResultsAck
 from protocols.wire import encode
 from simulations.adversaries.latecomer import Latecomer
-from simulations.agents import WRONG, answer
-from simulations.checkers.accepted import AcceptedTasksEnd
-from simulations.checkers.acknowledged import AcknowledgedResultsCount
-from simulations.checkers.answers import ENDED_ATTEMPT, PATIENCE_NS, RequestsAreAnswered
-from simulations.checkers.attempts import AttemptsRunOnce, ResultsAreEarned
-from simulations.checkers.blame import NobodyHonestIsBlamed
-from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons, NoLateStarts
-from simulations.checkers.keys import OneKeyOneTask
-from simulations.checkers.membership import MembershipConverges, NobodyIsBuriedAlive
+from simulations.checkers.cluster.blame import NobodyHonestIsBlamed
+from simulations.checkers.cluster.membership import MembershipConverges, NobodyIsBuriedAlive
 from simulations.checkers.nothing_left import NothingIsLeft
-from simulations.checkers.promptness import LossesAreSeenAtOnce
-from simulations.checkers.results import ResultsAreRight
-from simulations.checkers.slots import OneWinnerPerSlot
-from simulations.clock import Clocks
-from simulations.observations import (
+from simulations.checkers.tasks.accepted import AcceptedTasksEnd
+from simulations.checkers.tasks.acknowledged import AcknowledgedResultsCount
+from simulations.checkers.tasks.answers import ENDED_ATTEMPT, PATIENCE_NS, RequestsAreAnswered
+from simulations.checkers.tasks.attempts import AttemptsRunOnce, ResultsAreEarned
+from simulations.checkers.tasks.ends import CancelledStaysCancelled, EndsHaveReasons, NoLateStarts
+from simulations.checkers.tasks.keys import OneKeyOneTask
+from simulations.checkers.tasks.promptness import LossesAreSeenAtOnce
+from simulations.checkers.tasks.results import ResultsAreRight
+from simulations.checkers.tasks.slots import OneWinnerPerSlot
+from simulations.world.clock import Clocks
+from simulations.world.modelled_agents import WRONG, answer
+from simulations.world.observations import (
     Asked,
     ChildTold,
     DiskForgot,
@@ -55,7 +55,7 @@ from simulations.observations import (
     Sent,
     WrongAnswer,
 )
-from simulations.world import Violation, World
+from simulations.world.world import Violation, World
 from tests.simulation.stage import INPUT, SPEC, Stage
 
 RIGHT = answer("work", INPUT)
@@ -458,7 +458,7 @@ def test_only_a_task_that_was_lost_leaves_its_handler_until_its_time_is_up(
 def test_an_endless_exchange_is_caught_and_a_long_run_is_not(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("simulations.world.EVENTS_LIMIT", 1_000)
+    monkeypatch.setattr("simulations.world.world.EVENTS_LIMIT", 1_000)
 
     def ticking(interval_ns: int) -> World:
         world = World(1, 1)

@@ -20,11 +20,11 @@ from protocols.partitions.parameters import PartitionParameters
 from protocols.tasks.commands import Drain, LookUpTask, SubmitTasks, TaskSpec
 from protocols.tasks.events import TaskLookedUp
 from protocols.voting.ledger import Transact
-from simulations.agents import Behaviour, ModelledSkill
-from simulations.checkers.blame import NobodyHonestIsBlamed
+from simulations.checkers.cluster.blame import NobodyHonestIsBlamed
 from simulations.clients.voting import VotingClients, VotingLoad
-from simulations.evacuations import Evacuations
-from simulations.world import Layout, World
+from simulations.faults.evacuations import Evacuations
+from simulations.world.modelled_agents import Behaviour, ModelledSkill
+from simulations.world.world import Layout, World
 from tests.protocols.tasks.mesh_with_partitions import keeping
 from tests.simulation.object_graph import mentions, texts_in
 

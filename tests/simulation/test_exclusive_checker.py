@@ -12,12 +12,12 @@ from protocols.tasks.messages import JobKey
 from protocols.voting.blocks import GENESIS, Block, sign_order
 from protocols.voting.ledger import Acquire, Action, Release, Renew
 from protocols.wire import encode
-from simulations.checkers.exclusive import ExclusiveTasks
-from simulations.checkers.ordered_log import OneLog
-from simulations.clock import EPOCH_WALL_NS
+from simulations.checkers.voting.exclusive import ExclusiveTasks
+from simulations.checkers.voting.ordered_log import OneLog
 from simulations.models.certificates import Electorate
-from simulations.observations import JobFinished, JobHanded, PeerStopped
-from simulations.world import Violation, World
+from simulations.world.clock import EPOCH_WALL_NS
+from simulations.world.observations import JobFinished, JobHanded, PeerStopped
+from simulations.world.world import Violation, World
 
 NAME = "tasks/k"
 BEGIN_MS = EPOCH_WALL_NS // MILLISECOND_NS + 1_000

@@ -8,10 +8,10 @@ import pytest
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.events import TasksSettled
-from simulations.agents import Behaviour, ModelledSkill
-from simulations.observations import JobHanded
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.modelled_agents import Behaviour, ModelledSkill
+from simulations.world.observations import JobHanded
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 SHORT = ModelledSkill("work", 1, behaviour=Behaviour(duration_ms=20))
 LONG = ModelledSkill("long", 1, timeout_ms=600_000, behaviour=Behaviour(duration_ms=60_000))

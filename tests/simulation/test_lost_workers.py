@@ -10,7 +10,7 @@ from simulations.mutants.score import MUTANTS
 from simulations.plan import draw
 from simulations.run import Run, run
 from simulations.scenario import SCENARIOS
-from simulations.world import Violation
+from simulations.world.world import Violation
 
 pytestmark = pytest.mark.slow
 

@@ -13,11 +13,11 @@ from mesh.core.routing import MACHINE_OF
 from protocols.machine import SECOND_NS
 from simulations.clients.fleet import WorkerLoad
 from simulations.clients.tasks import Load
-from simulations.peer import SimulatedPeer
 from simulations.plan import draw
 from simulations.run import Run
 from simulations.scenario import Scenario
-from simulations.world import World
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 pytestmark = pytest.mark.slow
 

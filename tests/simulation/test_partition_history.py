@@ -3,9 +3,9 @@
 import pytest
 
 from protocols.partitions.routes import FIRST_GENERATION, Generation
-from protocols.partitions.store import LAST_KEY, ChangeRows, Row, Write
+from protocols.partitions.storage.store import LAST_KEY, ChangeRows, Row, Write
 from simulations.models.partition_history import History
-from simulations.world import Violation
+from simulations.world.world import Violation
 
 SECOND_GENERATION = Generation(2, 7)
 

@@ -14,7 +14,7 @@ from simulations.clients.partitions import PartitionLoad
 from simulations.partition_run import PartitionRun
 from simulations.plan import Plan
 from simulations.scenario import SCENARIOS, Scenario
-from simulations.store import SimulatedStore
+from simulations.world.store import SimulatedStore
 
 PARTITIONS = 2
 TURNOVER = 1_000

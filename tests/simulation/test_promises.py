@@ -18,13 +18,13 @@ from protocols.tasks.events import (
     TasksSettled,
 )
 from protocols.tasks.ids import keyed_id
-from simulations.agents import Behaviour, ModelledSkill
-from simulations.checkers.accepted import AcceptedTasksEnd
-from simulations.checkers.replication import CopiesAreReal, PartitionsServeTasks
+from simulations.checkers.cluster.replication import CopiesAreReal, PartitionsServeTasks
+from simulations.checkers.tasks.accepted import AcceptedTasksEnd
 from simulations.clients.queries import NUMBERS, Queries, QueryLoad
-from simulations.observations import Asked, CancelAsked
-from simulations.programs import encoded
-from simulations.world import Layout, Violation, World
+from simulations.workloads.programs import encoded
+from simulations.world.modelled_agents import Behaviour, ModelledSkill
+from simulations.world.observations import Asked, CancelAsked
+from simulations.world.world import Layout, Violation, World
 
 TASK = "abcdefghijklmnop"
 REPLICATED = TasksAccepted(0, (TASK,), "work", "", copies=3)

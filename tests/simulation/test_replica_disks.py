@@ -1,7 +1,7 @@
 """What the checkers read from the disks of a simulated mesh."""
 
 from mesh.agent import Agent, Context
-from simulations.replica_disks import has_committed_undo
+from simulations.world.replica_disks import has_committed_undo
 from tests.testing.workflow_rig import DAY_S, local_mesh
 
 

@@ -17,12 +17,12 @@ from protocols.tasks.events import (
     TasksSettled,
 )
 from protocols.tasks.messages import JobKey, StepsTold
-from simulations.agents import Handling, Workers
-from simulations.checkers.accepted import AcceptedTasksEnd
-from simulations.checkers.children import CLAIM_NS, FOLLOWED_NS, ChildrenFollow
-from simulations.observations import ChildTold, JobFinished, JobHanded, RedriveAsked, Sent
-from simulations.programs import BROKEN, CREW, FLOW, LEAF, RELAY, encoded
-from simulations.world import Violation
+from simulations.checkers.tasks.accepted import AcceptedTasksEnd
+from simulations.checkers.tasks.children import CLAIM_NS, FOLLOWED_NS, ChildrenFollow
+from simulations.workloads.programs import BROKEN, CREW, FLOW, LEAF, RELAY, encoded
+from simulations.world.modelled_agents import Handling, Workers
+from simulations.world.observations import ChildTold, JobFinished, JobHanded, RedriveAsked, Sent
+from simulations.world.world import Violation
 from tests.simulation.stage import INPUT, SKILL, Stage
 
 

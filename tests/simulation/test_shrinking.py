@@ -8,7 +8,7 @@ from simulations.plan import Plan
 from simulations.scenario import Scenario
 from simulations.schedule import Crash, Cut, Fault, Pause
 from simulations.shrink import Shrinker, ddmin
-from simulations.world import Violation
+from simulations.world.world import Violation
 
 needed = st.lists(st.frozensets(st.integers(0, 30), min_size=1, max_size=4), min_size=1, max_size=4)
 

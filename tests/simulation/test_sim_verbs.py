@@ -16,12 +16,12 @@ import pytest
 from mesh.cli import main
 from mesh.core.recording import MAGIC
 from simulations import run as runs
-from simulations.observations import PeerStopped
-from simulations.peer import SimulatedPeer
 from simulations.plan import Plan, load
 from simulations.scenario import SCENARIOS
 from simulations.schedule import Crash, Pause
-from simulations.world import Checker, Violation, World
+from simulations.world.observations import PeerStopped
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import Checker, Violation, World
 from tests.support.paths import ROOT
 
 QUIET = """

@@ -4,8 +4,8 @@ import random
 
 import pytest
 
-from protocols.partitions.checksum import checksum_of
-from protocols.partitions.store import (
+from protocols.partitions.storage.checksum import checksum_of
+from protocols.partitions.storage.store import (
     LAST_KEY,
     Change,
     ChangeRows,
@@ -16,7 +16,7 @@ from protocols.partitions.store import (
     Row,
     Write,
 )
-from simulations.store import SimulatedStore, StoreImage
+from simulations.world.store import SimulatedStore, StoreImage
 
 SEEDS = range(60)
 

@@ -4,8 +4,8 @@ import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.parameters import LEASE_TTL_MS
-from simulations.agents import Workers
 from simulations.run import run
+from simulations.world.modelled_agents import Workers
 
 STUCK_NS = LEASE_TTL_MS * MILLISECOND_NS + 2 * SECOND_NS
 

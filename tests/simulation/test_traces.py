@@ -12,14 +12,20 @@ from protocols.signals import MemberDown, MemberUp
 from protocols.tasks.events import Settled, TasksAccepted, TasksSettled
 from protocols.wire import encode
 from simulations.clients.tasks import Load
-from simulations.observations import JobFinished, JobHanded, PeerStarted, PeerStopped, TasksLost
 from simulations.outcome import execute
 from simulations.plan import draw
 from simulations.report.charts import packed, ticks
 from simulations.report.story import BIN_S, Story, protocol_of, tell
 from simulations.scenario import Scenario
 from simulations.schedule import Crash, DiskTrouble, Pause, Slow
-from simulations.trace import KINDS, FrameArrived, Kind, TraceEntry, Tracer, Wanted, Words
+from simulations.world.observations import (
+    JobFinished,
+    JobHanded,
+    PeerStarted,
+    PeerStopped,
+    TasksLost,
+)
+from simulations.world.trace import KINDS, FrameArrived, Kind, TraceEntry, Tracer, Wanted, Words
 
 ONE, TWO = bytes(31) + b"1", bytes(31) + b"2"
 NAMES = {ONE: "peer-1", TWO: "peer-2"}

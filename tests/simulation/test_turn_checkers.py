@@ -8,11 +8,11 @@ import pytest
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import Address, Turn
 from protocols.tasks.events import Settled, TasksSettled
-from simulations.checkers.attempts import ResultsAreEarned
-from simulations.checkers.turns import TurnsEndByTheRules
-from simulations.observations import JobFinished, JobHanded
-from simulations.turns import ActorCall
-from simulations.world import Violation, World
+from simulations.checkers.actors.turns import TurnsEndByTheRules
+from simulations.checkers.tasks.attempts import ResultsAreEarned
+from simulations.world.actor_facts import ActorCall
+from simulations.world.observations import JobFinished, JobHanded
+from simulations.world.world import Violation, World
 
 
 def call(busy="queue", actor="a", key="", stands_for="", age_s=0, **more):

@@ -18,13 +18,13 @@ from protocols.voting.normalising import choice_of, normalised
 from protocols.voting.requests import Request, ballot_id, question_hash
 from protocols.voting.votes import FINALISE, NULLIFY, VOTE_DOMAIN, Proof, Vote, digest_of
 from protocols.wire import encode
-from simulations.checkers.ballots import BallotsAreSound, NobodySignsAgainstItself
-from simulations.checkers.ordered_log import LogIsLinearisable, OneLog
+from simulations.checkers.voting.ballots import BallotsAreSound, NobodySignsAgainstItself
+from simulations.checkers.voting.ordered_log import LogIsLinearisable, OneLog
 from simulations.clients.voting import Ordered, VotingClients, VotingLoad
 from simulations.models.certificates import Electorate
 from simulations.models.ledger import LedgerModel
-from simulations.observations import DiskForgot, PeerStarted, Sent
-from simulations.world import Checker, Violation, World
+from simulations.world.observations import DiskForgot, PeerStarted, Sent
+from simulations.world.world import Checker, Violation, World
 
 QUESTION = encode("so?")
 

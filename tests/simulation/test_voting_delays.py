@@ -15,11 +15,11 @@ from protocols.voting.events import BallotDecided, PutInOrderDone
 from protocols.voting.ledger import Transact
 from protocols.voting.messages import LogProposal
 from protocols.wire import encode
-from simulations.clock import Clocks
-from simulations.network import NetworkConditions
-from simulations.observations import Sent
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.clock import Clocks
+from simulations.world.network import NetworkConditions
+from simulations.world.observations import Sent
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 DELAY_NS = 100 * MILLISECOND_NS
 """Of every message: far more than disks and clocks take besides."""

@@ -29,9 +29,9 @@ from protocols.voting.messages import (
     VoteShown,
 )
 from protocols.wire import Message, encode
-from simulations.observations import PeerStarted, Sent
-from simulations.peer import SimulatedPeer
-from simulations.world import World
+from simulations.world.observations import PeerStarted, Sent
+from simulations.world.peer import SimulatedPeer
+from simulations.world.world import World
 
 SIGNED = (AnswerShown, VoteShown, ProofShown, Proposal, LogVote, LogProof, LogProposal)
 LATER_EPOCH = 17

@@ -19,15 +19,26 @@ from protocols.tasks.events import (
     TasksSettled,
 )
 from protocols.tasks.messages import JobKey, Outcome, Results, ResultsAck
-from simulations.checkers import ends
-from simulations.checkers.accepted import AcceptedTasksEnd
-from simulations.checkers.acknowledged import AcknowledgedResultsCount
-from simulations.checkers.children import ChildrenFollow
-from simulations.checkers.ends import CancelledStaysCancelled, EndsHaveReasons
-from simulations.checkers.workflows import WorkflowsGoOn
+from simulations.checkers.tasks import ends
+from simulations.checkers.tasks.accepted import AcceptedTasksEnd
+from simulations.checkers.tasks.acknowledged import AcknowledgedResultsCount
+from simulations.checkers.tasks.children import ChildrenFollow
+from simulations.checkers.tasks.ends import CancelledStaysCancelled, EndsHaveReasons
+from simulations.checkers.tasks.workflows import WorkflowsGoOn
 from simulations.clients.runs import RunLoad
 from simulations.handlers.hosting import Handlers
-from simulations.observations import (
+from simulations.scenario import Scenario
+from simulations.workloads.programs import (
+    CREW,
+    SAGA,
+    Choose,
+    Step,
+    Stumble,
+    encoded,
+    program_of,
+    state_after,
+)
+from simulations.world.observations import (
     AgentsTold,
     AttemptBegan,
     DiskForgot,
@@ -41,9 +52,7 @@ from simulations.observations import (
     UndoRan,
     UndoRegistered,
 )
-from simulations.programs import CREW, SAGA, Choose, Step, Stumble, encoded, program_of, state_after
-from simulations.scenario import Scenario
-from simulations.world import Violation, World
+from simulations.world.world import Violation, World
 
 ONE, TWO = b"\x01", b"\x02"
 

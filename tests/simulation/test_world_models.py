@@ -7,10 +7,10 @@ import pytest
 from mesh.core.records import StepRecord
 from protocols.errors import StorageCorrupt
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from simulations.clock import EPOCH_WALL_NS, Clocks
-from simulations.disk import LOG_GROUPS, Disk
-from simulations.network import QUEUE_BYTES_LIMIT, Network, NetworkConditions
 from simulations.schedule import Shape
+from simulations.world.clock import EPOCH_WALL_NS, Clocks
+from simulations.world.disk import LOG_GROUPS, Disk
+from simulations.world.network import QUEUE_BYTES_LIMIT, Network, NetworkConditions
 
 A, B, C = b"a", b"b", b"c"
 

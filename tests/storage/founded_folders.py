@@ -9,7 +9,7 @@ from mesh.storage.folder import MeshFolder
 from mesh.storage.founding import FoundingSettings
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
-from protocols.partitions.layout import read_founding, read_replicas
+from protocols.partitions.storage.layout import read_founding, read_replicas
 
 
 def folder_of(path: Path, names: str, partitions: int = 4, replicas: int = 3) -> MeshFolder:

@@ -8,7 +8,7 @@ import os
 import sys
 from pathlib import Path
 
-from protocols.partitions.store import DropSpace, Write
+from protocols.partitions.storage.store import DropSpace, Write
 from tests.storage.opened_store import OpenedStore, put
 
 

@@ -6,7 +6,7 @@ from pathlib import Path
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.threads import Answer, StoreThreads
 from mesh.storage.store.writer import StoreWriter
-from protocols.partitions.store import (
+from protocols.partitions.storage.store import (
     LAST_KEY,
     Change,
     ChangeRows,

@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesh.local import discovery
-from mesh.local.discovery import (
+from mesh.local.ipc import discovery
+from mesh.local.ipc.discovery import (
     NoMesh,
     find_folder,
     natural_key,
@@ -272,7 +272,7 @@ def test_any_names_can_be_sorted(names: list[str]) -> None:
 
 def test_clients_find_sockets_without_the_protocols() -> None:
     program = (
-        "import sys, mesh.local.discovery; "
+        "import sys, mesh.local.ipc.discovery; "
         "print([m for m in sys.modules if m.split('.')[0] in ('protocols', 'zmq', 'trio') "
         "or m.startswith(('mesh.storage', 'mesh.core'))])"
     )

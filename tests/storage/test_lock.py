@@ -10,7 +10,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from mesh.local.discovery import LOCK_FILE, running_pid
+from mesh.local.ipc.discovery import LOCK_FILE, running_pid
 from mesh.storage import lock as lock_module
 from mesh.storage.lock import FolderLock
 from protocols.errors import ConfigurationError

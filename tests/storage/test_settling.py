@@ -5,13 +5,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from mesh.local.discovery import SeedEntry
+from mesh.local.ipc.discovery import SeedEntry
 from mesh.runtime.membership.addresses import MemberAddresses
 from mesh.storage import authority
 from mesh.storage.authority import NotAdmitted, create_mesh, enrol, load_peer, sign_peer
 from mesh.storage.folder import SEEDS_LIMIT, MeshFolder
+from mesh.storage.join_folder import Settling
 from mesh.storage.keys import load_key
-from mesh.storage.settling import Settling
 from protocols.credentials import CLOCK_TOLERANCE_S
 from protocols.errors import ConfigurationError
 from protocols.gossip.commands import Contact

@@ -17,8 +17,8 @@ from mesh.storage.store import writer as writer_module
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import CLEANUP_BYTES, CLEANUP_ROWS, StoreWriter
 from protocols.errors import ConfigurationError
-from protocols.partitions.checksum import checksum_of
-from protocols.partitions.store import (
+from protocols.partitions.storage.checksum import checksum_of
+from protocols.partitions.storage.store import (
     ChecksumComputed,
     ComputeChecksum,
     DropSpace,

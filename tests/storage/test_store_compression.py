@@ -11,7 +11,7 @@ from mesh.storage.errors import StorageFailed
 from mesh.storage.store.tables import COMPRESSED
 from mesh.storage.store.writer import LARGE_BYTES, StoreWriter
 from protocols.errors import StorageCorrupt
-from protocols.partitions.store import LAST_KEY
+from protocols.partitions.storage.store import LAST_KEY
 from tests.storage.opened_store import MESH, PEER, OpenedStore, put, rows_of
 
 ROWS = {

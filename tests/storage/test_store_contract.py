@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from mesh.storage.store.writer import STATEMENT_ROWS
-from protocols.partitions.checksum import checksum_of
-from protocols.partitions.store import (
+from protocols.partitions.storage.checksum import checksum_of
+from protocols.partitions.storage.store import (
     KEY_LIMIT,
     LAST_KEY,
     SPACE_LIMIT,
@@ -22,7 +22,7 @@ from protocols.partitions.store import (
     Row,
     Write,
 )
-from simulations.store import SimulatedStore
+from simulations.world.store import SimulatedStore
 from tests.storage.opened_store import UNLIMITED, OpenedStore
 
 WRITES = 400

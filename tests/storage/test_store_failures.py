@@ -21,8 +21,8 @@ from mesh.storage.store.tables import prefix_of
 from mesh.storage.store.writer import StoreWriter
 from mesh.storage.watchdog import Watchdog
 from protocols.errors import ConfigurationError, StorageCorrupt
-from protocols.partitions.checksum import checksum_of
-from protocols.partitions.store import ComputeChecksum, DropSpace, Write
+from protocols.partitions.storage.checksum import checksum_of
+from protocols.partitions.storage.store import ComputeChecksum, DropSpace, Write
 from tests.storage.numbered_writes import numbered_rows
 from tests.storage.opened_store import (
     MESH,

@@ -10,7 +10,7 @@ import pytest
 
 from mesh.storage.errors import StorageFailed
 from mesh.storage.store import threads, writer
-from protocols.partitions.store import ComputeChecksum, DropSpace, Write, Written
+from protocols.partitions.storage.store import ComputeChecksum, DropSpace, Write, Written
 from tests.storage.opened_store import PATIENCE_S, OpenedStore, put, rows_of
 
 SMALL = put(1, {b"key": b"value"}, sync=True)

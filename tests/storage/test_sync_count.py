@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from mesh.storage.store.writer import StoreWriter
-from protocols.partitions.store import Change, ChangeRows, Write
+from protocols.partitions.storage.store import Change, ChangeRows, Write
 from tests.storage.opened_store import MESH, PEER
 
 

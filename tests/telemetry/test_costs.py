@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from mesh.cli.stories import spending_lines, spent
-from mesh.cli.trace import drawn, trace
+from mesh.cli.observe.trace import drawn, trace
+from mesh.cli.tasks.why import spending_lines, spent
 from mesh.telemetry import costs, finding
 from mesh.telemetry.reading import LoggedEvent
 from mesh.telemetry.stories import WAITS_LIMIT, AttemptStory, LotStory, Ran, Stories, TaskStory

@@ -5,7 +5,7 @@ from typing import Any
 
 import pytest
 
-from mesh.cli.top import drawn, table
+from mesh.cli.observe.top import drawn, table
 from mesh.telemetry import measures, reading
 from mesh.telemetry.measures import Gauge
 from mesh.telemetry.reading import LoggedEvent

@@ -9,7 +9,7 @@ import sys
 
 import pytest
 
-from mesh.cli.output import USAGE
+from mesh.cli.terminal.output import USAGE
 from mesh.local.exit_statuses import NEEDS_REPAIR
 from tests.support.paths import MONITORING
 

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from mesh.cli.logs import logs
+from mesh.cli.observe.logs import logs
 from mesh.telemetry import reading
 from mesh.telemetry.event_text import Names, told
 from tests.telemetry import recorded

@@ -7,7 +7,7 @@ from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExport
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 from opentelemetry.trace import StatusCode
 
-from mesh.runtime.local_server.tasks import new_traceparent
+from mesh.runtime.local_server.tasks.tasks import new_traceparent
 from mesh.telemetry import reading, spans
 from mesh.telemetry.otel import Sender
 from mesh.telemetry.reading import LoggedEvent

@@ -7,7 +7,7 @@ import pytest
 import typer
 
 from mesh import Context, Refused
-from mesh.cli import topics
+from mesh.cli.data import topics
 from tests.testing.workflow_rig import local_mesh
 
 

@@ -7,7 +7,7 @@ import pytest
 from pydantic import SecretStr
 
 from mesh import Context, NoRetry, Refused, Sensitive, StepFailed, TaskFailed
-from mesh.agent.memory import NAME_BYTES, OPERATIONS_LIMIT, PAGE_ITEMS
+from mesh.agent.actors.memory import NAME_BYTES, OPERATIONS_LIMIT, PAGE_ITEMS
 from mesh.integrations.durable import units
 from mesh.testing import replay
 from tests.differential.values import VALUES
@@ -108,7 +108,7 @@ def test_a_long_list_is_read_in_pages(in_a_turn, count, size):
 
 
 def test_many_names_are_read_in_pages(in_a_turn, monkeypatch):
-    monkeypatch.setattr("mesh.agent.memory.PAGE_ITEMS", 2)
+    monkeypatch.setattr("mesh.agent.actors.memory.PAGE_ITEMS", 2)
 
     async def turn(ctx):
         for name in "edcba":

@@ -9,7 +9,7 @@ from mesh.testing import LocalMesh
 from protocols.tasks.actors import calls, cleaning, mailboxes, memory
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.replication.rows import PartitionRows
-from simulations.replica_disks import image_of, replicas_in
+from simulations.world.replica_disks import image_of, replicas_in
 
 LITTLE_MEMORY = CoreSettings(tasks=TaskParameters(resident_tasks=4))
 

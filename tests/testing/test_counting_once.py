@@ -6,10 +6,10 @@ import itertools
 import pytest
 
 from mesh import Context, Edits, OutcomeUnknown
-from mesh.agent import board_writes
-from mesh.agent.journal import Journal
-from mesh.runtime.local_server.board import BoardService
-from protocols.blackboard import local_writes
+from mesh.agent.workflow import board_writes
+from mesh.agent.workflow.step_runner import Journal
+from mesh.runtime.local_server.data.board import BoardService
+from protocols.blackboard.writes import local_writes
 from tests.testing.workflow_rig import ended, local_mesh, result
 
 

@@ -11,7 +11,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from mesh.testing import LocalMesh, Violation
-from simulations.disk import Disk
+from simulations.world.disk import Disk
 from tests.testing.agents import worker
 from tests.testing.story import story
 

@@ -7,8 +7,8 @@ import pytest
 
 from mesh.agent import Agent
 from mesh.client import Refused
-from mesh.local.searching import page_of
-from mesh.runtime.local_server.tasks import TaskService
+from mesh.local.requests.task_search import page_of
+from mesh.runtime.local_server.tasks.tasks import TaskService
 from protocols.tasks.events import TasksListed
 from tests.testing.workflow_rig import local_mesh
 

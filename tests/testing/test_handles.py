@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import pytest
 
 from mesh import Agent, Context, NoRetry, Refused, TaskFailed
-from mesh.runtime.local_server import outcomes
+from mesh.runtime.local_server.tasks import outcomes
 from mesh.testing import LocalMesh
 
 agent = Agent("desk")

@@ -5,7 +5,7 @@ from typing import Annotated, Any
 import pytest
 
 from mesh import Agent, Context, Sensitive
-from mesh.agent import redaction
+from mesh.agent.masking import redaction
 from mesh.testing import LocalMesh
 from protocols.versions import INTRODUCED, NEWEST_VERSION
 

@@ -6,9 +6,10 @@ from contextlib import suppress
 import pytest
 
 from mesh import Agent, Context
-from mesh.testing import LocalMesh, executor
+from mesh.testing import LocalMesh
 from protocols.machine import SECOND_NS
 from protocols.tasks.parameters import TaskParameters
+from simulations.executor import executor
 from tests.testing.workflow_rig import do, do_slowly, effects, ended, local_mesh
 
 agent, bank = Agent("shop"), Agent("bank")

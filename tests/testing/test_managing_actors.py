@@ -3,7 +3,7 @@
 import pytest
 
 from mesh.client import Refused
-from mesh.runtime.local_server import actors as service
+from mesh.runtime.local_server.data import actors as service
 from mesh.testing import LocalMesh
 from protocols.tasks.actors import administration
 from tests.web.conversations import agent, chat, greet, sign_in, store

@@ -3,7 +3,7 @@
 import pytest
 
 from mesh import Agent, Context, Refused
-from mesh.client import moves
+from mesh.client.generated import moves
 from mesh.testing import LocalMesh
 
 old, new = Agent("old"), Agent("new")

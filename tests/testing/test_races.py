@@ -427,7 +427,7 @@ def test_no_message_is_lost_when_the_peers_crash_in_the_middle_of_races(agent, d
 
 
 def test_more_losers_than_fit_into_one_request_are_all_cancelled(agent, monkeypatch) -> None:
-    monkeypatch.setattr("mesh.agent.journal.WITHDRAWN_AT_ONCE", 2)
+    monkeypatch.setattr("mesh.agent.workflow.step_runner.WITHDRAWN_AT_ONCE", 2)
 
     @agent.workflow(strict=True)
     async def shop(ctx: Context) -> None:

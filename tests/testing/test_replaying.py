@@ -10,9 +10,11 @@ import pytest
 import trio
 
 from mesh import Agent, Context, NoRetry, Refused, Sensitive, StepFailed
-from mesh.agent import replay as replaying
+from mesh.agent.replay import comparison as replaying
 from mesh.integrations.durable import units
-from mesh.local import async_exports, exports, run_history
+from mesh.local import run_history
+from mesh.local.api import async_exports
+from mesh.local.generated import exports
 from mesh.testing import BadHistory, LocalMesh, ReplayMismatch, RunHistory, replay
 from protocols.tasks.workflows import exports as pages
 

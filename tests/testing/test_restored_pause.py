@@ -2,11 +2,11 @@
 
 import pytest
 
-from mesh.runtime.local_server.pause import PauseService
-from protocols.partitions.store import Change, ChangeRows, Write
+from mesh.runtime.local_server.cluster.restore_pause import PauseService
+from protocols.partitions.storage.store import Change, ChangeRows, Write
 from protocols.tasks.placement.pause import PAUSED
 from protocols.tasks.replication.tables import register_row
-from simulations.replica_disks import image_of, replicas_in
+from simulations.world.replica_disks import image_of, replicas_in
 from tests.processes.agents.bank import agent
 from tests.tokens.rig import TokenMesh
 

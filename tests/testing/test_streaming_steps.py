@@ -6,8 +6,9 @@ from dataclasses import dataclass
 import pytest
 
 from mesh import Agent, Context, StepFailed, TaskFailed
-from mesh.agent import current_context, streaming_steps
-from mesh.agent.live import live
+from mesh.agent import current_context
+from mesh.agent.context import streaming_steps
+from mesh.agent.context.live_feeds import live
 from mesh.integrations.durable import units
 from mesh.integrations.durable.runs import durable_run
 from mesh.testing import LocalMesh

@@ -4,9 +4,9 @@ import pytest
 
 from mesh.agent import Agent, Context
 from mesh.client import BatchRefused, TaskFailed, core
-from mesh.client.batches import BATCHES_LIMIT
+from mesh.client.generated.batches import BATCHES_LIMIT
 from protocols.tasks import following
-from simulations.world import PARTITIONS
+from simulations.world.world import PARTITIONS
 from tests.testing.workflow_rig import local_mesh
 
 CHUNK = 8

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from mesh import Context, Refused
-from mesh.runtime.local_server.questions import QuestionService
+from mesh.runtime.local_server.tasks.questions import QuestionService
 from protocols.errors import Refused as ProtocolRefused
 from protocols.tasks.limits import schedule_control
 from tests.testing.workflow_rig import local_mesh, result, until_suspended

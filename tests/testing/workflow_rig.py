@@ -6,7 +6,7 @@ from mesh.agent import NoRetry
 from mesh.client import Handle
 from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
-from mesh.testing.agents import Hosts
+from simulations.executor.hosted_agents import Hosts
 from tests.testing.agents import diary
 
 DAY_S = 24 * 3600

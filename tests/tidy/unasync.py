@@ -1,7 +1,8 @@
 """Writes the modules for synchronous code from those for coroutines: `make unasync`.
 
 A call is written once, as a coroutine, in `async_….py`. Without `async` and `await` it is the
-call of a thread that waits, in the module of the same name without `async_`.
+call of a thread that waits, in the module of the same name without `async_`, in the package's
+`generated` folder.
 """
 
 import re
@@ -17,11 +18,11 @@ SOURCES = (
     "mesh/client/async_moves.py",
     "mesh/client/async_topics.py",
     "mesh/client/async_waiting.py",
-    "mesh/local/async_blobs.py",
-    "mesh/local/async_board.py",
-    "mesh/local/async_exports.py",
-    "mesh/local/async_strong.py",
-    "mesh/local/async_tokens.py",
+    "mesh/local/api/async_blobs.py",
+    "mesh/local/api/async_board.py",
+    "mesh/local/api/async_exports.py",
+    "mesh/local/api/async_strong.py",
+    "mesh/local/api/async_tokens.py",
 )
 RULES = [
     (re.compile(pattern), by)
@@ -43,15 +44,22 @@ FIXED = "F401,I,RUF100,UP028"
 
 def target_of(source: str) -> Path:
     """Where the module for synchronous code is."""
-    return ROOT / source.replace("async_", "")
+    path = Path(source)
+    return ROOT.joinpath(*path.parts[:2], "generated", path.name.removeprefix("async_"))
+
+
+def _module_of(file: Path) -> str:
+    return ".".join(file.relative_to(ROOT).with_suffix("").parts)
 
 
 def unasynced(source: str) -> str:
     """The module for synchronous code."""
     text = (ROOT / source).read_text(encoding="utf-8")
+    for each in SOURCES:
+        text = text.replace(_module_of(ROOT / each), _module_of(target_of(each)))
     for pattern, by in RULES:
         text = pattern.sub(by, text)
-    text = f"# Made of {Path(source).name} by `make unasync`: change that one.\n{text}"
+    text = f"# Made of {source} by `make unasync`: change that one.\n{text}"
     name = str(target_of(source))
     fix = ("check", "--quiet", "--fix", "--unsafe-fixes", "--exit-zero", "--select", FIXED)
     for words in (fix, ("format", "--quiet")):

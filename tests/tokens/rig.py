@@ -3,7 +3,7 @@
 from mesh.testing import LocalMesh
 from protocols.tasks.tokens.requests import Standings
 from protocols.tasks.tokens.rows import partition_of_token
-from simulations.replica_disks import image_of, replicas_in
+from simulations.world.replica_disks import image_of, replicas_in
 
 
 class Holder:

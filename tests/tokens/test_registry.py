@@ -3,12 +3,12 @@
 import pytest
 
 from mesh.local import errors
-from mesh.testing.questions import TESTER
 from protocols.credentials import CLOCK_TOLERANCE_S
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
 from protocols.tasks.tokens import expiry
 from protocols.tasks.tokens.requests import BATCH_TOKENS, RegisterToken, ResumeTokens, RevokeTokens
+from simulations.executor.services import TESTER
 
 
 def states(mesh, which=None):

@@ -5,9 +5,9 @@ from types import ModuleType
 
 import pytest
 
-from mesh.agent.code_digest import code_digest
+from mesh.agent.process.code_digest import code_digest
+from mesh.cli.cluster.upgrade import why_no_elector_may_stop
 from mesh.cli.doctor import releases
-from mesh.cli.upgrade import why_no_elector_may_stop
 
 
 def test_the_digest_covers_imported_neighbours_and_nothing_else(tmp_path, monkeypatch):

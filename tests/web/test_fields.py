@@ -5,7 +5,7 @@ from typing import Annotated, Literal
 import msgspec
 import pytest
 
-from mesh.local.sensitive import MASK, Sensitive
+from mesh.local.values.sensitive import MASK, Sensitive
 from mesh.web.fields import FIELDS_LIMIT, fields_of, value_of
 from mesh.web.wording import LINE_LIMIT, TEXT_LIMIT, duration, line, whole
 

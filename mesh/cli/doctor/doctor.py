@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from mesh.cli.options import DirOption, JsonOption
-from mesh.cli.output import FAILED, line_of, print_json
+from mesh.cli.terminal.options import DirOption, JsonOption
+from mesh.cli.terminal.output import FAILED, line_of, print_json
 
 if TYPE_CHECKING:
     from mesh.cli.doctor.finding import Finding
@@ -61,8 +61,8 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     from mesh.cli.doctor import targets as target_checks
     from mesh.cli.doctor import workflows as workflow_checks
     from mesh.cli.doctor.finding import Finding
-    from mesh.local.discovery import find_folder
     from mesh.local.errors import NoPeer
+    from mesh.local.ipc.discovery import find_folder
     from mesh.storage.folder import MeshFolder
 
     try:

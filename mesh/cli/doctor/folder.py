@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any
 
 from mesh.cli.doctor.finding import MIB, Finding, size
-from mesh.cli.hosting import limit_words
-from mesh.local.discovery import RECORDING_MB
+from mesh.cli.terminal.hosting_limits import limit_words
+from mesh.local.ipc.discovery import RECORDING_MB
 
 DAY_S = 86_400
 LIFE_LITTLE_S = 30 * DAY_S

@@ -7,8 +7,8 @@ from typing import Any
 
 from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.peers import ASK_S, REACH_S, Seen
-from mesh.local.ask import NoAnswer, QuestionRefused, ask
-from mesh.local.leaving import THERE
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+from mesh.local.wording.drain_warnings import THERE
 from protocols.quorum import quorum
 from protocols.signals import host_of
 

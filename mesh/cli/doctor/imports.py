@@ -11,7 +11,7 @@ from pathlib import Path
 
 from mesh.cli.doctor.finding import Finding
 from mesh.local.errors import counted
-from mesh.local.replication import Row
+from mesh.local.requests.partition_status import Row
 
 CHECK = "imports"
 ASK_S = 2.0
@@ -47,7 +47,7 @@ def look(sockets: Mapping[str, Path], partitions: list[Row] | None) -> Iterator[
 
 def _importing(socket: Path) -> int:
     """Return how many tasks wait at a peer, or 0 if it is silent or of an earlier release."""
-    from mesh.local.ask import NoAnswer, QuestionRefused, ask
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 
     try:
         return int(ask(socket, "importing", None, ASK_S)["tasks"])

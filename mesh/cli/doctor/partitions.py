@@ -6,9 +6,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from mesh.cli.doctor.finding import Finding
-from mesh.cli.stories import disks
+from mesh.cli.tasks.why import disks
 from mesh.local.errors import counted
-from mesh.local.replication import ROWS_DIFFER, Row, ask_partitions, named
+from mesh.local.requests.partition_status import ROWS_DIFFER, Row, ask_partitions, named
 
 WAIT_S = 5.0
 """Long enough for an election, so that a failover is not reported as a lost majority."""

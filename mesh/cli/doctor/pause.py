@@ -11,7 +11,7 @@ ASK_S = 10.0
 
 def look(sockets: Iterable[Path]) -> Iterator[Finding]:
     """Ask the first of these peers that answers which partitions are paused."""
-    from mesh.local.ask import NoAnswer, QuestionRefused, ask
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 
     for socket in sockets:
         try:

@@ -11,12 +11,12 @@ import msgspec
 from mesh.cli.doctor import releases
 from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.folder import door
-from mesh.cli.hosting import FORBIDDEN_REMEDY
-from mesh.cli.suspects import suspects
-from mesh.local.discovery import DAMAGED_FILE, REVOKED_FILE, read_note
+from mesh.cli.observe.suspects import suspects
+from mesh.cli.terminal.hosting_limits import FORBIDDEN_REMEDY
 from mesh.local.errors import counted
-from mesh.local.leaving import may_hold_replicas
-from mesh.local.replication import named
+from mesh.local.ipc.discovery import DAMAGED_FILE, REVOKED_FILE, read_note
+from mesh.local.requests.partition_status import named
+from mesh.local.wording.drain_warnings import may_hold_replicas
 
 ASK_S = 2.0
 SLOW_S = 0.25
@@ -60,7 +60,7 @@ def ask_all(folder: Any) -> list[Seen]:
 
 
 def _ask(folder: Any, entry: Any) -> Seen:
-    from mesh.local.ask import NoAnswer, QuestionRefused, ask, greet
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask, greet
     from mesh.runtime.process_table import is_paused
 
     seen = Seen(entry.name, entry.id, entry.door, folder.peer_folder(entry.name).running_pid())
@@ -308,7 +308,7 @@ class Missing(msgspec.Struct):
 
 def _out_of_reach(folder: Any, peers: list[Seen]) -> dict[str, Missing]:
     """Whom the first peer that tells misses, and why; those of this folder are looked at apart."""
-    from mesh.local.ask import NoAnswer, QuestionRefused, ask
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 
     sockets = {entry.name: Path(entry.socket) for entry in folder.peers()}
     here = {peer.id for peer in peers}
@@ -479,7 +479,7 @@ def electorate(electors: int, alive: int, may_run: bool = False, others: int = 0
 
 def dead_letters(folder: Any, peers: list[Seen]) -> Iterator[Finding]:
     """One finding for each peer that leads dead letters. Any peer lists those of the whole mesh."""
-    from mesh.local.ask import NoAnswer, QuestionRefused, ask
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 
     sockets = {entry.name: Path(entry.socket) for entry in folder.peers()}
     wanted = {"states": ["dead"], "limit": DEAD_LISTED, "everywhere": True}

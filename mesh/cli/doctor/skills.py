@@ -13,7 +13,7 @@ from typing import Any
 
 from mesh.cli.doctor.finding import Finding
 from mesh.local.errors import counted
-from mesh.local.replication import Row, named
+from mesh.local.requests.partition_status import Row, named
 from protocols.tasks.skills import version_order
 
 CHECK = "skills"
@@ -29,7 +29,7 @@ OLDEST_S = 1.0
 
 def look(sockets: Sequence[Path], partitions: list[Row] | None) -> Iterator[Finding]:
     """Ask the first of these peers about the whole mesh, unless a partition has no leader."""
-    from mesh.local.ask import NoAnswer, QuestionRefused
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused
 
     # The check `partitions` reports such an outage, and every request would wait for its timeout.
     if not sockets or not partitions or not all(row["leader"] for row in partitions):
@@ -41,7 +41,7 @@ def look(sockets: Sequence[Path], partitions: list[Row] | None) -> Iterator[Find
 
 
 def _findings(socket: Path) -> Iterator[Finding]:
-    from mesh.local.ask import ask
+    from mesh.local.ipc.one_shot_request import ask
 
     backlog = ask(socket, "backlog", {}, ASK_S)
     counted_at = time.time()
@@ -82,7 +82,7 @@ def _findings(socket: Path) -> Iterator[Finding]:
 
 def _sample(socket: Path, name: str, oldest_at: float) -> tuple[list[Row], bool]:
     """Return a skill's newest and oldest queued tasks, and whether those are all of them."""
-    from mesh.local.ask import ask
+    from mesh.local.ipc.one_shot_request import ask
 
     def page(**only: int) -> Any:
         wanted = {"states": ["accepted"], "limit": TASKS_LIMIT, "everywhere": True}

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from mesh.cli.doctor.finding import Finding
 from mesh.cli.doctor.peers import LATELY_S
-from mesh.cli.output import dir_words
+from mesh.cli.terminal.output import dir_words
 from mesh.local.errors import counted
 from mesh.telemetry import reading, targets
 

@@ -6,7 +6,7 @@ from typing import Any
 
 from mesh.cli.doctor.finding import Finding
 from mesh.local.errors import counted
-from mesh.local.replication import unheard
+from mesh.local.requests.partition_status import unheard
 
 CHECK = "workflows"
 ASK_S = 10.0
@@ -16,7 +16,7 @@ RUNS_LIMIT = 1000
 
 def look(sockets: Iterable[Path]) -> Iterator[Finding]:
     """Ask the first of these peers that answers for the runs with warnings in the whole mesh."""
-    from mesh.local.ask import NoAnswer, QuestionRefused, ask
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 
     wanted = {"workflows": True, "everywhere": True, "limit": RUNS_LIMIT, "only": {"warned": True}}
     for socket in sockets:

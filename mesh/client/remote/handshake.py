@@ -13,7 +13,7 @@ from websockets.typing import Subprotocol
 from websockets.uri import WebSocketURI, parse_uri
 
 from mesh.local.errors import PeerFull, TokenUnconfirmed, refusal_of
-from mesh.local.tunnel import PATH, PIECE_LIMIT, SUBPROTOCOL, UNCONFIRMED
+from mesh.local.ipc.tunnel import PATH, PIECE_LIMIT, SUBPROTOCOL, UNCONFIRMED
 
 SCHEMES = {"http": "ws", "https": "wss"}
 TOKEN_REFUSALS = {401: "Unauthorized", 403: "Forbidden"}

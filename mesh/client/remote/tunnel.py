@@ -18,11 +18,11 @@ from websockets.http11 import Response
 from websockets.protocol import State
 from websockets.uri import WebSocketURI
 
-from mesh.client import forks
+from mesh.client import fork_safety
 from mesh.client.remote.handshake import error_of, opening
 from mesh.client.transport import deliver_all_cancels
 from mesh.local.errors import Refused
-from mesh.local.tunnel import PIECE_LIMIT, SUBPROTOCOL
+from mesh.local.ipc.tunnel import PIECE_LIMIT, SUBPROTOCOL
 
 ADDRESS_S = 3.5
 """How long one of a host's addresses may take to accept a connection, before the next is tried."""
@@ -82,7 +82,7 @@ class _Pump(threading.Thread):
         self._was_opened = self._is_pinged = False
         self._due = 0.0
         """When a silent gateway is pinged, or given up."""
-        forks.follow(self)
+        fork_safety.follow(self)
 
     def forked(self) -> None:
         """Closes a child process's copies of the sockets, which sends nothing."""

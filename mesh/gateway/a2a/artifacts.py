@@ -15,7 +15,7 @@ from a2a.types import Artifact, Part
 from google.protobuf.json_format import MessageToDict
 
 from mesh.gateway.a2a.parts import message_in, part_of
-from mesh.local.json_values import json_bytes
+from mesh.local.values.json_values import json_bytes
 
 ARTIFACT = "result"
 TURN_S = 0.005

@@ -10,7 +10,7 @@ from mesh.gateway.a2a.parts import JSON, TEXT
 from mesh.gateway.a2a.skills import Skill
 from mesh.gateway.auth import Caller
 from mesh.gateway.state import gateway_of
-from mesh.local.json_values import json_bytes
+from mesh.local.values.json_values import json_bytes
 
 RPC_PATH, REST_PATH = "/a2a", "/a2a/rest"
 SCHEMAS = "urn:stigmesh:a2a:schemas:1"

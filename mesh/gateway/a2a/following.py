@@ -18,8 +18,8 @@ from a2a.types import Artifact, Task, TaskArtifactUpdateEvent, TaskStatusUpdateE
 from mesh.gateway.a2a.tasks import Snapshot, Tasks
 from mesh.gateway.problems import WORTH_A_RETRY, as_refusal, problem_of
 from mesh.local.errors import MeshError
-from mesh.local.resumed_streams import ResumingReader, Rewind, StreamEvent
-from mesh.local.streams import PARTS, Cursor
+from mesh.local.requests.resumed_streams import ResumingReader, Rewind, StreamEvent
+from mesh.local.requests.streams import PARTS, Cursor
 
 FIRST_POLL_S, LAST_POLL_S = 0.02, 1.0
 """The pause between two polls doubles from the first to the last while the status is unchanged."""

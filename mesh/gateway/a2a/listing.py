@@ -18,7 +18,7 @@ from mesh.client.async_moves import UNSETTLED
 from mesh.gateway.a2a.following import Follower
 from mesh.gateway.a2a.tasks import CONTEXT_TAG, ENDS, MARK, Snapshot, Tasks
 from mesh.local.errors import Refused
-from mesh.local.searching import TaskPage, cursor_of, page_of, selection
+from mesh.local.requests.task_search import TaskPage, cursor_of, page_of, selection
 
 WINDOW_LIMIT = 500
 PAGE_BYTES = 4 * 1024 * 1024

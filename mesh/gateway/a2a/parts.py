@@ -10,7 +10,7 @@ from a2a.utils.errors import InvalidParamsError
 from google.protobuf.json_format import MessageToDict, ParseDict, ParseError
 
 from mesh.local.errors import Refused
-from mesh.local.json_values import json_bytes
+from mesh.local.values.json_values import json_bytes
 
 JSON, TEXT = "application/json", "text/plain"
 EXACT_LIMIT = 2**53

@@ -35,7 +35,7 @@ from mesh.gateway.a2a.handler import MeshHandler
 from mesh.gateway.auth import Authenticated, Caller
 from mesh.gateway.problems import JSON, PRIVATE
 from mesh.local.errors import Refused
-from mesh.local.json_values import escape_line_separators
+from mesh.local.values.json_values import escape_line_separators
 
 VALUES_LIMIT = 10_000
 """JSON values in one request. It is below the gateway's limit, because protobuf parses slowly."""

@@ -21,8 +21,8 @@ from mesh.gateway.problems import PRIVATE, WORTH_A_RETRY, as_refusal, problem_of
 from mesh.gateway.routes.tasks import TASK, follow, look_up
 from mesh.gateway.shapes import task_error
 from mesh.local.errors import MeshError, Refused, TaskFailed
-from mesh.local.json_values import escape_line_separators, json_bytes
-from mesh.local.resumed_streams import Rewind, parse_start
+from mesh.local.requests.resumed_streams import Rewind, parse_start
+from mesh.local.values.json_values import escape_line_separators, json_bytes
 
 EVENT_STREAM = "text/event-stream"
 END = "end"

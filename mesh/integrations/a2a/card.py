@@ -20,12 +20,12 @@ from a2a.types import AgentCard
 from a2a.utils.constants import AGENT_CARD_WELL_KNOWN_PATH
 from google.protobuf.json_format import MessageToDict
 
-from mesh.agent.loading import CARDS_FOLDER
-from mesh.agent.redaction import redactor
+from mesh.agent.masking.redaction import redactor
+from mesh.agent.process.loading import CARDS_FOLDER
 from mesh.integrations.a2a.endpoint import Endpoint, origin_of
 from mesh.integrations.a2a.errors import NoCard, RequestFailed
 from mesh.integrations.a2a.values import quoted
-from mesh.local.json_values import json_bytes
+from mesh.local.values.json_values import json_bytes
 from mesh.storage.files import write_atomically
 from protocols.errors import ConfigurationError
 

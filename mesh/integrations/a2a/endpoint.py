@@ -10,7 +10,7 @@ import httpx
 import msgspec
 from a2a.utils import errors
 
-from mesh.agent.redaction import VALUE_LEAST, redactor
+from mesh.agent.masking.redaction import VALUE_LEAST, redactor
 from mesh.agent.vault import NoSecret, with_secrets
 from mesh.integrations.a2a.errors import Invalid, NoSuchTask, NotDelivered, OverLimit, RequestFailed
 from mesh.integrations.a2a.values import quoted

@@ -1,8 +1,8 @@
 """The errors of calls to A2A agents. A failed task has the class's name as its error kind."""
 
 from mesh.agent.outcome import NoRetry
-from mesh.local.agent_files import BadAgentFile
 from mesh.local.errors import MeshError
+from mesh.local.workers.agent_files import BadAgentFile
 
 
 class AgentUnavailable(NoRetry):

@@ -18,14 +18,14 @@ from a2a import types
 from a2a.client import Client, ClientConfig, ClientFactory
 
 from mesh.agent import Context
+from mesh.agent.context.steps import journal_of
 from mesh.agent.outcome import NoRetry, RetryAfter
-from mesh.agent.steps import journal_of
 from mesh.integrations.a2a import values
 from mesh.integrations.a2a.card import TRANSPORTS
 from mesh.integrations.a2a.endpoint import Endpoint
 from mesh.integrations.a2a.errors import Invalid, NoSuchTask, NotDelivered, OverLimit, RequestFailed
 from mesh.integrations.a2a.values import ENDED, WORKING, Question, Snapshot, snapshot_of
-from mesh.local.codec import encode_value
+from mesh.local.ipc.codec import encode_value
 from mesh.local.options import Backoff
 
 T = TypeVar("T")

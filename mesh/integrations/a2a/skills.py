@@ -9,9 +9,9 @@ from typing import Any
 from a2a.types import AgentCard
 
 from mesh.agent import Agent, Context
-from mesh.agent.actor import Actor
-from mesh.agent.signature import GIVEN
-from mesh.agent.yielding import STREAMS
+from mesh.agent.declaration.actor import Actor
+from mesh.agent.declaration.generator_handlers import STREAMS
+from mesh.agent.signatures.signature import GIVEN
 from mesh.integrations.a2a.card import GivenCard, read_card
 from mesh.integrations.a2a.endpoint import Endpoint
 from mesh.integrations.a2a.exchanges import RemoteSkill

@@ -11,7 +11,7 @@ import msgspec
 from a2a.types import Message, Part, Task, TaskState
 from google.protobuf.json_format import MessageToDict, ParseDict
 
-from mesh.agent.redaction import redactor
+from mesh.agent.masking.redaction import redactor
 from mesh.integrations.a2a.errors import OverLimit, RequestFailed
 
 ID_LIMIT = 1024

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 from mesh.agent import Context, outcome
-from mesh.agent.steps import forget_undo_steps
+from mesh.agent.context.steps import forget_undo_steps
 from mesh.integrations.a2a.errors import (
     AgentUnavailable,
     MessageRejected,

@@ -18,7 +18,7 @@ from contextlib import aclosing, suppress
 from functools import partial
 from typing import Any
 
-from mesh.agent.model_requests import Api, body_of
+from mesh.agent.workflow.model_requests import Api, body_of
 from mesh.models.failures import Failure, reported_failure
 from mesh.models.streams import DONE, EventReader
 from mesh.patching import Function

@@ -8,7 +8,7 @@ outlives the answer that it was made from. `mesh.integrations.durable.runs` reco
 from contextvars import ContextVar
 from typing import NamedTuple
 
-from mesh.agent.places import Branch
+from mesh.agent.workflow.step_positions import Branch
 from mesh.integrations.durable.failures import causes_of, is_transient, status_of
 from mesh.local.errors import MeshError
 from mesh.local.messages import KeptStep

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
-from mesh.agent.places import Branch
+from mesh.agent.workflow.step_positions import Branch
 from mesh.integrations.durable import units
 
 

@@ -20,8 +20,8 @@ from typing import Any
 
 from pydantic_core import PydanticCustomError, ValidationError
 
-from mesh.agent.redaction import redactor
-from mesh.agent.wording import shortened, written
+from mesh.agent.failures.error_text import shortened, written
+from mesh.agent.masking.redaction import redactor
 
 DEPTH_LIMIT = 12
 """How deeply values may be nested in an exception, its causes included."""
@@ -38,6 +38,16 @@ _FROM_TEXT: dict[type, Callable[[str], Any]] = {
     pathlib.PosixPath: pathlib.Path,
     uuid.UUID: uuid.UUID,
 }
+_RECORDED_MODULES = {
+    "mesh.agent.context.streaming_steps": "mesh.agent.streaming_steps",
+    "mesh.agent.masking.egress": "mesh.agent.egress",
+    "mesh.agent.signatures.outputs": "mesh.agent.outputs",
+    "mesh.agent.signatures.signature": "mesh.agent.signature",
+    "mesh.local.ipc.codec": "mesh.local.codec",
+    "mesh.local.values.differences": "mesh.local.differences",
+    "mesh.local.values.plain": "mesh.local.plain",
+}
+"""The module names under which our internal errors are recorded. The values are stored data."""
 _HTTP_PACKAGES = ("httpx", "httpx2")
 _UNRECORDED_HEADERS = ("set-cookie", "content-encoding", "content-length", "transfer-encoding")
 _MODEL_SLOTS = ("__pydantic_extra__", "__pydantic_fields_set__", "__pydantic_private__")
@@ -90,7 +100,8 @@ def read_error(record: Any) -> Exception:
 def lineage_of(kind: type[Exception]) -> list[str]:
     """The names of the classes that lead from `Exception` down to this one."""
     base = next((each for each in kind.__bases__ if issubclass(each, Exception)), None)
-    return [*(lineage_of(base) if base else ()), f"{kind.__module__}.{kind.__qualname__}"]
+    module = _RECORDED_MODULES.get(kind.__module__, kind.__module__)
+    return [*(lineage_of(base) if base else ()), f"{module}.{kind.__qualname__}"]
 
 
 def error_class(lineage: list[str]) -> type[Exception]:

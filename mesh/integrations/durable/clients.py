@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from functools import cache, lru_cache
 from typing import Any
 
-from mesh.agent.model_requests import OBSERVER, Api, watch_http_clients
+from mesh.agent.workflow.model_requests import OBSERVER, Api, watch_http_clients
 from mesh.integrations.durable.answer_ends import AnswerEnd
 from mesh.integrations.durable.failures import causes_of, status_of
 from mesh.models.errors import ModelRefused

@@ -13,8 +13,8 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 from mesh.agent import Refused
-from mesh.agent.memory import OPERATIONS_LIMIT, Memory, MemoryBatch
-from mesh.agent.notes import DONE
+from mesh.agent.actors.memory import OPERATIONS_LIMIT, Memory, MemoryBatch
+from mesh.agent.records.step_records import DONE
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.failures import status_of

@@ -13,13 +13,13 @@ from typing import Any
 import msgspec
 
 from mesh.agent import StepFailed, current_context
-from mesh.agent.notes import Noted, failed
-from mesh.agent.redaction import redactor
-from mesh.agent.steps import journal_of
-from mesh.agent.wording import text_of
+from mesh.agent.context.steps import journal_of
+from mesh.agent.failures.error_text import text_of
+from mesh.agent.masking.redaction import redactor
+from mesh.agent.records.step_records import Noted, failed
 from mesh.integrations.durable.attributes import DEPTH_LIMIT, error_class, read_error, write_error
+from mesh.local.ipc.value_encoding import decode_value, encode_plain
 from mesh.local.messages import KeptStep
-from mesh.local.values import decode_value, encode_plain
 from mesh.models.errors import ModelFailed
 from mesh.models.failures import reported_failure
 

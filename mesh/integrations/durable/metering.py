@@ -13,9 +13,9 @@ from json import JSONDecodeError
 from genai_prices import Usage, calc_price
 
 from mesh.agent import Context, Refused
-from mesh.agent.model_requests import check_recorded
 from mesh.agent.outcome import ASKED_PAUSE
-from mesh.agent.places import LANE, STEP
+from mesh.agent.workflow.model_requests import check_recorded
+from mesh.agent.workflow.step_positions import LANE, STEP
 from mesh.integrations.durable.answer_ends import BROKEN
 from mesh.integrations.durable.clients import Sending, limit_ignored, retry_after, sending
 from mesh.integrations.durable.failures import IS_TRANSIENT, causes_of, is_transient, status_of

@@ -12,18 +12,18 @@ from contextlib import asynccontextmanager
 from typing import Any
 
 from mesh.agent import StepFailed
-from mesh.agent.journal import Journal
-from mesh.agent.notes import NOTE, Noted
-from mesh.agent.places import Branch
-from mesh.agent.redaction import redactor
-from mesh.agent.wording import name_of, shortened, text_of
+from mesh.agent.failures.error_text import name_of, shortened, text_of
+from mesh.agent.masking.redaction import redactor
+from mesh.agent.records.step_records import NOTE, Noted
+from mesh.agent.workflow.step_positions import Branch
+from mesh.agent.workflow.step_runner import Journal
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import ANSWERS, Answers, current_answers
 from mesh.integrations.durable.contexts.watching import current_watch
 from mesh.integrations.durable.failures import PLACE, causes_of, error_of, marked, noted_error
 from mesh.local.errors import MeshError
+from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import KeptStep
-from mesh.local.values import decode_value
 
 BLAMED, FAILURE, RETRY = _LABELS = ("blamed answers", "failure", "retry")
 REASON_LIMIT = 1000

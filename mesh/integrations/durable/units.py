@@ -1,7 +1,7 @@
 """Records a framework's units of work (model requests and tool calls) as workflow steps.
 
 A framework's run takes one numbered position in the handler. Below that position, each unit has a
-lane, which is a sequence of steps that is identified by name (`mesh.agent.places`). The order in
+lane, which is a sequence of steps that is identified by name (`step_positions.py`). The order in
 which the framework starts its tasks therefore does not matter. A unit's outcome is step 0 of its
 lane. The unit's own context calls are in the same lane, so no other step changes its position when
 a replay skips the unit.
@@ -19,22 +19,22 @@ import msgspec
 from anyio import sleep
 
 from mesh.agent import Cancelled, Context, Refused, WorkflowChanged, current_context
+from mesh.agent.context.live_feeds import Emit, Feed, Producer
+from mesh.agent.context.steps import journal_of
+from mesh.agent.context.streaming_steps import StepParts
 from mesh.agent.functions import BACKOFF, RETRIES, noted_value
-from mesh.agent.journal import Journal
-from mesh.agent.live import Emit, Feed, Producer
-from mesh.agent.model_requests import UNRECORDED
-from mesh.agent.notes import DONE, LABEL_LIMIT, NOTE, Noted
-from mesh.agent.places import LANE, STEP, Branch, below
-from mesh.agent.signature import returned_by
-from mesh.agent.steps import journal_of
-from mesh.agent.streaming_steps import StepParts
+from mesh.agent.records.step_records import DONE, LABEL_LIMIT, NOTE, Noted
+from mesh.agent.signatures.signature import returned_by
+from mesh.agent.workflow.model_requests import UNRECORDED
+from mesh.agent.workflow.step_positions import LANE, STEP, Branch, below
+from mesh.agent.workflow.step_runner import Journal
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.clients import retry_after
 from mesh.integrations.durable.contexts.watching import current_watch
 from mesh.integrations.durable.failures import error_of, is_transient, marked, noted_error
-from mesh.local.codec import encode_value
+from mesh.local.ipc.codec import encode_value
+from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import KeptStep
-from mesh.local.values import decode_value
 
 Body = Callable[[], Awaitable[Any]]
 Amend = Callable[[Noted], Noted]

@@ -8,10 +8,10 @@ from langgraph.checkpoint.base import CheckpointTuple
 from langgraph.types import Command, Interrupt
 
 from mesh.agent import Refused
-from mesh.integrations.langgraph.checkpoints import Checkpoints
-from mesh.integrations.langgraph.log import Log
+from mesh.integrations.langgraph.history.log import Log
 from mesh.integrations.langgraph.patches import is_interrupt_id, read_task_statuses
-from mesh.integrations.langgraph.threads import Thread
+from mesh.integrations.langgraph.threads.checkpoints import Checkpoints
+from mesh.integrations.langgraph.threads.thread_reader import Thread
 
 ADDRESS = ("checkpoint_id", "checkpoint_map", "checkpoint_ns")
 """The configurable values with which a run starts from an earlier checkpoint."""

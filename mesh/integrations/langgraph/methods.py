@@ -8,7 +8,7 @@ from typing import Any
 
 from mesh.integrations.durable import units
 from mesh.integrations.langgraph import patches
-from mesh.integrations.langgraph.log import LOG
+from mesh.integrations.langgraph.history.log import LOG
 from mesh.integrations.langgraph.running import Graph, Run, types_of
 from mesh.integrations.langgraph.saver import MeshSaver
 

@@ -8,7 +8,7 @@ from langgraph.types import Interrupt
 from pydantic import TypeAdapter, ValidationError
 
 from mesh.agent import Context
-from mesh.agent.questions import TEXT_LIMIT
+from mesh.agent.records.question_records import TEXT_LIMIT
 from mesh.integrations.durable.descriptions import described
 
 UNTYPED = {

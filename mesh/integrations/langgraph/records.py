@@ -9,10 +9,10 @@ from langgraph.checkpoint.serde.event_hooks import SerdeEvent, register_serde_ev
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 
 from mesh.agent import Refused
-from mesh.agent.notes import DONE, NOTE
-from mesh.agent.redaction import redactor
+from mesh.agent.masking.redaction import redactor
+from mesh.agent.records.step_records import DONE, NOTE
 from mesh.integrations.durable import units
-from mesh.local.values import decode_value
+from mesh.local.ipc.value_encoding import decode_value
 
 Types = Iterable[type | tuple[str, ...]]
 """Classes, or their modules and names."""

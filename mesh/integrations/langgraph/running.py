@@ -18,20 +18,23 @@ from langgraph.checkpoint.serde.types import INTERRUPT
 from langgraph.pregel import Pregel
 
 from mesh.agent import Refused
-from mesh.agent.live import Emit, live
-from mesh.agent.places import Branch
+from mesh.agent.context.live_feeds import Emit, live
+from mesh.agent.workflow.step_positions import Branch
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.runs import durable_run
-from mesh.integrations.langgraph.chunks import Chunks
+from mesh.integrations.langgraph.history.chunks import Chunks
+from mesh.integrations.langgraph.history.current_node import RUN, Nodes, id_of_node
+from mesh.integrations.langgraph.history.log import LOG, Log
+from mesh.integrations.langgraph.history.skipped_calls import wrap_node_ends
 from mesh.integrations.langgraph.inputs import Input
-from mesh.integrations.langgraph.interrupts import INTERRUPTS, Interrupts, wrap_interrupt
-from mesh.integrations.langgraph.left_over import wrap_node_ends
-from mesh.integrations.langgraph.log import LOG, Log
-from mesh.integrations.langgraph.models import wrap_chat_models
-from mesh.integrations.langgraph.node_changes import contexts_of, wrap_node_runs
-from mesh.integrations.langgraph.nodes import RUN, Nodes, id_of_node
-from mesh.integrations.langgraph.open_calls import wrap_history_check
+from mesh.integrations.langgraph.nodes.interrupts import INTERRUPTS, Interrupts, wrap_interrupt
+from mesh.integrations.langgraph.nodes.models import wrap_chat_models
+from mesh.integrations.langgraph.nodes.node_changes import contexts_of, wrap_node_runs
+from mesh.integrations.langgraph.nodes.open_calls import wrap_history_check
+from mesh.integrations.langgraph.nodes.subgraphs import SUBGRAPHS, Subgraphs, wrap_loops
+from mesh.integrations.langgraph.nodes.tasks import TASK_CALLS, TaskCalls, wrap_task_calls
+from mesh.integrations.langgraph.nodes.tools import wrap_tool_node
 from mesh.integrations.langgraph.patches import (
     build_serde_allowlist,
     coerce_context,
@@ -39,10 +42,7 @@ from mesh.integrations.langgraph.patches import (
 )
 from mesh.integrations.langgraph.questions import Refusal, ask
 from mesh.integrations.langgraph.saver import MeshSaver
-from mesh.integrations.langgraph.subgraphs import SUBGRAPHS, Subgraphs, wrap_loops
-from mesh.integrations.langgraph.tasks import TASK_CALLS, TaskCalls, wrap_task_calls
-from mesh.integrations.langgraph.thread_run import ThreadRun
-from mesh.integrations.langgraph.tools import wrap_tool_node
+from mesh.integrations.langgraph.threads.thread_run import ThreadRun
 
 Graph = Pregel[Any, Any, Any, Any]
 

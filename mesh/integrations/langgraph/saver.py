@@ -33,12 +33,12 @@ from langgraph.checkpoint.memory import InMemorySaver
 from langgraph.checkpoint.serde.types import ERROR
 
 from mesh.agent import Refused
-from mesh.agent.actor import Actor
-from mesh.integrations.langgraph.checkpoints import Checkpoints
-from mesh.integrations.langgraph.log import FORMAT, LOG, Log, current_log
+from mesh.agent.declaration.actor import Actor
+from mesh.integrations.langgraph.history.log import FORMAT, LOG, Log, current_log
+from mesh.integrations.langgraph.history.stateful_subgraphs import CALL, CALLER
 from mesh.integrations.langgraph.records import StrictSerializer, Types
-from mesh.integrations.langgraph.stateful import CALL, CALLER
-from mesh.integrations.langgraph.thread_actors import (
+from mesh.integrations.langgraph.threads.checkpoints import Checkpoints
+from mesh.integrations.langgraph.threads.thread_actors import (
     Change,
     Copy,
     Delete,
@@ -47,7 +47,7 @@ from mesh.integrations.langgraph.thread_actors import (
     not_empty,
     thread_actors,
 )
-from mesh.integrations.langgraph.threads import Thread
+from mesh.integrations.langgraph.threads.thread_reader import Thread
 
 T = TypeVar("T")
 _next_version = InMemorySaver().get_next_version

@@ -30,12 +30,12 @@ from langgraph.store.base import (
 )
 
 from mesh.agent import Agent, Context, Refused, current_context
-from mesh.agent.actor import QUERY_RETENTION_S
-from mesh.agent.adapting import plain
-from mesh.agent.redaction import redactor
+from mesh.agent.declaration.actor import QUERY_RETENTION_S
+from mesh.agent.declaration.adapters import plain
+from mesh.agent.masking.redaction import redactor
 from mesh.integrations.durable import units
 from mesh.integrations.langgraph import store_actor
-from mesh.integrations.langgraph.log import LOG, is_on_loop
+from mesh.integrations.langgraph.history.log import LOG, is_on_loop
 from mesh.integrations.langgraph.store_actor import Get, Namespaces, Search, Stored, packed_vector
 
 

@@ -15,10 +15,10 @@ from msgspec import Struct
 from msgspec.msgpack import decode, encode
 
 from mesh.agent import Context, Refused
-from mesh.integrations.langgraph.actor_memory import OwnMemory
 from mesh.integrations.langgraph.digests import name_digest
 from mesh.integrations.langgraph.patches import matches_filter, matches_namespace
-from mesh.local.sensitive import InternalPayload
+from mesh.integrations.langgraph.threads.actor_memory import OwnMemory
+from mesh.local.values.sensitive import InternalPayload
 
 WRITES_LIMIT = 500
 """The most items that one atomic write changes."""

@@ -20,7 +20,7 @@ from mcp.shared.exceptions import ConnectionClosedError, MCPError, SessionNotFou
 from mcp.types import METHOD_NOT_FOUND, CallToolResult, Tool
 from mcp.types.version import MODERN_PROTOCOL_VERSIONS
 
-from mesh.agent.redaction import redactor
+from mesh.agent.masking.redaction import redactor
 from mesh.integrations.mcp.endpoints import BadRequest, Command, HttpFault, TurnedAway, Url
 from mesh.integrations.mcp.errors import ServerFault, ServerLost, ServerUnavailable, ToolFailed
 

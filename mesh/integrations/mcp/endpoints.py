@@ -15,7 +15,7 @@ import httpx2
 from mcp import StdioServerParameters, stdio_client
 from mcp.client.streamable_http import MCP_SESSION_ID, streamable_http_client
 
-from mesh.agent.redaction import redactor
+from mesh.agent.masking.redaction import redactor
 from mesh.agent.vault import SECRET_REFERENCE, NoSecret, with_secrets
 from mesh.retry_headers import seconds_to_wait
 

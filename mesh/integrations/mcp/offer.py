@@ -11,7 +11,7 @@ from mcp.types import Tool
 
 from mesh.client import AsyncClient
 from mesh.limits import NotAValue, check_value
-from mesh.local.sensitive import is_internal
+from mesh.local.values.sensitive import is_internal
 
 BUILT_IN = "mesh."
 """The name prefix of the mesh's built-in skills, which are offered only if named in full."""

@@ -29,7 +29,7 @@ from mesh.integrations.mcp.media import blocks_of
 from mesh.integrations.mcp.offer import Offer, Offered, with_items
 from mesh.integrations.mcp.runs import OPEN, Report, Runs, Status
 from mesh.local.errors import MeshError
-from mesh.local.json_values import json_bytes
+from mesh.local.values.json_values import json_bytes
 
 WATCH_S = 2.0
 """The seconds between two checks of which skills are hosted."""

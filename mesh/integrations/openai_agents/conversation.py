@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 
 from agents import ItemHelpers, TResponseInputItem
 
-from mesh.agent.places import Branch
+from mesh.agent.workflow.step_positions import Branch
 from mesh.integrations.durable import units
 from mesh.integrations.durable.conversations import Steer, steering_messages
 from mesh.integrations.openai_agents import patches

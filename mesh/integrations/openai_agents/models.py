@@ -13,7 +13,7 @@ from openai.types.responses import Response
 from pydantic import TypeAdapter
 
 from mesh.agent import Context, current_context
-from mesh.agent.live import Emit
+from mesh.agent.context.live_feeds import Emit
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.descriptions import fingerprint

@@ -18,7 +18,7 @@ from agents import (
 )
 from pydantic_core import to_json
 
-from mesh.agent.live import Emit, Feed, live
+from mesh.agent.context.live_feeds import Emit, Feed, live
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.approvals import ToolCall, approved

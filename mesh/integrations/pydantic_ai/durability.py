@@ -36,7 +36,7 @@ from pydantic_ai.tools import AgentDepsT
 
 from mesh.agent import WorkflowChanged, current_context
 from mesh.agent.functions import RETRIES
-from mesh.agent.places import Branch
+from mesh.agent.workflow.step_positions import Branch
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.approvals import ToolCall, approved

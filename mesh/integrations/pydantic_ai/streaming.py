@@ -29,7 +29,7 @@ from pydantic_ai.models import (
 )
 from pydantic_core import to_json
 
-from mesh.agent.live import Emit, Feed
+from mesh.agent.context.live_feeds import Emit, Feed
 from mesh.integrations.durable import units
 from mesh.integrations.pydantic_ai import patches
 from mesh.patching import Function

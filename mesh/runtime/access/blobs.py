@@ -15,7 +15,7 @@ import msgpack
 import msgspec
 
 from mesh.runtime.access.requests import Caller, Request, Upload, busy
-from mesh.runtime.local_server.blobs import SWEEP_S, UPLOAD_IDLE_S
+from mesh.runtime.local_server.data.blobs import SWEEP_S, UPLOAD_IDLE_S
 from protocols.blobs.naming import HASH_BYTES
 from protocols.blobs.uploads import PUT, REMOVABLE
 from protocols.errors import Refused

@@ -12,7 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from mesh.local.codec import WITHDRAW, encode_value
+from mesh.local.ipc.codec import WITHDRAW, encode_value
 from mesh.local.messages import (
     Accepted,
     Answer,
@@ -40,7 +40,7 @@ from mesh.runtime.access.requests import (
 )
 from mesh.runtime.access.submissions import discreet, restricted
 from mesh.runtime.access.tokens import unconfirmed
-from mesh.runtime.local_server.tasks import refusal_message
+from mesh.runtime.local_server.tasks.tasks import refusal_message
 from mesh.runtime.local_server.token_link import ClientConnection, TokenLink
 from mesh.runtime.log import get_logger
 from protocols.errors import Refused

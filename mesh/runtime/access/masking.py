@@ -4,9 +4,9 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.sensitive import MASK
+from mesh.local.values.sensitive import MASK
 from mesh.runtime.access.requests import Access, KnownTask, Request
-from mesh.runtime.local_server.step_masks import masked
+from mesh.runtime.local_server.views.step_masks import masked
 from protocols.tasks.marks import ALL_MARKED, SENSITIVE
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.schedule import SCHEDULE

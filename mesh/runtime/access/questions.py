@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from mesh.local.codec import encode_value
+from mesh.local.ipc.codec import encode_value
 from mesh.runtime.access.blobs import hand_over
 from mesh.runtime.access.requests import Request, forbidden
 from mesh.runtime.access.runs import Row, sees

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple, Protocol, TypeVar
 import msgspec
 
 from mesh.core.peer import PeerCore
-from mesh.local.codec import encode_value, withdrawal
+from mesh.local.ipc.codec import encode_value, withdrawal
 from mesh.local.messages import Answer, Ask, Attach, Cancel, LocalMessage, Submit, Watch
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.runtime.access.tokens import TokenService, TokenUse

@@ -8,17 +8,17 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.codec import encode_value
 from mesh.local.grants import Grant
+from mesh.local.ipc.codec import encode_value
 from mesh.local.messages import Answer, Attach, Attached, Cancel, SettledTask
-from mesh.local.sensitive import MASK
+from mesh.local.values.sensitive import MASK
 from mesh.runtime.access.blobs import hand_over
 from mesh.runtime.access.masking import marks_of, marks_of_task, masked_parts
 from mesh.runtime.access.requests import KnownTask, Request, forbidden
 from mesh.runtime.access.scopes import prefix_of, scoped
 from mesh.runtime.access.submissions import require_few, require_skill, require_writer
-from mesh.runtime.local_server.outcomes import KEEPER_S, RETRY_S, RETURN_S
 from mesh.runtime.local_server.refusals import unknown_task
+from mesh.runtime.local_server.tasks.outcomes import KEEPER_S, RETRY_S, RETURN_S
 from protocols.errors import Refused
 from protocols.tasks.ids import drawn_hint
 from protocols.tasks.lifecycle.submission import KEY_LIMIT

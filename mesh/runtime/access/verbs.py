@@ -6,14 +6,14 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh.limits import NotAValue, check_value
-from mesh.local.codec import ARGUMENTS_DEPTH, encode_value
+from mesh.local.ipc.codec import ARGUMENTS_DEPTH, encode_value
 from mesh.local.messages import Answer, Ask
 from mesh.runtime.access import blobs, masking, questions, runs
 from mesh.runtime.access.requests import Request, forbidden
 from mesh.runtime.access.scopes import scoped
 from mesh.runtime.access.submissions import require_writer
 from mesh.runtime.local_server.arguments import checked
-from mesh.runtime.local_server.topics import Publish
+from mesh.runtime.local_server.data.topics import Publish
 from mesh.topic_format import LABEL_LIMIT
 from protocols.errors import Refused
 from protocols.tasks.replication.tables import UNREADABLE

@@ -12,7 +12,7 @@ import msgspec
 import trio
 
 from mesh.core.peer import PeerCore
-from mesh.local.replication import named
+from mesh.local.requests.partition_status import named
 from mesh.runtime.backups.descriptions import NO_ANSWER, Captured, Cut, Source
 from mesh.runtime.backups.known_peers import not_departed
 from mesh.runtime.backups.source import require_right

@@ -26,8 +26,8 @@ from mesh.storage.files import make_private_folder
 from mesh.storage.folder import PeerFolder
 from protocols.backups import PIECE_BYTES
 from protocols.errors import MeshError, Refused
-from protocols.partitions.leader_rows import LeaderRows
-from protocols.partitions.store import LAST_KEY, Row
+from protocols.partitions.storage.leader_rows import LeaderRows
+from protocols.partitions.storage.store import LAST_KEY, Row
 from protocols.tasks.leader_check import ConfirmedLeader, ConfirmLeader
 from protocols.wire import encode
 

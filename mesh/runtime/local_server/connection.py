@@ -11,7 +11,7 @@ from typing import Protocol
 
 import trio
 
-from mesh.local.codec import RECEIVE_BYTES, ProtocolError, pack
+from mesh.local.ipc.codec import RECEIVE_BYTES, ProtocolError, pack
 from mesh.local.messages import EventSeen, LocalMessage, Refused
 from mesh.runtime.local_server.unix_socket import user_behind
 

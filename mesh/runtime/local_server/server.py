@@ -20,7 +20,7 @@ import msgspec
 import trio
 
 from mesh.limits import NotAValue, check_value
-from mesh.local.codec import (
+from mesh.local.ipc.codec import (
     ARGUMENTS_DEPTH,
     WITHDRAW,
     ProtocolError,
@@ -28,7 +28,7 @@ from mesh.local.codec import (
     encode_value,
     for_peer,
 )
-from mesh.local.json_lines import LineReader, Reader, by_first_byte
+from mesh.local.ipc.json_lines import LineReader, Reader, by_first_byte
 from mesh.local.messages import (
     PROTOCOL,
     Answer,
@@ -50,7 +50,7 @@ from mesh.local.messages import (
     Watch,
     Welcome,
 )
-from mesh.local.streams import PARTS
+from mesh.local.requests.streams import PARTS
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.event_log import ANSWERS, pieces, public
 from mesh.runtime.local_server.connection import (
@@ -60,12 +60,12 @@ from mesh.runtime.local_server.connection import (
     Link,
     LocalConnection,
 )
-from mesh.runtime.local_server.hints import Hints
-from mesh.runtime.local_server.outcomes import OutcomeService
-from mesh.runtime.local_server.registers import RegisterService
-from mesh.runtime.local_server.replays import ReplayService
-from mesh.runtime.local_server.runs import RunService
-from mesh.runtime.local_server.tasks import TaskService
+from mesh.runtime.local_server.data.registers import RegisterService
+from mesh.runtime.local_server.tasks.key_hints import Hints
+from mesh.runtime.local_server.tasks.outcomes import OutcomeService
+from mesh.runtime.local_server.tasks.replays import ReplayService
+from mesh.runtime.local_server.tasks.runs import RunService
+from mesh.runtime.local_server.tasks.tasks import TaskService
 from mesh.runtime.local_server.token_link import TokenLink
 from mesh.runtime.local_server.unix_socket import (
     CONNECTIONS_LIMIT,

@@ -6,7 +6,7 @@ from typing import Protocol
 from mesh.local.grants import ANY, Grant
 from mesh.local.messages import LocalMessage
 from mesh.runtime.local_server.connection import Link
-from mesh.runtime.local_server.views import TOKEN_MARK
+from mesh.runtime.local_server.views.core_views import TOKEN_MARK
 from protocols.tasks.bounds import ActorPrefixes, Budget
 from protocols.tasks.cancelling import USER_BYTES
 

@@ -14,8 +14,8 @@ import struct
 from collections.abc import Callable
 from pathlib import Path
 
-from mesh.local.codec import pack
-from mesh.local.discovery import FOLDER_LINK
+from mesh.local.ipc.codec import pack
+from mesh.local.ipc.discovery import FOLDER_LINK
 from mesh.local.messages import Refused
 from mesh.runtime.log import get_logger
 from mesh.runtime.ticks import next_tick

@@ -15,7 +15,7 @@ import msgspec
 import trio
 
 from mesh.core.peer import PeerCore
-from mesh.local.discovery import SeedEntry
+from mesh.local.ipc.discovery import SeedEntry
 from mesh.runtime.transport.dialling import DialFailed
 from mesh.runtime.transport.sockets import Address
 from mesh.runtime.transport.transport import Transport

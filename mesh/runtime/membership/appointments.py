@@ -19,7 +19,7 @@ import trio
 from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
-from mesh.runtime.local_server.views import Views
+from mesh.runtime.local_server.views.core_views import Views
 from mesh.runtime.log import get_logger
 from mesh.runtime.membership.issuer import ISSUERS_HAVE_NO_LIMIT, Issuer
 from mesh.storage.appointments import Appointment, load_appointments, save_appointments

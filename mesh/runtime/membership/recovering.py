@@ -20,17 +20,17 @@ from mesh.storage.missed_recovery import Recovery, note_recovery
 from protocols.errors import Refused
 from protocols.partitions.commands import Recover
 from protocols.partitions.events import ReplicasSurveyed
-from protocols.partitions.layout import read_founding
-from protocols.partitions.parameters import DEFAULT_PARTITIONS
-from protocols.partitions.recovery import (
+from protocols.partitions.membership.lost_majority import (
     Condition,
     LostPartition,
     best_of,
     by_partition,
     lost_partitions,
 )
+from protocols.partitions.parameters import DEFAULT_PARTITIONS
 from protocols.partitions.routes import FIRST_GENERATION, peer_of
-from protocols.partitions.store import Store
+from protocols.partitions.storage.layout import read_founding
+from protocols.partitions.storage.store import Store
 
 INSPECT_S = 20.0
 """How long the members have to check the replicas that would be recovered from."""

@@ -7,8 +7,8 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.ask import NoAnswer, QuestionRefused, ask
-from mesh.local.discovery import DAMAGED_FILE, PeerEntry, read_note
+from mesh.local.ipc.discovery import DAMAGED_FILE, PeerEntry, read_note
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 from mesh.runtime.process.launcher import ANSWER_S, POLL_S, running
 from mesh.runtime.process.readiness import are_leaders_final, awaited_of_partitions
 from mesh.runtime.process_table import is_paused

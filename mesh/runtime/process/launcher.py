@@ -22,9 +22,9 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from mesh.local.agent_files import BadAgentFile, targets_of
-from mesh.local.ask import NoAnswer, QuestionRefused, ask
-from mesh.local.discovery import PeerEntry
+from mesh.local.ipc.discovery import PeerEntry
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+from mesh.local.workers.agent_files import BadAgentFile, targets_of
 from mesh.storage.files import make_private_folder, refusing_unwritable
 from mesh.storage.folder import MeshFolder
 from protocols.errors import ConfigurationError
@@ -162,7 +162,7 @@ def _shared(peers: Sequence[PeerEntry]) -> dict[str, Any]:
 def place_agents(agents: Sequence[str], names: Sequence[str]) -> dict[str, list[str]]:
     """Which peer runs which agent files: ``FILE`` everywhere, ``FILE@NAME,NAME`` there.
 
-    A folder or a module stands for its files; see `mesh.local.agent_files.targets_of`.
+    A folder or a module stands for its files; see `mesh.local.workers.agent_files.targets_of`.
 
     Raises:
         ConfigurationError: no such file, or no such peer.

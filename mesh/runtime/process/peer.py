@@ -28,8 +28,8 @@ from typing import Any, Protocol
 import msgspec
 import trio
 
-from mesh.agent.loading import CARDS_FOLDER
-from mesh.agent.process import print_anything
+from mesh.agent.process.lifetime import print_anything
+from mesh.agent.process.loading import CARDS_FOLDER
 from mesh.core.commands import Announce
 from mesh.core.outward import Accuse
 from mesh.core.peer import PeerCore
@@ -45,11 +45,11 @@ from mesh.core.records import SetAside
 from mesh.core.restoring import restored_core
 from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
-from mesh.local.discovery import DAMAGED_FILE, RECORDING_MB, PeerEntry, SeedEntry, note_restart
 from mesh.local.exit_statuses import NEEDS_REPAIR, RESTART
+from mesh.local.ipc.discovery import DAMAGED_FILE, RECORDING_MB, PeerEntry, SeedEntry, note_restart
 from mesh.local.messages import Welcome
 from mesh.migration.automatic import migrate_if_needed
-from mesh.runtime import probe, replication
+from mesh.runtime import builtin_agent, replication
 from mesh.runtime.access.guard import Guard
 from mesh.runtime.access.requests import Access
 from mesh.runtime.access.tokens import TokenHost, TokenService
@@ -60,22 +60,22 @@ from mesh.runtime.checkpoints import Checkpoints
 from mesh.runtime.driver import Core, Driver, SystemClock, end_hung_process
 from mesh.runtime.event_log import Accusations, EventLog
 from mesh.runtime.installed import installed_version
-from mesh.runtime.local_server.actors import ActorService
-from mesh.runtime.local_server.backlog import BacklogService
-from mesh.runtime.local_server.ballots import BallotService
-from mesh.runtime.local_server.blobs import BlobService
-from mesh.runtime.local_server.board import BoardService
-from mesh.runtime.local_server.ended_runs import EndedRunService
-from mesh.runtime.local_server.hints import until_partitions_are_known
+from mesh.runtime.local_server.cluster.backlog import BacklogService
+from mesh.runtime.local_server.cluster.partitions import PartitionService
+from mesh.runtime.local_server.cluster.restore_pause import PauseService
+from mesh.runtime.local_server.data.actors import ActorService
+from mesh.runtime.local_server.data.ballots import BallotService
+from mesh.runtime.local_server.data.blobs import BlobService
+from mesh.runtime.local_server.data.board import BoardService
+from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
-from mesh.runtime.local_server.partitions import PartitionService
-from mesh.runtime.local_server.pause import PauseService
-from mesh.runtime.local_server.queries import QueryService
-from mesh.runtime.local_server.questions import QuestionService
+from mesh.runtime.local_server.query.queries import QueryService
 from mesh.runtime.local_server.server import LocalServer
-from mesh.runtime.local_server.topics import TopicService
+from mesh.runtime.local_server.tasks.ended_runs import EndedRunService
+from mesh.runtime.local_server.tasks.key_hints import until_partitions_are_known
+from mesh.runtime.local_server.tasks.questions import QuestionService
 from mesh.runtime.local_server.unix_socket import keep_socket
-from mesh.runtime.local_server.views import Views
+from mesh.runtime.local_server.views.core_views import Views
 from mesh.runtime.local_server.waits import TrioWaits
 from mesh.runtime.log import get_logger
 from mesh.runtime.membership.addresses import MemberAddresses
@@ -98,10 +98,10 @@ from mesh.runtime.process.launcher import LOOPBACK, PROBE, prepare_stores
 from mesh.runtime.process.metrics_process import MetricsProcess
 from mesh.runtime.process.own_health import OwnHealth
 from mesh.runtime.process.serve_file import AS_UP, Serving
+from mesh.runtime.question_notifier import Teller, teller_of
 from mesh.runtime.remote.inviting import invite_workers
 from mesh.runtime.remote.service import Host, WorkerService, doors_of
 from mesh.runtime.remote.wire import Doors
-from mesh.runtime.telling import Teller, teller_of
 from mesh.runtime.transport.member_keys import MemberKeys
 from mesh.runtime.transport.sockets import ANY_PORT, Address, CurveKeys
 from mesh.runtime.transport.transport import Transport
@@ -127,7 +127,7 @@ from protocols.gossip.commands import Contact, Join
 from protocols.identity import Ed25519Keyring, peer_of_text, text_id
 from protocols.invitations.messages import Seed
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.partitions.store import Write
+from protocols.partitions.storage.store import Write
 from protocols.tasks.parameters import TaskParameters
 
 CONTACTS_LIMIT = 16
@@ -490,7 +490,7 @@ class PeerProcess:
     def _add_agents(self) -> None:
         for target in self._entry.agents:
             if target == PROBE:
-                self._workers.add_agent(probe.agent, probe.__file__)
+                self._workers.add_agent(builtin_agent.agent, builtin_agent.__file__)
             else:
                 self._workers.add_file(target, self._forked.pop(target, None))
 

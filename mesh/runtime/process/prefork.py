@@ -34,8 +34,8 @@ from mesh.core.peer import PeerCore
 from mesh.core.recorded_core import RecordedEntropy, RecordedKeyring, Tape
 from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
-from mesh.local.discovery import running_pid
-from mesh.runtime import probe
+from mesh.local.ipc.discovery import running_pid
+from mesh.runtime import builtin_agent
 from mesh.runtime.installed import installed_version
 from mesh.runtime.process.launcher import PROBE
 from mesh.runtime.process.peer import run_peer
@@ -44,7 +44,7 @@ from mesh.storage.folder import MeshFolder
 from protocols.credentials import NO_CURVE, Credential, encode_chain, issue
 from protocols.identity import SIGNATURE_BYTES, Ed25519Keyring
 from protocols.machine import Now
-from protocols.partitions.store import Row
+from protocols.partitions.storage.store import Row
 
 BEGUN_S = 10.0
 """How long a peer may take to hold its folder."""
@@ -97,7 +97,7 @@ def warm_up() -> None:
     """Does once what each child would else do for itself: at its first key, word and step."""
     backend.openssl_version_text()
     installed_version()
-    for skill in probe.agent.skills.values():
+    for skill in builtin_agent.agent.skills.values():
         skill.declaration()
     tape = Tape()
     keyring = Ed25519Keyring(bytes(32), bytes(32))

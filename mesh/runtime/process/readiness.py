@@ -7,9 +7,9 @@ peers that are paused, stopped or on other hosts, and waiting might never end.
 from collections.abc import Sequence
 
 from mesh.runtime.replication import Replication
-from protocols.partitions.placement import leader_order, voters_for
+from protocols.partitions.membership.placement import leader_order, voters_for
+from protocols.partitions.replica.status import ReplicaStatus
 from protocols.partitions.routes import peer_of
-from protocols.partitions.status import ReplicaStatus
 
 
 def awaited_of_partitions(peers: Sequence[Replication]) -> str:

@@ -10,11 +10,11 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from mesh.local.discovery import SeedEntry
-from mesh.local.durations import retention_ms_of
+from mesh.local.ipc.discovery import SeedEntry
 from mesh.local.options import labels
-from mesh.local.sizes import bytes_of, disk_quota, worker_limit
-from mesh.local.texts import parse_toml, read_at_most
+from mesh.local.parsing.durations import retention_ms_of
+from mesh.local.parsing.sizes import bytes_of, disk_quota, worker_limit
+from mesh.local.parsing.texts import parse_toml, read_at_most
 from protocols.errors import ConfigurationError
 
 ANY_HOSTS = ("*", "0.0.0.0", "::")  # noqa: S104  compared with, never bound to
@@ -258,7 +258,8 @@ def _listed(value: Any) -> list[Any]:
 
 
 def _notify_target(notify: str, base: Path) -> str:
-    from mesh.runtime.telling import placed  # This imports trio, which only the peer needs.
+    # This imports trio, which only the peer needs.
+    from mesh.runtime.question_notifier import placed
 
     return placed(notify, base)
 

@@ -13,7 +13,7 @@ from mesh.runtime.local_server.connection import (
     Flusher,
     LocalConnection,
 )
-from mesh.runtime.local_server.tasks import refusal_message
+from mesh.runtime.local_server.tasks.tasks import refusal_message
 from mesh.runtime.remote import wire
 from mesh.runtime.remote.guard import REASON_LIMIT, WorkerGuard
 from protocols.errors import Refused

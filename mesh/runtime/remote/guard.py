@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from mesh.limits import DURATION_LIMIT_MS
 from mesh.local import messages as local
-from mesh.local.codec import WITHDRAW
-from mesh.local.streams import PARTS
-from mesh.runtime import probe
+from mesh.local.ipc.codec import WITHDRAW
+from mesh.local.requests.streams import PARTS
+from mesh.runtime import builtin_agent
 from mesh.runtime.workers.hosted_skills import skill_spec
 from protocols.errors import Refused
 from protocols.hosting import HostingLimit
@@ -29,7 +29,7 @@ CONTEXT_VERBS = frozenset({
 })  # fmt: skip
 RESERVED_SPACE = "mesh/"
 """The keys of both boards that configure the mesh, such as its policies and budgets."""
-BUILT_IN = {skill.name: skill for skill in probe.agent.skills.values()}
+BUILT_IN = {skill.name: skill for skill in builtin_agent.agent.skills.values()}
 AGENTS_LIMIT, SKILLS_LIMIT, SLOTS_LIMIT = 256, 1024, 65_536
 REQUESTS_LIMIT = 4096
 """The requests of one worker that wait for their answers, not counting steps and calls."""

@@ -15,9 +15,9 @@ from pathlib import Path
 
 import msgspec
 
-from mesh.local.codec import LENGTH_BYTES, RECEIVE_BYTES, ProtocolError, pack
+from mesh.local.ipc.codec import LENGTH_BYTES, RECEIVE_BYTES, ProtocolError, pack
 from mesh.local.messages import MESSAGE_LIMIT, Ended, Goodbye, JobEnd
-from mesh.local.worker_command import INHERITED
+from mesh.local.workers.worker_command import INHERITED
 from mesh.runtime.workers.forked_worker import command, fork_connected
 from mesh.runtime.workers.lifeline import lifeline
 

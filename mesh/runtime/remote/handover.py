@@ -15,9 +15,9 @@ from typing import Any
 
 import zmq
 
-from mesh.local.codec import ProtocolError, pack
+from mesh.local.ipc.codec import ProtocolError, pack
 from mesh.local.messages import Goodbye, Ping
-from mesh.local.worker_command import REPLACE_S, RETIRING_LIMIT
+from mesh.local.workers.worker_command import REPLACE_S, RETIRING_LIMIT
 from mesh.runtime.remote.dialling import Dialler
 from mesh.runtime.remote.handlers import HandlerProcess
 from mesh.runtime.remote.link import Link, LinkLost, now

@@ -16,9 +16,9 @@ from typing import Any, Protocol
 
 import zmq
 
-from mesh.local.codec import ProtocolError, pack
+from mesh.local.ipc.codec import ProtocolError, pack
 from mesh.local.messages import Goodbye, Ping
-from mesh.local.worker_command import EXIT_BAD_AGENT
+from mesh.local.workers.worker_command import EXIT_BAD_AGENT
 from mesh.runtime.remote.dialling import Dialler
 from mesh.runtime.remote.handlers import HandlerProcess
 from mesh.runtime.remote.handover import Handover, close_dialled, dial_in_thread

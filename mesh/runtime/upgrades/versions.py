@@ -12,13 +12,13 @@ from typing import Any
 import msgspec
 import trio
 
-from mesh.agent.code_digest import DIGEST_BYTES
+from mesh.agent.process.code_digest import DIGEST_BYTES
 from mesh.core.commands import ShowSoftware
 from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.installed import installed_version
 from mesh.runtime.local_server.arguments import checked
-from mesh.runtime.local_server.views import software_fields
+from mesh.runtime.local_server.views.core_views import software_fields
 from mesh.runtime.membership.absentees import absentees, known_electors
 from mesh.runtime.ticks import next_tick
 from mesh.storage.version_file import VERSION_FILE, read_version, write_version

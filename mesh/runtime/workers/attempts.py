@@ -27,7 +27,7 @@ from mesh.local.messages import (
     Run,
     WorkflowProgress,
 )
-from mesh.local.sizes import shown
+from mesh.local.parsing.sizes import shown
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import LocalConnection
 from mesh.runtime.workers.worker_process import WorkerProcess

@@ -14,7 +14,7 @@ from typing import Generic, TypeVar
 import msgspec
 
 from mesh.local.messages import Health, Price, Register
-from mesh.local.schema_keywords import is_same_type
+from mesh.local.values.schema_keywords import is_same_type
 from mesh.runtime.workers.agent_reports import PRICES_LIMIT, REASON_LIMIT, valid_s
 from mesh.runtime.workers.hosted_skills import Key, SkillConflict, checked_spec
 from protocols.auction.commands import PricedSlots, SetGroupPrices

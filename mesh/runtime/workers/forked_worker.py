@@ -22,8 +22,8 @@ from typing import NoReturn
 
 import msgspec
 
-from mesh.local.agent_files import names_beside
-from mesh.local.worker_command import MODULE
+from mesh.local.workers.agent_files import names_beside
+from mesh.local.workers.worker_command import MODULE
 
 PEERS_OWN = ("protocols", "structlog", "mesh.core", "mesh.runtime", "mesh.storage")
 """Imported anew by whoever wants them."""
@@ -96,7 +96,7 @@ class ForkedWorker:
 
 def preload_workers() -> None:
     """Import what workers need, so that all those forked afterwards share it."""
-    for module in (MODULE, "mesh.agent.parking"):
+    for module in (MODULE, "mesh.agent.jobs.parking"):
         importlib.import_module(module)
 
 
@@ -168,7 +168,7 @@ def _live(kept: int, work: Callable[[], None]) -> NoReturn:
         traceback.print_exc()
     finally:
         try:
-            from mesh.agent.process import leave
+            from mesh.agent.process.lifetime import leave
 
             leave(status)
         finally:

@@ -33,7 +33,7 @@ from mesh.local.messages import (
     Stuck,
     Waiting,
 )
-from mesh.local.slots import host_here
+from mesh.local.workers.handler_slot import host_here
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import LocalConnection
 from mesh.runtime.log import get_logger

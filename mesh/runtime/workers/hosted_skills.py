@@ -17,7 +17,7 @@ import msgspec
 from mesh.core.schemas import compile_schema
 from mesh.limits import TooMuchWork
 from mesh.local.messages import SkillDeclaration
-from mesh.local.schema_keywords import without_descriptions
+from mesh.local.values.schema_keywords import without_descriptions
 from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols.gossip.messages import LABEL_LIMIT, LABELS_PER_PEER_LIMIT
 from protocols.hosting import HostingLimit

@@ -18,12 +18,18 @@ from typing import TYPE_CHECKING, Any, NoReturn, TypeVar
 import trio
 
 from mesh.agent import Agent, Skill
-from mesh.agent.context import Context, Port
+from mesh.agent.context.context import Context, Port
 from mesh.agent.current import CURRENT
-from mesh.agent.egress import checked
-from mesh.agent.execution import clock_ns, end_stopped, end_with_error, end_with_value, metered
-from mesh.agent.loading import load_agents
-from mesh.agent.redaction import SENSITIVE, SensitiveValues
+from mesh.agent.masking.egress import checked
+from mesh.agent.masking.redaction import SENSITIVE, SensitiveValues
+from mesh.agent.process.execution import (
+    clock_ns,
+    end_stopped,
+    end_with_error,
+    end_with_value,
+    metered,
+)
+from mesh.agent.process.loading import load_agents
 from mesh.local.messages import (
     Accepted,
     Answer,
@@ -38,13 +44,13 @@ from mesh.local.messages import (
     Settled,
     SkillDeclaration,
 )
-from mesh.local.slots import JOB
+from mesh.local.workers.handler_slot import JOB
 from mesh.runtime.local_server.connection import InsideLink
 from mesh.runtime.log import get_logger
 
 if TYPE_CHECKING:
-    from mesh.agent.children import Children
-    from mesh.agent.parking import Parking
+    from mesh.agent.jobs.children import Children
+    from mesh.agent.jobs.parking import Parking
 
 T = TypeVar("T")
 
@@ -92,7 +98,7 @@ class InlinePort:
     def children(self) -> "Children":
         """The children of inline handlers."""
         if self._children is None:
-            from mesh.agent.children import Children  # and anyio with it, only where needed
+            from mesh.agent.jobs.children import Children  # and anyio with it, only where needed
 
             self._children = Children(self.send)
         return self._children
@@ -100,7 +106,7 @@ class InlinePort:
     def parking(self, job: int) -> "Parking":
         """Where a job stands with its slot."""
         if job not in self._parkings:
-            from mesh.agent.parking import Parking
+            from mesh.agent.jobs.parking import Parking
 
             self._parkings[job] = Parking(job, self.send, lambda free: None)
         return self._parkings[job]
@@ -124,7 +130,7 @@ class InlinePort:
         """Refuses: a plain inline handler would stop the loop that its child needs."""
         raise RuntimeError("a plain inline handler cannot wait for other skills: make it async")
 
-    # For clients that handlers open themselves: see `mesh.local.slots`.
+    # For clients that handlers open themselves: see `mesh.local.workers.handler_slot`.
 
     def wait_in_thread(self, job: int) -> NoReturn:
         """Refuses: the peer cannot answer whoever stops its loop."""

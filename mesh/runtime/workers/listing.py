@@ -9,7 +9,7 @@ import trio
 
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.pending import PendingRequests
-from mesh.runtime.local_server.views import Views
+from mesh.runtime.local_server.views.core_views import Views
 from protocols.tasks.commands import SendRoster
 from protocols.tasks.events import RosterReceived
 from protocols.tasks.rosters import PAGE_LIMIT, ListWorkers, WorkerRow, WorkersListed

@@ -16,7 +16,7 @@ import msgspec
 import trio
 
 from mesh.local.messages import Goodbye, Register
-from mesh.local.worker_command import REPLACE_S, RETIRING_LIMIT
+from mesh.local.workers.worker_command import REPLACE_S, RETIRING_LIMIT
 from mesh.runtime.workers.agent_reports import AgentReports
 from mesh.runtime.workers.attempts import WorkerLink
 from mesh.runtime.workers.hosted_skills import HostedSkills, SkillConflict

@@ -10,10 +10,10 @@ from typing import Literal
 
 import trio
 
-from mesh.agent import interpreter
-from mesh.local.agent_files import resolved_target, split_target
-from mesh.local.sizes import shown
-from mesh.local.worker_command import EXIT_BAD_AGENT
+from mesh.agent.process import interpreter
+from mesh.local.parsing.sizes import shown
+from mesh.local.workers.agent_files import resolved_target, split_target
+from mesh.local.workers.worker_command import EXIT_BAD_AGENT
 from mesh.runtime.log import get_logger
 from mesh.runtime.process_table import ps
 from mesh.runtime.ticks import next_tick

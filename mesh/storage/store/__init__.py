@@ -1,5 +1,5 @@
 """The partition store: the rows of a peer's replicas, in one SQLite file.
 
-It keeps the rules of `protocols/partitions/store.py`. The event loop reads through a
+It keeps the rules of `protocols/partitions/storage/store.py`. The event loop reads through a
 `StoreReader`. `StoreThreads` carries out writes with a `StoreWriter`, and computes checksums.
 """

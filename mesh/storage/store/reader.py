@@ -16,7 +16,7 @@ from mesh.storage.errors import StorageFailed
 from mesh.storage.store.tables import SPACE_BYTES, STORE, prefix_of, space_of, value_in
 from mesh.storage.watchdog import Watchdog
 from protocols.errors import StorageCorrupt
-from protocols.partitions.store import SPACE_LIMIT, Row
+from protocols.partitions.storage.store import SPACE_LIMIT, Row
 
 _GET = "SELECT crc, value FROM rows WHERE key = ?"
 _RANGE = "SELECT key, crc, value FROM rows WHERE key >= ? AND key < ? ORDER BY key LIMIT ?"

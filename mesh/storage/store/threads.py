@@ -22,8 +22,8 @@ from mesh.storage.errors import StorageFailed
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
 from protocols.errors import StorageCorrupt
-from protocols.partitions.checksum import DAMAGED, checksum_of
-from protocols.partitions.store import (
+from protocols.partitions.storage.checksum import DAMAGED, checksum_of
+from protocols.partitions.storage.store import (
     LAST_KEY,
     ChangeRows,
     ChecksumComputed,

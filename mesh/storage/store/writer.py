@@ -31,7 +31,7 @@ from mesh.storage.stamp import Stamp
 from mesh.storage.store.sync_count import SyncCount
 from mesh.storage.store.tables import STORE, crc_of, long_row, prefix_of, space_of
 from mesh.storage.watchdog import Watchdog
-from protocols.partitions.store import KEY_LIMIT, ChangeRows, DeleteRows, DropSpace, Write
+from protocols.partitions.storage.store import KEY_LIMIT, ChangeRows, DeleteRows, DropSpace, Write
 
 STATEMENT_ROWS = 128
 """Rows that one statement sets or deletes."""

@@ -5,7 +5,7 @@ from typing import Any
 
 from nicegui import ui
 
-from mesh.local.fork_wording import consequences
+from mesh.local.wording.fork_preview import consequences
 from mesh.web.fields import fields_of
 from mesh.web.forms import dialog, form
 from mesh.web.viewer import Viewer

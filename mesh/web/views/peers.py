@@ -11,9 +11,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from mesh.local.ask import NoAnswer, QuestionRefused, ask
-from mesh.local.leaving import drain_notice, quorum_warning
-from mesh.local.replication import AWAY, ask_partitions
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+from mesh.local.requests.partition_status import AWAY, ask_partitions
+from mesh.local.wording.drain_warnings import drain_notice, quorum_warning
 from mesh.runtime.process import launcher
 from mesh.runtime.process_table import is_paused
 from mesh.web.forms import confirm

@@ -5,7 +5,7 @@ from typing import Any
 
 from nicegui import ui
 
-from mesh.local.replication import unheard
+from mesh.local.requests.partition_status import unheard
 from mesh.web.fields import fields_of
 from mesh.web.forms import choice_label, form
 from mesh.web.viewer import Viewer

@@ -3,7 +3,7 @@
 from functools import partial
 from typing import Any
 
-from mesh.local.schedules import LISTED, schedule_row
+from mesh.local.requests.schedules import LISTED, schedule_row
 from mesh.web.forms import confirm
 from mesh.web.viewer import Viewer
 from mesh.web.widgets import Pager, Row, Table, badge, box, run_url, text

@@ -6,9 +6,9 @@ from typing import Any
 
 from nicegui import ui
 
-from mesh.local.schedules import SCHEDULE
-from mesh.local.sensitive import MASK
-from mesh.local.streams import PARTS, Restart, StreamReader
+from mesh.local.requests.schedules import SCHEDULE
+from mesh.local.requests.streams import PARTS, Restart, StreamReader
+from mesh.local.values.sensitive import MASK
 from mesh.web.fields import fields_of
 from mesh.web.forms import confirm, dialog, form
 from mesh.web.viewer import AT_ONCE, Skill, Viewer

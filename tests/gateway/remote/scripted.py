@@ -9,8 +9,9 @@ import msgspec
 from websockets.exceptions import ConnectionClosed
 from websockets.sync.server import serve
 
-from mesh.local.codec import encode_value, for_peer, pack
 from mesh.local.grants import Grant
+from mesh.local.ipc.codec import encode_value, for_peer, pack
+from mesh.local.ipc.tunnel import PIECE_LIMIT, SUBPROTOCOL
 from mesh.local.messages import (
     Accepted,
     Answer,
@@ -23,7 +24,6 @@ from mesh.local.messages import (
     Submit,
     Welcome,
 )
-from mesh.local.tunnel import PIECE_LIMIT, SUBPROTOCOL
 
 FLOOD_BYTES = 64 * 1024 * 1024
 GRANT = Grant(id="1", name="ann", principal="ann", person="ann")

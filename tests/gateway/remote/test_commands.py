@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from mesh.cli.verbs import MESH, Group
-from mesh.local import discovery
+from mesh.local.ipc import discovery
 from tests.cli.verbs import NAMED, Said
 from tests.processes.rig import until
 from tests.support.paths import ROOT

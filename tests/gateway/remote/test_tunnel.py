@@ -14,8 +14,8 @@ from mesh.client import AsyncClient, Client, Forbidden, NoPeer, Refused, Unautho
 from mesh.client.remote.handshake import opening, tunnel_uri
 from mesh.gateway import limits, tunnel, websocket_guard
 from mesh.local import messages
-from mesh.local.codec import for_local, pack
-from mesh.local.tunnel import PATH, PIECE_LIMIT
+from mesh.local.ipc.codec import for_local, pack
+from mesh.local.ipc.tunnel import PATH, PIECE_LIMIT
 from tests.gateway.remote.certificates import self_signed
 from tests.gateway.remote.websocket import bare, status_of
 from tests.gateway.serving import served

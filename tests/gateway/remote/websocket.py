@@ -3,7 +3,7 @@
 from websockets.exceptions import InvalidStatus
 from websockets.sync.client import connect as open_websocket
 
-from mesh.local.tunnel import PATH, SUBPROTOCOL
+from mesh.local.ipc.tunnel import PATH, SUBPROTOCOL
 
 
 def bare(gateway, token, subprotocol=SUBPROTOCOL):

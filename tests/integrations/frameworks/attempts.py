@@ -8,7 +8,7 @@ import anyio
 
 from mesh.agent import Context
 from mesh.agent.current import CURRENT
-from mesh.agent.questions import Question
+from mesh.agent.records.question_records import Question
 from mesh.local.messages import Keep
 from tests.agent.custody import Custody, Port, decode
 

@@ -17,8 +17,8 @@ from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.runtime import get_runtime
 
 from mesh.agent import Refused, current_context
-from mesh.agent.redaction import Redactor
-from mesh.agent.steps import journal_of
+from mesh.agent.context.steps import journal_of
+from mesh.agent.masking.redaction import Redactor
 from mesh.integrations.durable.contexts import watching
 from mesh.integrations.durable.contexts.changes import LABEL
 from mesh.integrations.durable.contexts.snapshots import VALUES_LIMIT

@@ -6,11 +6,11 @@ import json
 import pytest
 
 import mesh
-from mesh.agent.redaction import SensitiveValues, redactor, using
+from mesh.agent.masking.redaction import SensitiveValues, redactor, using
 from mesh.integrations.langgraph import MeshSaver, MeshStore
 from mesh.integrations.mcp.offer import Offer
-from mesh.local.codec import encode_value
-from mesh.local.sensitive import MASK, Marks
+from mesh.local.ipc.codec import encode_value
+from mesh.local.values.sensitive import MASK, Marks
 
 agent = mesh.Agent("a")
 threads = agent.actor("chat", key="store")

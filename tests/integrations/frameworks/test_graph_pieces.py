@@ -4,7 +4,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.msgpack import encode
 
-from mesh.integrations.langgraph.pieces import PIECE_BYTES, SPANS_LIMIT, Pieces
+from mesh.integrations.langgraph.threads.pieces import PIECE_BYTES, SPANS_LIMIT, Pieces
 
 ITEMS = st.sampled_from([0, "a", "b" * 100, "c" * 1500, "d" * 3000, "e" * (2 * PIECE_BYTES)])
 

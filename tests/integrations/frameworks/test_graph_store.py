@@ -10,7 +10,7 @@ from langgraph.types import interrupt
 
 import mesh
 from mesh.agent import Refused
-from mesh.agent.redaction import Redactor
+from mesh.agent.masking.redaction import Redactor
 from mesh.client import TaskFailed
 from mesh.integrations.langgraph import MeshStore, store_actor
 from tests.integrations.frameworks.attempts import AWAY, Workflow

@@ -19,7 +19,7 @@ from langgraph.types import Command, Interrupt, interrupt
 import mesh
 from mesh.agent import Refused, current_context
 from mesh.integrations.langgraph import MeshSaver, run_graph, stream_graph
-from mesh.integrations.langgraph.actor_memory import OwnMemory
+from mesh.integrations.langgraph.threads.actor_memory import OwnMemory
 from tests.integrations.frameworks.attempts import AWAY
 from tests.integrations.frameworks.graph_threads import (
     CONFIG,
@@ -305,8 +305,8 @@ def test_a_late_turn_stores_as_little_as_an_early_one(graph):
 
 
 def test_a_change_of_several_steps_is_whole_wherever_it_is_lost(monkeypatch):
-    monkeypatch.setattr("mesh.integrations.langgraph.thread_writer.STEP_ITEMS", 2)
-    monkeypatch.setattr("mesh.integrations.langgraph.pieces.PIECE_BYTES", 1000)
+    monkeypatch.setattr("mesh.integrations.langgraph.threads.thread_writer.STEP_ITEMS", 2)
+    monkeypatch.setattr("mesh.integrations.langgraph.threads.pieces.PIECE_BYTES", 1000)
     compare(chatbot, invoking({"messages": str([*range(600)])}), history, lost=0)
 
 

@@ -12,10 +12,10 @@ from langgraph.types import Command, RetryPolicy, interrupt
 from pydantic import BaseModel, field_validator
 
 from mesh.agent import Refused, current_context
-from mesh.agent.adapting import plain
+from mesh.agent.declaration.adapters import plain
 from mesh.core.schemas import compile_schema
 from mesh.integrations.langgraph import MeshSaver, run_graph
-from mesh.integrations.langgraph.interrupts import INVALID_ANSWERS_LIMIT, UNUSED_ANSWERS_LIMIT
+from mesh.integrations.langgraph.nodes.interrupts import INVALID_ANSWERS_LIMIT, UNUSED_ANSWERS_LIMIT
 from tests.integrations.frameworks.attempts import AWAY, Workflow
 from tests.integrations.frameworks.graphs import State, beside, calling, workflow_of
 

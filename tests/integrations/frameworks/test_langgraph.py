@@ -20,8 +20,8 @@ from langgraph.types import interrupt
 
 import mesh
 from mesh.agent import Refused, current_context
-from mesh.agent.redaction import Redactor
-from mesh.agent.spending import Spending
+from mesh.agent.context.spending import Spending
+from mesh.agent.masking.redaction import Redactor
 from mesh.core.schemas import compile_schema
 from mesh.integrations.langgraph import MeshSaver, run_graph
 from tests.integrations.frameworks.attempts import AWAY, Workflow

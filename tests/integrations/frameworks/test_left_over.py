@@ -11,7 +11,7 @@ from langgraph.graph import START, StateGraph
 from langgraph.types import CachePolicy, Command, RetryPolicy, interrupt
 
 from mesh.agent import WorkflowChanged
-from mesh.agent.history import History
+from mesh.agent.workflow.history import History
 from mesh.integrations.langgraph import MeshSaver
 from tests.integrations.frameworks.graphs import (
     State,

@@ -7,8 +7,8 @@ import pytest
 from langchain_core.language_models import GenericFakeChatModel
 
 import mesh.integrations.langgraph  # noqa: F401
-from mesh.agent.execution import end_with_error
 from mesh.agent.functions import outcome_of
+from mesh.agent.process.execution import end_with_error
 from mesh.local.options import Options
 from tests.integrations.frameworks.attempts import Workflow
 

@@ -5,8 +5,8 @@ import json
 import pytest
 from pydantic import BaseModel
 
-from mesh.agent.execution import end_with_error
-from mesh.agent.spending import Spending
+from mesh.agent.context.spending import Spending
+from mesh.agent.process.execution import end_with_error
 from mesh.integrations.durable import units
 from mesh.integrations.durable.clients import lengths_of
 from mesh.integrations.durable.failures import status_of

@@ -13,7 +13,7 @@ from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.types import interrupt
 
 from mesh.agent import WorkflowChanged
-from mesh.integrations.langgraph.subgraphs import Subgraphs
+from mesh.integrations.langgraph.nodes.subgraphs import Subgraphs
 from tests.integrations.frameworks.attempts import AWAY
 from tests.integrations.frameworks.graphs import (
     as_subgraph,

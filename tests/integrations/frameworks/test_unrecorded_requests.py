@@ -15,7 +15,7 @@ from pydantic_ai.models.openai import OpenAIChatModel
 from pydantic_ai.providers.openai import OpenAIProvider
 
 from mesh.agent import Refused, current_context
-from mesh.agent.steps import journal_of
+from mesh.agent.context.steps import journal_of
 from mesh.integrations.langgraph import MeshSaver, run_graph
 from mesh.integrations.openai_agents import run_agent
 from tests.integrations.frameworks.attempts import Workflow

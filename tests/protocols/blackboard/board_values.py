@@ -6,9 +6,9 @@ from typing import Any
 import msgspec
 
 from protocols.blackboard.commands import Edit
-from protocols.blackboard.edits import make_ops
-from protocols.blackboard.ops import PUT, Op
-from protocols.blackboard.replica import Replica
+from protocols.blackboard.log.ops import PUT, Op
+from protocols.blackboard.values.replica import Replica
+from protocols.blackboard.writes.edits import make_ops
 from protocols.wire import encode
 
 KEY = "default/k"

@@ -10,10 +10,10 @@ import msgspec
 from mesh.core.schemas import compile_schema
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.commands import Edit, Once, WriteBoard
+from protocols.blackboard.log.segments import op_hash
 from protocols.blackboard.messages import AskDelta, BoardDigest, Push
 from protocols.blackboard.parameters import BoardParameters
 from protocols.blackboard.records import RECORDS
-from protocols.blackboard.segments import op_hash
 from protocols.effects import Blame, Effect, Emit, Persist, Send
 from protocols.identity import Ed25519Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now

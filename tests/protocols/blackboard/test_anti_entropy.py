@@ -2,9 +2,8 @@
 
 import msgspec
 
-from protocols.blackboard.anti_entropy import Turns
 from protocols.blackboard.commands import Edit
-from protocols.blackboard.garbage_collection import FRONTIER_DOMAIN
+from protocols.blackboard.log.version_vectors import Reach
 from protocols.blackboard.messages import (
     AskDelta,
     BoardDigest,
@@ -14,7 +13,8 @@ from protocols.blackboard.messages import (
     FrontierShown,
     Push,
 )
-from protocols.blackboard.version_vectors import Reach
+from protocols.blackboard.sync.anti_entropy import Turns
+from protocols.blackboard.sync.garbage_collection import FRONTIER_DOMAIN
 from protocols.machine import SECOND_NS
 from protocols.wire import encode
 from tests.protocols.blackboard.boards import Boards, Peer

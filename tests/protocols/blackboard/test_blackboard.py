@@ -3,11 +3,18 @@
 import msgspec
 import pytest
 
-from protocols.blackboard import causal_delivery, repair
 from protocols.blackboard.commands import Edit
-from protocols.blackboard.edits import CELLS_LIMIT
 from protocols.blackboard.events import BoardWritten, GenerationBegun, WriterForked
 from protocols.blackboard.keys import SET
+from protocols.blackboard.log import causal_delivery
+from protocols.blackboard.log.ops import PUT, Op, decode_op
+from protocols.blackboard.log.segments import (
+    NO_HEADER,
+    decode_header,
+    header_hash,
+    write_segment,
+)
+from protocols.blackboard.log.version_vectors import INTERVALS_LIMIT
 from protocols.blackboard.messages import (
     BoardDigest,
     Delta,
@@ -19,15 +26,9 @@ from protocols.blackboard.messages import (
     Push,
     Stored,
 )
-from protocols.blackboard.ops import PUT, Op, decode_op
 from protocols.blackboard.parameters import DELTA_BYTES, BoardParameters
-from protocols.blackboard.segments import (
-    NO_HEADER,
-    decode_header,
-    header_hash,
-    write_segment,
-)
-from protocols.blackboard.version_vectors import INTERVALS_LIMIT
+from protocols.blackboard.sync import repair
+from protocols.blackboard.writes.edits import CELLS_LIMIT
 from protocols.errors import Refused
 from protocols.wire import encode
 from tests.protocols.blackboard.boards import Boards, Peer, open_session, pushed, told

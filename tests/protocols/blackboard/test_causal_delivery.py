@@ -5,19 +5,19 @@ from collections.abc import Iterable
 import msgspec
 import pytest
 
-from protocols.blackboard import causal_delivery
 from protocols.blackboard.events import BoardWritten
-from protocols.blackboard.messages import AskDelta, BoardDigest, Delta, Push
-from protocols.blackboard.ops import DELETE, PUT, Context, Op, decode_op
-from protocols.blackboard.records import GivenUp, HeadSeen, OpsDropped, SegmentKept
-from protocols.blackboard.segments import (
+from protocols.blackboard.log import causal_delivery
+from protocols.blackboard.log.ops import DELETE, PUT, Context, Op, decode_op
+from protocols.blackboard.log.segments import (
     NO_HEADER,
     SignedHeader,
     header_hash,
     op_hash,
     write_segment,
 )
-from protocols.blackboard.version_vectors import Reach
+from protocols.blackboard.log.version_vectors import Reach
+from protocols.blackboard.messages import AskDelta, BoardDigest, Delta, Push
+from protocols.blackboard.records import GivenUp, HeadSeen, OpsDropped, SegmentKept
 from protocols.errors import Malformed
 from protocols.identity import Ed25519Keyring
 from protocols.wire import encode

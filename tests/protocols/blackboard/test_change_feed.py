@@ -2,13 +2,13 @@
 
 import pytest
 
-from protocols.blackboard import replica
 from protocols.blackboard.change_feed import ChangeFeed
 from protocols.blackboard.commands import Edit
 from protocols.blackboard.events import EntriesChanged
-from protocols.blackboard.ops import PUT, Op
-from protocols.blackboard.segments import NO_HEADER, op_hash, write_segment
+from protocols.blackboard.log.ops import PUT, Op
+from protocols.blackboard.log.segments import NO_HEADER, op_hash, write_segment
 from protocols.blackboard.store import Store
+from protocols.blackboard.values import replica
 from protocols.identity import Ed25519Keyring
 from protocols.wire import encode
 from tests.protocols.blackboard.boards import MESH, Boards, told

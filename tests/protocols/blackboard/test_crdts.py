@@ -6,10 +6,10 @@ import struct
 import msgspec
 import pytest
 
-from protocols.blackboard.edits import CELLS_LIMIT, FUTURE_MS
 from protocols.blackboard.keys import KEY_BYTES_LIMIT, SET, VALUE_BYTES_LIMIT
-from protocols.blackboard.merkle import LEAVES_LIMIT
-from protocols.blackboard.ops import PUT, Op
+from protocols.blackboard.log.merkle import LEAVES_LIMIT
+from protocols.blackboard.log.ops import PUT, Op
+from protocols.blackboard.writes.edits import CELLS_LIMIT, FUTURE_MS
 from protocols.errors import Refused
 from protocols.wire import encode
 from tests.protocols.blackboard.board_values import KEY, Writer, edit

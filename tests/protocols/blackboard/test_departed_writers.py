@@ -2,9 +2,9 @@
 
 import pytest
 
-from protocols.blackboard import writers
 from protocols.blackboard.messages import WritersShown
 from protocols.blackboard.records import WriterKnown
+from protocols.blackboard.writes import writers
 from protocols.credentials import ROLE_NO_REPLICAS
 from protocols.signals import LEFT, MemberDown, MemberForgotten
 from protocols.wire import encode

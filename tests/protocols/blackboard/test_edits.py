@@ -66,6 +66,6 @@ def test_a_part_is_added_without_a_look_at_the_others(
 def test_what_was_removed_and_not_collected_yet_costs_nothing(
     policy: dict[str, object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("protocols.blackboard.edits.CELLS_LIMIT", MANY)
+    monkeypatch.setattr("protocols.blackboard.writes.edits.CELLS_LIMIT", MANY)
     action = "append" if policy else "add"
     assert cost(action, FEW, MANY - 1, **policy) < 1.2 * cost(action, FEW, 1, **policy)

@@ -5,10 +5,8 @@ from collections.abc import Iterable
 import msgspec
 import pytest
 
-from protocols.blackboard import anti_entropy, garbage_collection
 from protocols.blackboard.commands import Edit
 from protocols.blackboard.events import PeerReset
-from protocols.blackboard.garbage_collection import FRONTIER_DOMAIN
 from protocols.blackboard.messages import (
     AskDelta,
     AskSketch,
@@ -21,6 +19,8 @@ from protocols.blackboard.messages import (
 )
 from protocols.blackboard.parameters import BoardParameters
 from protocols.blackboard.records import FrontierHeard
+from protocols.blackboard.sync import anti_entropy, garbage_collection
+from protocols.blackboard.sync.garbage_collection import FRONTIER_DOMAIN
 from protocols.effects import Effect, Persist, Send
 from protocols.machine import SECOND_NS
 from protocols.wire import encode

@@ -5,7 +5,7 @@ import random
 
 import pytest
 
-from protocols.blackboard.merkle import PrunedTree, joined, root_from, root_of
+from protocols.blackboard.log.merkle import PrunedTree, joined, root_from, root_of
 from protocols.errors import Malformed
 
 

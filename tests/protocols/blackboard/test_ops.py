@@ -6,9 +6,9 @@ import msgspec
 import pytest
 
 from protocols.blackboard.keys import REGISTER
-from protocols.blackboard.ops import CONTEXT_LIMIT, DELETE, NAMED_LIMIT, PUT, Op, decode_op
+from protocols.blackboard.log.ops import CONTEXT_LIMIT, DELETE, NAMED_LIMIT, PUT, Op, decode_op
+from protocols.blackboard.log.segments import NO_HEADER, write_segment
 from protocols.blackboard.records import SegmentKept
-from protocols.blackboard.segments import NO_HEADER, write_segment
 from protocols.errors import Malformed
 from protocols.wire import encode
 from tests.protocols.blackboard.board_values import KEY, Writer, edit

@@ -3,7 +3,7 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from protocols.blackboard.pheromones import AMOUNT_LIMIT, Deposit, left_of
+from protocols.blackboard.values.pheromones import AMOUNT_LIMIT, Deposit, left_of
 from tests.protocols.blackboard.board_values import Writer, edit
 
 MINUTE_MS = 60_000

@@ -5,10 +5,10 @@ from typing import Any
 import pytest
 
 from mesh.core.schemas import compile_schema
-from protocols.blackboard.edits import make_ops
-from protocols.blackboard.ops import Op
-from protocols.blackboard.policies import COMPILED_LIMIT, HISTORY_LIMIT, Policies
-from protocols.blackboard.replica import METERS_LIMIT, Replica, Rights
+from protocols.blackboard.log.ops import Op
+from protocols.blackboard.values.policies import COMPILED_LIMIT, HISTORY_LIMIT, Policies
+from protocols.blackboard.values.replica import METERS_LIMIT, Replica, Rights
+from protocols.blackboard.writes.edits import make_ops
 from protocols.errors import Refused
 from tests.protocols.blackboard.board_values import KEY, Writer, edit
 

@@ -2,11 +2,11 @@
 
 import pytest
 
-from protocols.blackboard import local_writes
 from protocols.blackboard.commands import Once
 from protocols.blackboard.events import BoardWritten
 from protocols.blackboard.parameters import BoardParameters
-from protocols.blackboard.receipts import REMEMBERED_MS, is_receipt
+from protocols.blackboard.values.receipts import REMEMBERED_MS, is_receipt
+from protocols.blackboard.writes import local_writes
 from protocols.errors import Refused
 from tests.protocols.blackboard.board_values import Writer, edit
 from tests.protocols.blackboard.boards import WALL_S, Boards, told

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from protocols.blackboard.reconciliation import SYMBOL, Symbols, check_of, item_of, places
+from protocols.blackboard.sync.reconciliation import SYMBOL, Symbols, check_of, item_of, places
 from protocols.errors import Malformed
 
 

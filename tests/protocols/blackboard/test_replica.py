@@ -7,10 +7,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from protocols.blackboard import replica
 from protocols.blackboard.keys import LOG, MULTIVALUE, REGISTER, SET
-from protocols.blackboard.ops import PUT, Op
-from protocols.blackboard.replica import CHANGED_LIMIT, SortedKeys, give_back_room
+from protocols.blackboard.log.ops import PUT, Op
+from protocols.blackboard.values import replica
+from protocols.blackboard.values.replica import CHANGED_LIMIT, SortedKeys, give_back_room
 from protocols.wire import encode
 from tests.protocols.blackboard.board_values import KEY, Writer
 

@@ -6,11 +6,11 @@ import msgspec
 import pytest
 
 from protocols.blackboard.commands import Edit
-from protocols.blackboard.edits import make_ops
 from protocols.blackboard.events import EntriesChanged
+from protocols.blackboard.log.segments import NO_HEADER, header_hash, write_segment
 from protocols.blackboard.messages import Push, WritersShown
-from protocols.blackboard.segments import NO_HEADER, header_hash, write_segment
-from protocols.blackboard.writers import ROLES_LIMIT, Writers
+from protocols.blackboard.writes.edits import make_ops
+from protocols.blackboard.writes.writers import ROLES_LIMIT, Writers
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.outbox import Outbox

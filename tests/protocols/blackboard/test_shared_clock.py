@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from protocols.blackboard.commands import Edit
-from protocols.blackboard.shared_clock import APART_MS, CLOSE_MS, HEARD, SharedClock
+from protocols.blackboard.sync.shared_clock import APART_MS, CLOSE_MS, HEARD, SharedClock
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.wire import encode
 from tests.protocols.blackboard.boards import Boards, Peer

@@ -3,9 +3,9 @@
 import msgspec
 import pytest
 
-from protocols.blackboard.ops import Op
+from protocols.blackboard.log.ops import Op
+from protocols.blackboard.log.segments import header_hash, write_segment
 from protocols.blackboard.records import SegmentKept
-from protocols.blackboard.segments import header_hash, write_segment
 from protocols.wire import encode
 from tests.protocols.blackboard.boards import Boards
 

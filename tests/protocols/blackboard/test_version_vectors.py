@@ -6,12 +6,10 @@ import random
 import msgspec
 import pytest
 
-from protocols.blackboard import replica
 from protocols.blackboard.events import PeerReset
-from protocols.blackboard.messages import Push
-from protocols.blackboard.ops import DELETE, PUT, Op
-from protocols.blackboard.segments import NO_HEADER, header_hash, write_segment
-from protocols.blackboard.version_vectors import (
+from protocols.blackboard.log.ops import DELETE, PUT, Op
+from protocols.blackboard.log.segments import NO_HEADER, header_hash, write_segment
+from protocols.blackboard.log.version_vectors import (
     INTERVALS_LIMIT,
     IntervalSet,
     Reach,
@@ -22,6 +20,8 @@ from protocols.blackboard.version_vectors import (
     least,
     reaches_of,
 )
+from protocols.blackboard.messages import Push
+from protocols.blackboard.values import replica
 from protocols.errors import Malformed
 from protocols.wire import encode
 from tests.protocols.blackboard.boards import Boards, Peer

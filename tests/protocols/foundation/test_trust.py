@@ -18,7 +18,7 @@ from protocols.trust import (
     Verdict,
 )
 from protocols.wire import Signed, seal
-from simulations.keyrings import simulated_keyrings
+from simulations.world.keyrings import simulated_keyrings
 from tests.protocols.foundation.authorities import END_S, NOW_NS, Authorities, seed_of
 
 OURS, THEIRS = Authorities(1000), Authorities(2000)

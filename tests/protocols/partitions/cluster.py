@@ -9,16 +9,16 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.partitions.commands import Commit
 from protocols.partitions.events import Committed, LeadershipEnded, LeadershipStarted
 from protocols.partitions.founding import found
-from protocols.partitions.layout import read_replicas
+from protocols.partitions.membership.placement import Site
 from protocols.partitions.messages import KINDS
 from protocols.partitions.parameters import PartitionParameters
 from protocols.partitions.partitions import Partitions
-from protocols.partitions.placement import Site
 from protocols.partitions.routes import peer_of
-from protocols.partitions.store import LAST_KEY, Change, Written
+from protocols.partitions.storage.layout import read_replicas
+from protocols.partitions.storage.store import LAST_KEY, Change, Written
 from protocols.signals import PROCESS_GONE, MemberDown, MemberUp
 from protocols.wire import BULK_LIMIT, Codec, encode
-from simulations.store import SimulatedStore
+from simulations.world.store import SimulatedStore
 
 HOUR_NS = 3600 * SECOND_NS
 CODEC = Codec(KINDS)

@@ -4,8 +4,8 @@ import random
 
 from protocols.partitions.commands import RequestReports, SurveyReplicas
 from protocols.partitions.events import LeaderReported, ReplicasSurveyed
-from protocols.partitions.recovery import lost_partitions
-from protocols.partitions.refounding import refound
+from protocols.partitions.membership.lost_majority import lost_partitions
+from protocols.partitions.recovery.refounding import refound
 from tests.protocols.partitions.cluster import id_of, name_of
 
 

@@ -7,12 +7,12 @@ import pytest
 from protocols.errors import Refused
 from protocols.partitions.commands import CompareReplicas, ProposeCommits, TransferLeaderships
 from protocols.partitions.events import LeadershipEnded, ReplicasCompared
-from protocols.partitions.layout import entry_decoder, read_replicas
 from protocols.partitions.messages import RaftMessages
 from protocols.partitions.parameters import COMMIT_BYTES_LIMIT
-from protocols.partitions.store import KEY_LIMIT, LAST_KEY, Change, ChangeRows, Row, Write
+from protocols.partitions.storage.layout import entry_decoder, read_replicas
+from protocols.partitions.storage.store import KEY_LIMIT, LAST_KEY, Change, ChangeRows, Row, Write
 from protocols.raft.messages import Append
-from simulations.store import StoreImage
+from simulations.world.store import StoreImage
 from tests.protocols.partitions.cluster import Cluster, name_of
 
 

@@ -3,11 +3,11 @@
 import pytest
 
 from protocols.errors import Refused
-from protocols.partitions import inspection, local_replicas
 from protocols.partitions.commands import Recover
-from protocols.partitions.layout import log_key, read_replicas
-from protocols.partitions.recovery import Condition
-from protocols.partitions.store import Change, ChangeRows, Write
+from protocols.partitions.membership.lost_majority import Condition
+from protocols.partitions.replica import inspection, local_replicas
+from protocols.partitions.storage.layout import log_key, read_replicas
+from protocols.partitions.storage.store import Change, ChangeRows, Write
 from tests.protocols.partitions.cluster import Cluster, id_of
 from tests.protocols.partitions.surveying import refound_copies, survey
 

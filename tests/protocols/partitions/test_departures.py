@@ -1,8 +1,8 @@
 """What a peer's departure would cost, and evacuations that peers ask for themselves."""
 
 from protocols.partitions.commands import Evacuate
-from protocols.partitions.departure import Departure
 from protocols.partitions.events import Evacuated
+from protocols.partitions.membership.departure import Departure
 from protocols.partitions.messages import RaftMessages
 from protocols.raft.messages import Append
 from tests.protocols.partitions.cluster import Cluster, id_of

@@ -5,8 +5,8 @@ import contextlib
 from mesh.storage.store.writer import StoreWriter
 from protocols.machine import SECOND_NS
 from protocols.partitions.founding import found
+from protocols.partitions.membership.placement import Site
 from protocols.partitions.messages import RaftMessages, SnapshotChunk
-from protocols.partitions.placement import Site
 from protocols.raft.messages import Append
 from tests.protocols.partitions.cluster import HOUR_NS, Cluster
 

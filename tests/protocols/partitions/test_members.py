@@ -1,6 +1,6 @@
 """What the partitions know about the peers that are up."""
 
-from protocols.partitions.members import Members
+from protocols.partitions.membership.members import Members
 from protocols.signals import MemberUp
 
 

@@ -8,10 +8,17 @@ from hypothesis import strategies as st
 
 from protocols.errors import ConfigurationError
 from protocols.partitions.founding import found
-from protocols.partitions.layout import read_founding, read_replicas
+from protocols.partitions.membership.placement import (
+    Placement,
+    Site,
+    Situation,
+    choose,
+    place,
+    place_voters,
+)
 from protocols.partitions.parameters import PartitionParameters
-from protocols.partitions.placement import Placement, Site, Situation, choose, place, place_voters
-from simulations.store import SimulatedStore
+from protocols.partitions.storage.layout import read_founding, read_replicas
+from simulations.world.store import SimulatedStore
 from tests.protocols.partitions.cluster import id_of
 
 A, B, C, D, E = (Site(id_of(name), name) for name in "abcde")

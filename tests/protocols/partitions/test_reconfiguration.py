@@ -6,9 +6,9 @@ A configuration or a placement is written as its voters, a slash, and its learne
 
 import string
 
+from protocols.partitions.membership.placement import Placement
+from protocols.partitions.membership.reconfiguration import Replicas, next_configuration
 from protocols.partitions.parameters import REPLICAS_LIMIT
-from protocols.partitions.placement import Placement
-from protocols.partitions.reconfiguration import Replicas, next_configuration
 from protocols.partitions.routes import NONCE_BYTES, peer_of
 from protocols.raft.configuration import Configuration
 from tests.protocols.partitions.cluster import id_of

@@ -14,7 +14,7 @@ from protocols.partitions.commands import (
 )
 from protocols.partitions.events import Evacuated, LeaderReported, ReplicaRetired
 from protocols.partitions.founding import found
-from protocols.partitions.layout import PEER_SPACE, read_founding, read_replicas
+from protocols.partitions.membership.placement import Site
 from protocols.partitions.messages import (
     Announcement,
     ChunkId,
@@ -22,13 +22,13 @@ from protocols.partitions.messages import (
     ReplicaOffered,
     SnapshotChunk,
 )
-from protocols.partitions.placement import Site
 from protocols.partitions.routes import FIRST_GENERATION, nonce_of
-from protocols.partitions.store import LAST_KEY
+from protocols.partitions.storage.layout import PEER_SPACE, read_founding, read_replicas
+from protocols.partitions.storage.store import LAST_KEY
 from protocols.raft.configuration import Configuration
 from protocols.raft.storage import Snapshot
 from protocols.signals import LEFT, REVOKED
-from simulations.store import StoreImage
+from simulations.world.store import StoreImage
 from tests.protocols.partitions.cluster import HOUR_NS, SMALL, Cluster, Peer, id_of
 
 
@@ -55,7 +55,7 @@ def test_a_partition_grows_from_one_voter_to_three_and_never_has_two():
 
 @pytest.fixture
 def applied_at_once(monkeypatch):
-    monkeypatch.setattr("protocols.partitions.local_replicas.APPLY_DELAY_NS", 0)
+    monkeypatch.setattr("protocols.partitions.replica.local_replicas.APPLY_DELAY_NS", 0)
 
 
 @pytest.mark.usefixtures("applied_at_once")

@@ -3,8 +3,8 @@
 import time
 
 from mesh.cli.doctor.partitions import findings
-from mesh.local.replication import share_of
-from mesh.runtime.local_server.partition_rows import (
+from mesh.local.requests.partition_status import share_of
+from mesh.runtime.local_server.views.partition_rows import (
     LAG_LIMIT,
     distinct_names,
     partition_row,
@@ -12,9 +12,9 @@ from mesh.runtime.local_server.partition_rows import (
 )
 from protocols.identity import text_id
 from protocols.partitions.events import ReplicasCompared
-from protocols.partitions.layout import read_replicas
 from protocols.partitions.reports import ComparisonWanted
-from protocols.partitions.store import Change, ChangeRows, Write
+from protocols.partitions.storage.layout import read_replicas
+from protocols.partitions.storage.store import Change, ChangeRows, Write
 from tests.protocols.partitions.cluster import Cluster, id_of, name_of
 from tests.protocols.partitions.surveying import report_at
 

@@ -6,8 +6,8 @@ import pytest
 
 from protocols.partitions.commands import Evacuate, Recover
 from protocols.partitions.events import BackupSuperseded
-from protocols.partitions.layout import read_founding, read_origin, read_replicas
-from protocols.partitions.store import DropSpace
+from protocols.partitions.storage.layout import read_founding, read_origin, read_replicas
+from protocols.partitions.storage.store import DropSpace
 from tests.protocols.partitions.cluster import Cluster, id_of
 from tests.protocols.partitions.surveying import refound_copies, report_at, survey
 

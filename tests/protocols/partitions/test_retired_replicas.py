@@ -4,12 +4,12 @@ import msgspec
 import pytest
 
 from protocols.errors import Refused
-from protocols.partitions import inspection, local_replicas
 from protocols.partitions.commands import Recover, RetireReplicas
 from protocols.partitions.events import PartitionRecovered
-from protocols.partitions.layout import PEER_SPACE, REPLICA_PREFIX, log_key, read_replicas
-from protocols.partitions.recovery import Condition
-from protocols.partitions.store import Change, ChangeRows, Write
+from protocols.partitions.membership.lost_majority import Condition
+from protocols.partitions.replica import inspection, local_replicas
+from protocols.partitions.storage.layout import PEER_SPACE, REPLICA_PREFIX, log_key, read_replicas
+from protocols.partitions.storage.store import Change, ChangeRows, Write
 from protocols.raft.messages import Append
 from tests.protocols.partitions.cluster import Cluster, id_of, name_of
 from tests.protocols.partitions.surveying import survey

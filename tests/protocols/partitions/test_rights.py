@@ -4,10 +4,10 @@ import pytest
 
 from protocols.errors import Refused
 from protocols.partitions.commands import Evacuate, Recover, SurveyReplicas
-from protocols.partitions.departure import Departure
 from protocols.partitions.events import Evacuated, ReplicasSurveyed
-from protocols.partitions.layout import read_founding
+from protocols.partitions.membership.departure import Departure
 from protocols.partitions.messages import FROM_REPLICAS, RecoveryWanted, ReplicaWanted
+from protocols.partitions.storage.layout import read_founding
 from protocols.signals import CredentialRenewed
 from tests.protocols.partitions.cluster import Cluster, id_of, name_of
 

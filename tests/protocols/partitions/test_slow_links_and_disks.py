@@ -4,8 +4,8 @@ import heapq
 
 from mesh.core.bulk import OUTGOING_LIMIT
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.partitions.layout import read_replicas
 from protocols.partitions.messages import ReplicaOffered, SnapshotChunk
+from protocols.partitions.storage.layout import read_replicas
 from protocols.signals import REVOKED
 from protocols.wire import MESSAGE_LIMIT, encode
 from tests.protocols.partitions.cluster import HOUR_NS, SMALL, Cluster, id_of

@@ -4,8 +4,8 @@ import pytest
 
 from protocols.partitions.commands import Evacuate, SpaceMeasured
 from protocols.partitions.events import Evacuated, SpaceChanged
-from protocols.partitions.layout import read_replicas
 from protocols.partitions.messages import SpaceReport
+from protocols.partitions.storage.layout import read_replicas
 from tests.protocols.partitions.cluster import Cluster, id_of
 
 MB = 1_000_000

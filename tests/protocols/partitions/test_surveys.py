@@ -2,9 +2,9 @@
 
 from protocols.partitions.commands import Recover, RetireReplicas
 from protocols.partitions.events import PartitionRecovered
-from protocols.partitions.recovery import LostPartition
+from protocols.partitions.membership.lost_majority import LostPartition
 from protocols.partitions.routes import peer_of
-from simulations.store import SimulatedStore
+from simulations.world.store import SimulatedStore
 from tests.protocols.partitions.cluster import Cluster, name_of
 from tests.protocols.partitions.surveying import refound_copies, survey
 

@@ -20,11 +20,11 @@ from protocols.partitions import messages as partition_messages
 from protocols.partitions.commands import Evacuate
 from protocols.partitions.events import LeadershipEnded, LeadershipStarted
 from protocols.partitions.founding import found
+from protocols.partitions.membership.placement import Site
 from protocols.partitions.parameters import PartitionParameters
 from protocols.partitions.partitions import Partitions
-from protocols.partitions.placement import Site
 from protocols.partitions.routes import peer_of
-from protocols.partitions.store import LAST_KEY, Write, Written
+from protocols.partitions.storage.store import LAST_KEY, Write, Written
 from protocols.signals import MemberDown, MemberUp
 from protocols.tasks import commands, events
 from protocols.tasks.ids import keyed_id, partition_of
@@ -33,7 +33,7 @@ from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
 from protocols.versions import NEWEST_VERSION, ActiveVersion
 from protocols.wire import BULK_LIMIT, Codec, encode
-from simulations.store import SimulatedStore
+from simulations.world.store import SimulatedStore
 from tests.protocols.members import down
 from tests.protocols.tasks.handlers import workflow
 from tests.protocols.tasks.keys import MESH, KeyOf

@@ -4,7 +4,7 @@ import pytest
 
 from protocols.machine import SECOND_NS
 from protocols.partitions.commands import Commit
-from protocols.partitions.store import Change
+from protocols.partitions.storage.store import Change
 from protocols.tasks.actors.administration import DeleteActor
 from protocols.tasks.actors.cleaning import ROWS_PER_STEP
 from protocols.tasks.commands import AskLeader

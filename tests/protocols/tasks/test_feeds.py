@@ -6,7 +6,7 @@ import pytest
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS
 from protocols.partitions.commands import Commit
-from protocols.partitions.store import Change
+from protocols.partitions.storage.store import Change
 from protocols.tasks import commands, ended_runs, events
 from protocols.tasks.messages import EndsTold, EndsWanted, EraseWanted
 from protocols.tasks.replication import feeds, tables

@@ -6,7 +6,7 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.messages import SubmitBatch
-from simulations.store import StoreImage
+from simulations.world.store import StoreImage
 from tests.protocols.members import down
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.mesh import echo, hanging, raw, spec

@@ -8,7 +8,7 @@ import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.commands import Commit
-from protocols.partitions.store import Change
+from protocols.partitions.storage.store import Change
 from protocols.tasks.replication.tables import STAGED
 from tests.protocols.tasks.handlers import ask, timed
 from tests.protocols.tasks.mesh import echo, failing, spec

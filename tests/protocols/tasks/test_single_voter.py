@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from protocols.machine import SECOND_NS
-from protocols.partitions import stored_replica
+from protocols.partitions.replica import stored_replica
 from protocols.partitions.routes import peer_of
 from protocols.tasks.commands import SendToTask
 from protocols.tasks.messages import EraseWanted

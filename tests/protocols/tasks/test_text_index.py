@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.commands import Commit
-from protocols.partitions.store import Change
+from protocols.partitions.storage.store import Change
 from protocols.tasks.bounds import Terms
 from protocols.tasks.lifecycle import lists
 from protocols.tasks.messages import Selection

@@ -7,7 +7,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.commands import Commit
 from protocols.partitions.messages import RaftMessages
 from protocols.partitions.parameters import PartitionParameters
-from protocols.partitions.store import Change
+from protocols.partitions.storage.store import Change
 from protocols.signals import SpaceReported, SpaceUse
 from protocols.tasks import commands, events
 from protocols.tasks.bounds import Terms

@@ -5,8 +5,8 @@ from collections import Counter
 import pytest
 
 from protocols.machine import SECOND_NS
-from protocols.partitions.leader_rows import LeaderRows
 from protocols.partitions.partitions import Partitions
+from protocols.partitions.storage.leader_rows import LeaderRows
 from protocols.tasks import commands, events
 from protocols.tasks.messages import (
     ANEW,

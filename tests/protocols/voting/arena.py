@@ -19,7 +19,7 @@ import msgspec
 from protocols.machine import SECOND_NS, Now
 from protocols.voting.simplex import Leaders, Simplex
 from protocols.voting.votes import FINALISE, NULLIFY, Proof, SignedVote, is_proof
-from simulations.keyrings import simulated_keyrings
+from simulations.world.keyrings import simulated_keyrings
 
 MESH = b"m" * 32
 INSTANCE = b"i" * 32

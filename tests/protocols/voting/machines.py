@@ -34,7 +34,7 @@ from protocols.voting.records import BallotRecord, BlockRecord
 from protocols.voting.requests import decode_request
 from protocols.voting.votes import FINALISE, NULLIFY, is_vote
 from protocols.wire import encode, seal
-from simulations.keyrings import simulated_keyrings
+from simulations.world.keyrings import simulated_keyrings
 from tests.protocols.chains import make_chain
 from tests.protocols.members import down
 

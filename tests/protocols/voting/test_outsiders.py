@@ -35,7 +35,7 @@ from protocols.voting.ledger import (
 from protocols.voting.messages import RESULTS_LIMIT, OrderResult, OrderSent
 from protocols.voting.orders import OrderPool, OrderReplies, digest_of_order
 from protocols.wire import encode
-from simulations.keyrings import simulated_keyrings
+from simulations.world.keyrings import simulated_keyrings
 from tests.protocols.voting.machines import (
     DELAY_NS,
     KEYRINGS,

@@ -6,7 +6,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.discovery import MeshFile, PeerEntry
+from mesh.local.ipc.discovery import MeshFile, PeerEntry
 
 HERE = Path(__file__).parent
 PEERS = {

@@ -14,15 +14,15 @@ from operator import is_
 import msgspec
 
 from mesh.agent import Refused
-from mesh.agent.credential_guessing import has_credential
-from mesh.agent.fingerprints import SENSITIVE_VALUE
-from mesh.agent.journal import COMPENSATING, Journal
-from mesh.agent.notes import DONE, NOTE, Noted
-from mesh.agent.places import Branch
+from mesh.agent.masking.credential_guessing import has_credential
+from mesh.agent.records.fingerprints import SENSITIVE_VALUE
+from mesh.agent.records.step_records import DONE, NOTE, Noted
+from mesh.agent.workflow.step_positions import Branch
+from mesh.agent.workflow.step_runner import COMPENSATING, Journal
 from mesh.integrations.durable.contexts.authors import Author
 from mesh.integrations.durable.contexts.snapshots import Edit, overlap
 from mesh.integrations.durable.contexts.values import Path
-from mesh.local.codec import encode_value
+from mesh.local.ipc.codec import encode_value
 
 LABEL = "context changes"
 RECORD_LIMIT = 4 * 1024 * 1024

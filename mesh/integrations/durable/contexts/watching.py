@@ -16,12 +16,12 @@ from threading import RLock, get_ident
 from typing import Any
 
 from mesh.agent import Refused, current_context
+from mesh.agent.context.steps import handler_module_of, journal_of
 from mesh.agent.functions import name_of_function
-from mesh.agent.journal import Journal
-from mesh.agent.notes import Noted
-from mesh.agent.redaction import redactor
-from mesh.agent.scheduler import Wait
-from mesh.agent.steps import handler_module_of, journal_of
+from mesh.agent.masking.redaction import redactor
+from mesh.agent.records.step_records import Noted
+from mesh.agent.workflow.scheduler import Wait
+from mesh.agent.workflow.step_runner import Journal
 from mesh.integrations.durable.contexts.authors import AUTHOR, Author, observed
 from mesh.integrations.durable.contexts.changes import RECORD_LIMIT, Change, Changes
 from mesh.integrations.durable.contexts.objects import PLAIN, UNRECORDED, Objects
@@ -33,7 +33,7 @@ from mesh.integrations.durable.contexts.snapshots import (
     overlap,
 )
 from mesh.integrations.durable.contexts.values import Path
-from mesh.local.codec import encode_value
+from mesh.local.ipc.codec import encode_value
 
 Make = Callable[[Wait], Awaitable[Noted]]
 RECORDED_SINCE = 9

@@ -1,0 +1,1 @@
+"""The handlers' side of actors: their turns and their memory."""

@@ -1,0 +1,312 @@
+"""An actor's memory as its handlers use it: ``ctx.memory``.
+
+Each call is one step, whose operations the leader applies atomically. Only a read that is too long
+for one step takes several.
+"""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from itertools import count as count_from
+from typing import Any, NamedTuple
+
+import msgspec
+
+from mesh.agent.actors.memory_values import Value
+from mesh.agent.actors.turn import TurnSteps, split_list
+from mesh.agent.outcome import StepFailed
+from mesh.agent.records.fingerprints import of_values
+from mesh.agent.records.step_records import LABEL_LIMIT, MEMORY
+from mesh.agent.signatures.signature import is_sensitive_type, note_received
+from mesh.agent.workflow.history import Request
+from mesh.limits import VALUE_LIMIT, NotAValue, check_value
+from mesh.local.errors import Refused
+from mesh.local.ipc.value_encoding import decode_value
+from mesh.local.options import Options, typed
+from mesh.local.values.conversion import read_sent
+from mesh.local.values.sensitive import Marks, holds_any, is_marked
+from mesh.sensitive_spans import bytes_of, leaves_of, values_at
+
+NAME_BYTES = 256
+OPERATIONS_LIMIT = 1024
+PAGE_ITEMS = 10_000
+"""The most items or names that one step reads."""
+INDEX_LIMIT = 2**53
+WRITES = ("set", "delete", "append", "pop", "clear")
+
+
+class _Operation(NamedTuple):
+    """An operation for the leader, with the type and the default of what it reads."""
+
+    verb: str
+    name: str
+    values: Sequence[Value] = ()
+    start: int = 0
+    most: int = 0
+    type: Any = None
+    default: Any = None
+
+
+class Memory:
+    """An actor's durable state, which consists of named values and lists: ``ctx.memory``.
+
+    Each method is a workflow step: a change is applied exactly once, and a replay reads what the
+    first run read. A name holds either a value or a list. Values come back as plain data, unless
+    ``type`` says what to convert them to. A method that raises `Refused` has changed nothing.
+    """
+
+    def __init__(self, steps: TurnSteps) -> None:
+        self._steps = steps
+
+    async def get(self, name: str, default: Any = None, *, type: Any = None) -> Any:
+        """Returns the value with this name, converted to `type`, or `default` if there is none."""
+        return (await self.batch().get(name, default, type=type).commit())[0]
+
+    async def set(self, name: str, value: Any, *, sensitive: bool = False) -> None:
+        """Stores a value under a name. With `sensitive` it is masked wherever it is shown."""
+        await self.batch().set(name, value, sensitive=sensitive).commit()
+
+    async def delete(self, name: str) -> None:
+        """Deletes the value or the list with this name, if there is one."""
+        await self.batch().delete(name).commit()
+
+    async def append(self, name: str, *items: Any, sensitive: bool = False) -> int:
+        """Appends items to a list, which is created if necessary, and returns its new length."""
+        return int((await self.batch().append(name, *items, sensitive=sensitive).commit())[0])
+
+    async def pop(self, name: str, default: Any = None, *, type: Any = None) -> Any:
+        """Removes and returns the last item of a list, or returns `default` if there is none."""
+        return (await self.batch().pop(name, default, type=type).commit())[0]
+
+    async def length(self, name: str) -> int:
+        """Returns the number of items in a list, which is 0 if there is no such list."""
+        return int((await self.batch().length(name).commit())[0])
+
+    async def tail(self, name: str, count: int, *, type: Any = None) -> list[Any]:
+        """Returns the last `count` items of a list, oldest first, each converted to `type`."""
+        return await self.read(name, -_count(count), count, type=type)
+
+    async def read(
+        self, name: str, start: int = 0, count: int | None = None, *, type: Any = None
+    ) -> list[Any]:
+        """Returns items of a list, oldest first.
+
+        Args:
+            name: The list's name.
+            start: The index of the first item. A negative index counts from the end.
+            count: The most items to return. By default, all up to the end are returned.
+            type: The type to convert each item to.
+        """
+        start = max(-INDEX_LIMIT, min(typed("start", start, int), INDEX_LIMIT))
+        wanted = INDEX_LIMIT if count is None else _count(count)
+        page = partial(_Operation, "range", _name(name), (), type=type)
+        if not wanted:
+            return []
+        items: list[Any]
+        first = [page(start, min(wanted, PAGE_ITEMS)), _Operation("length", name)]
+        items, length = await _apply(self._steps, first, f"read {name}")
+        start = max(0, length + start) if start < 0 else start
+        wanted, pages = min(wanted, length - start), count_from(1)
+        while len(items) < wanted:
+            rest = [page(start + len(items), min(wanted - len(items), PAGE_ITEMS))]
+            (more,) = await _apply(self._steps, rest, f"read {name}", next(pages))
+            if not more:
+                raise Refused(
+                    "MemoryChanged", f"the list {name!r} was deleted while it was read: try again"
+                )
+            items += more
+        return items
+
+    async def names(self, prefix: str = "") -> list[str]:
+        """Returns the sorted names of the values and lists that start with `prefix`."""
+        prefix = prefix if prefix == "" else _name(prefix)
+        names: list[str] = []
+        for page in count_from():
+            after = [Value.of(each, is_sensitive=False) for each in names[-1:]]
+            operation = _Operation("names", prefix, after, 0, PAGE_ITEMS)
+            (more,) = await _apply(self._steps, [operation], page=page)
+            names += more
+            if len(more) < PAGE_ITEMS:
+                break
+        return names
+
+    async def clear(self) -> None:
+        """Deletes all values and lists of this actor."""
+        await self.batch().clear().commit()
+
+    def batch(self) -> "MemoryBatch":
+        """Returns an empty batch, whose operations are applied together in one atomic step."""
+        return MemoryBatch(self._steps, [])
+
+
+class MemoryBatch:
+    """Operations on an actor's memory that `commit` applies in order, all or none.
+
+    The methods take the arguments of those of `Memory`, and return the batch.
+    """
+
+    def __init__(self, steps: TurnSteps, operations: list[_Operation]) -> None:
+        self._steps = steps
+        self._operations = operations
+
+    def get(self, name: str, default: Any = None, *, type: Any = None) -> "MemoryBatch":
+        """Adds an operation that reads a value. `commit` returns the result."""
+        return self._add(_Operation("get", _name(name), type=type, default=default))
+
+    def set(self, name: str, value: Any, *, sensitive: bool = False) -> "MemoryBatch":
+        """Adds an operation that stores a value. Later changes to the object are not stored."""
+        return self._add(_Operation("set", _name(name), [Value.of(value, is_sensitive=sensitive)]))
+
+    def delete(self, name: str) -> "MemoryBatch":
+        """Adds an operation that deletes a value or a list."""
+        return self._add(_Operation("delete", _name(name)))
+
+    def append(self, name: str, *items: Any, sensitive: bool = False) -> "MemoryBatch":
+        """Adds an operation that appends items to a list. Later changes to them are not stored."""
+        values = [Value.of(item, is_sensitive=sensitive) for item in items]
+        return self._add(_Operation("append" if items else "length", _name(name), values))
+
+    def pop(self, name: str, default: Any = None, *, type: Any = None) -> "MemoryBatch":
+        """Adds an operation that removes a list's last item. `commit` returns that item."""
+        return self._add(_Operation("pop", _name(name), type=type, default=default))
+
+    def length(self, name: str) -> "MemoryBatch":
+        """Adds an operation that reads a list's length. `commit` returns the result."""
+        return self._add(_Operation("length", _name(name)))
+
+    def clear(self) -> "MemoryBatch":
+        """Adds an operation that deletes all of the actor's values and lists."""
+        return self._add(_Operation("clear", ""))
+
+    async def commit(self) -> list[Any]:
+        """Applies the operations as one step, empties the batch, and returns the result of each."""
+        operations, self._operations = self._operations, []
+        return await _apply(self._steps, operations) if operations else []
+
+    def _add(self, operation: _Operation) -> "MemoryBatch":
+        if self._steps.terms.query and operation.verb in WRITES:
+            raise Refused(
+                "InvalidMemory",
+                f"a query can only read, so it cannot use ctx.memory.{operation.verb}: declare "
+                "the function with `.handler` in place of `.query`",
+            )
+        if len(self._operations) == OPERATIONS_LIMIT:
+            raise Refused(
+                "TooLarge",
+                f"a batch can have at most {OPERATIONS_LIMIT} operations: commit it, and go on "
+                "with another one",
+            )
+        self._operations.append(operation)
+        return self
+
+
+def as_undo_step(method: Any) -> Callable[..., Any] | None:
+    """Returns a method of a memory or a batch as an undo step, or None for any other function."""
+    owner = getattr(method, "__self__", None)
+    if not isinstance(owner, Memory | MemoryBatch):
+        return None
+    steps = owner._steps  # noqa: SLF001  # It is of this module.
+    steps = steps._replace(options=Options(), overtaken=steps.journal.overtaken)
+    if isinstance(owner, Memory) and method.__name__ in WRITES:
+        return partial(method.__func__, Memory(steps))
+    if isinstance(owner, MemoryBatch) and method.__name__ == "commit":
+        return MemoryBatch(steps, list(owner._operations)).commit  # noqa: SLF001
+    raise TypeError(
+        f"{method.__qualname__} changes nothing by itself, so it cannot be an undo step: write "
+        '`ctx.compensate(ctx.memory.set, "name", value)` or `ctx.compensate(batch.commit)`'
+    )
+
+
+async def _apply(
+    steps: TurnSteps, operations: list[_Operation], label: str = "", page: int = 0
+) -> list[Any]:
+    """Takes one step, and returns the result of each operation."""
+    said = ", ".join(f"{each.verb} {each.name}".rstrip() for each in operations)
+    label = (label or said)[:LABEL_LIMIT]
+    is_read = not any(each.verb in WRITES for each in operations)
+    # In a replay, other operations are an error. Other values are a warning, as for `ctx.step`.
+    fingerprint = of_values(
+        [(each.verb, each.name, each.start, each.most) for each in operations],
+        [[value.encoded for value in each.values] for each in operations],
+    )._replace(is_sensitive=any(is_sensitive_type(each.type) for each in operations))
+    body = _body_of(steps, operations)
+    with steps.place(f"ctx.memory ({label})", is_harmless=is_read, page=page) as place:
+        results = await steps.take(Request(place, MEMORY, label, fingerprint, is_exact=True), body)
+    return list(map(partial(_result_of, steps), operations, split_list(results)))
+
+
+def _body_of(steps: TurnSteps, operations: list[_Operation]) -> msgspec.Raw:
+    schema, journal = steps.signature.input_schema, steps.journal
+    marked = Marks(schema).texts(decode_value(journal.job.input)) if is_marked(schema) else []
+    inherited = [value for _, value in values_at(journal.job.sensitive, journal.job.input)]
+    marked += [str(each) for each in leaves_of(inherited) if bytes_of(each)]
+
+    def stored(verb: str, value: Value) -> msgspec.Raw:
+        is_sensitive = journal.has_sensitive_values or (
+            bool(marked) and holds_any(decode_value(msgspec.Raw(value.encoded)), marked)
+        )
+        return value.stored(is_sensitive=is_sensitive and verb in WRITES)
+
+    if sum(len(each.values) for each in operations if each.verb == "append") > PAGE_ITEMS:
+        raise Refused("TooLarge", f"one step can append {PAGE_ITEMS} items: append fewer at a time")
+    body = msgspec.msgpack.encode(
+        [
+            (
+                verb,
+                name,
+                [stored(verb, value) for value in values],
+                start,
+                steps.overtaken if verb in WRITES else most,
+            )
+            for verb, name, values, start, most, *_ in operations
+        ]
+    )
+    if len(body) > VALUE_LIMIT:
+        raise Refused(
+            "TooLarge",
+            f"a change of {len(body)} bytes is over the limit of {VALUE_LIMIT} bytes for one "
+            "step: store large values as blobs, and keep their references in the memory",
+        )
+    try:
+        check_value(body)  # The peer would refuse a deferred step only after the handler went on.
+    except NotAValue as error:
+        raise Refused("InvalidMemory", f"a memory step cannot hold {error}") from None
+    return msgspec.Raw(body)
+
+
+def _result_of(steps: TurnSteps, operation: _Operation, result: msgspec.Raw) -> Any:
+    if operation.verb not in ("get", "pop", "range"):
+        return decode_value(result)
+    values = [Value.of_stored(each) for each in split_list(result)]
+    steps.journal.has_sensitive_values |= any(each.is_sensitive for each in values)
+    for each in values if is_sensitive_type(operation.type) else ():
+        note_received(msgspec.Raw(each.encoded), operation.type)
+    try:
+        items = [read_sent(msgspec.Raw(each.encoded), operation.type) for each in values]
+    except msgspec.ValidationError as error:
+        # The step is not blamed, because a redrive would then repeat the writes of its batch.
+        raise StepFailed(
+            f"read {operation.name}",
+            "InvalidMemory",
+            f"the stored value does not fit the type that was asked for: {error}. If an earlier "
+            "version wrote it, give new fields a default, or read it without type=",
+        ) from None
+    if operation.verb == "range":
+        return items
+    return items[0] if items else operation.default
+
+
+def _name(name: str) -> str:
+    name = typed("name", name, str)
+    if not 0 < len(name.encode()) <= NAME_BYTES or "\0" in name:
+        raise Refused(
+            "InvalidMemory",
+            f"a name in an actor's memory must have 1 to {NAME_BYTES} bytes and no NUL character, "
+            f"unlike {name[:LABEL_LIMIT]!r}",
+        )
+    return name
+
+
+def _count(count: int) -> int:
+    if (count := typed("count", count, int)) < 0:
+        raise ValueError(f"count must not be negative, and is {count}")
+    return count

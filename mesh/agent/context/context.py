@@ -1,0 +1,843 @@
+"""The context, through which a handler inspects its task and calls other skills.
+
+Async handlers use `call`, `submit`, `map`, `gather` and `sleep`. Plain (synchronous) handlers run
+in threads and use `call_sync`, `map_sync` and `sleep_sync`. Both kinds call `progress` and `log`
+without awaiting them. While a handler waits for child tasks, its slot is free for other tasks. The
+methods that only workflows have are in `steps`.
+"""
+
+import contextlib
+import inspect
+import time
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from contextlib import AbstractContextManager
+from functools import partial
+from itertools import count
+from threading import get_ident
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar, Unpack
+
+import msgspec
+
+from mesh.agent.combining import ALL, How, combine
+from mesh.agent.context.publishing import Publishing
+from mesh.agent.context.shared import Asking
+from mesh.agent.context.spending import Meter
+from mesh.agent.context.steps import journal_of
+from mesh.agent.context.yielded_parts import Yielded
+from mesh.agent.failures.error_text import text_of
+from mesh.agent.failures.transient_errors import of_ballot
+from mesh.agent.masking.egress import refuse_secrets
+from mesh.agent.masking.redaction import SENSITIVE, SensitiveValues, redactor, using
+from mesh.agent.outcome import Cancelled, Missing, Partial
+from mesh.agent.records.step_records import DONE, NOTE, Noted
+from mesh.agent.workflow.history import Request
+from mesh.agent.workflow.scheduler import Wait
+from mesh.agent.workflow.step_positions import RACE, Race
+from mesh.local.deciding import Choices, Decision, decision_of, wanted
+from mesh.local.errors import Refused, TaskFailed
+from mesh.local.escalating import Escalate, escalation_of, put_after, settled
+from mesh.local.ipc.codec import encode_value
+from mesh.local.ipc.value_encoding import decode_value, encode_inputs, encode_plain
+from mesh.local.messages import NIL, LocalJob, Log, Part, Progress, Submit
+from mesh.local.options import (
+    HandlerChanges,
+    Options,
+    SkillLike,
+    milliseconds,
+    reader_of,
+    remaining_ms,
+)
+from mesh.local.requests.board_requests import BoardAsked
+from mesh.local.requests.streams import PARTS, StreamReader
+
+if TYPE_CHECKING:
+    from mesh.agent.jobs.children import Child
+    from mesh.agent.jobs.parking import Parking
+    from mesh.agent.workflow.child_calls import Calls
+    from mesh.agent.workflow.step_runner import Journal
+
+T = TypeVar("T")
+
+SAID_LIMIT = 4096
+"""The maximum characters in a log or progress message, and bytes in a log line's fields."""
+
+
+class Port(Asking, Protocol):
+    """What a context needs of the process that runs its handler.
+
+    Attributes:
+        peer: the name of the peer that it belongs to.
+        labels: what that peer, and the agents of this process, say that it is fit for.
+    """
+
+    peer: str
+    labels: tuple[str, ...]
+
+    def parking(self, job: int) -> "Parking":
+        """Where a job stands with its slot; the same object for the same job."""
+
+    def secret(self, name: str) -> str:
+        """The value of a secret."""
+
+
+class ChildHandle:
+    """A handle for a child task. Await the handle, or its `result()`, to get the result."""
+
+    def __init__(
+        self,
+        context: "Context",
+        child: "Child",
+        result: Callable[[], Awaitable[Any]],
+        place: str = "",
+    ) -> None:
+        self._place = place
+        self._context = context
+        self._child = child
+        self._result = result
+
+    @property
+    def id(self) -> str:
+        """The child's task id."""
+        return self._child.id
+
+    def __await__(self) -> Any:
+        return self.result().__await__()
+
+    async def result(self) -> Any:
+        """Waits for the child task to end and returns its result.
+
+        Raises:
+            TaskFailed: The child ended without a result.
+        """
+        return await self._result()
+
+    def cancel(self) -> None:
+        """Requests the cancellation of the child task.
+
+        A workflow then starts no new step, and does not end, until the peer that manages the child
+        task (its leader) has confirmed the cancellation.
+        """
+        if self._place and (journal := journal_of(self._context)) is not None:
+            # What the loser of a race cleans up follows from the end of that race.
+            lineage = (each for each in journal.asking.lineage() if not each.is_cancelled)
+            journal.causes.note((self._place,), next(lineage, journal.asking))
+        self._context.cancel_child(self._child)
+
+
+class Context(Publishing):
+    """The ``ctx`` argument of a handler: its interface to the mesh during one attempt at a task.
+
+    A handler uses it to call other skills, ask people, report progress and share state. A workflow
+    also uses it to run durable steps.
+
+    Attributes:
+        task: The task's id.
+        attempt: The number of this attempt, starting at 1.
+        skill: The skill's name.
+        traceparent: The W3C trace context to pass to downstream services, so that their spans
+            become children of this run.
+        tracestate: The W3C ``tracestate`` header that the caller gave, or "".
+        parent: The id of the task whose handler submitted this task, or "".
+    """
+
+    __mesh_name__ = "Context"
+    """Its name in the fingerprint of a step, which must be the same in tests and in replays."""
+    _port: Port
+
+    def __init__(
+        self,
+        job: LocalJob,
+        port: Port,
+        *,
+        options: Options | None = None,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._job = job
+        self._port = port
+        self._options = options or Options()
+        self._clock = clock
+        now = clock()
+        self._deadline = now + job.deadline_ms / 1000 if job.deadline_ms else None
+        self._ends_at = _earliest(
+            self._deadline, now + job.timeout_ms / 1000 if job.timeout_ms else None
+        )
+        self._stops: list[str] = []
+        self._skipped: list[str] = []
+        self._fraction = 0.0
+        self._sensitive = SENSITIVE.get()  # A handler may pass its context to any thread.
+        self._published = {}
+        self.meter = Meter()
+        self.missing: list[str] = []
+        self.task = job.task
+        self.attempt = job.attempt
+        self.skill = job.skill
+        self.traceparent = job.traceparent
+        self.tracestate = job.tracestate
+        self.parent = job.parent
+
+    # What it knows.
+
+    @property
+    def peer(self) -> str:
+        """The name of the peer that runs this attempt."""
+        return self._port.peer
+
+    @property
+    def principal(self) -> str:
+        """The user or tenant that owns this run and is charged for it, or "" if there is none.
+
+        If the caller used an access token, this is the token's principal.
+        """
+        return self._job.principal
+
+    @property
+    def labels(self) -> tuple[str, ...]:
+        """The labels (capability tags such as ``"gpu"``) of the peer that runs this attempt.
+
+        They include the labels that the agents in this worker process declare.
+        """
+        return self._port.labels
+
+    @property
+    def fencing_token(self) -> int:
+        """A number with which external systems can reject writes from an outdated attempt.
+
+        A task that was submitted with the option ``exclusive`` runs under a lease, and this token
+        grows each time that lease is granted. It is 0 for other tasks. Pass it to the external
+        systems that the handler changes. They should remember the highest token that they have
+        seen, and reject requests with a lower one.
+        """
+        return self._job.fencing_token
+
+    @property
+    def deadline(self) -> float | None:
+        """The `time.monotonic()` value at which this attempt times out, or None for no limit."""
+        return self._ends_at
+
+    @property
+    def time_left(self) -> float | None:
+        """The seconds left until `deadline`, never negative, or None if there is no limit."""
+        return None if self._ends_at is None else max(0.0, self._ends_at - self._clock())
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether this attempt was told to stop, for example by a cancellation or a timeout.
+
+        A synchronous handler should check this regularly, and return when it is true.
+        """
+        return bool(self._stops)
+
+    def stop(self, reason: str) -> None:
+        """Marks this attempt as cancelled. The worker calls this; handlers do not."""
+        self._stops.append(reason)
+        if self._journal is not None:
+            self._journal.scheduler.close(
+                Cancelled(
+                    f"the attempt is being stopped ({reason}), so cleanup code cannot use ctx. To "
+                    "undo work, register it with `ctx.compensate`"
+                )
+            )
+
+    def secret(self, name: str) -> str:
+        """Returns a secret from an environment variable, a file or a command on this machine.
+
+        The value is kept out of logs, errors, progress reports and results. The call may block for
+        a while if the secret comes from a command.
+
+        Raises:
+            NoSecret: The secret is not available on this machine.
+        """
+        return self._port.secret(name)
+
+    # What it tells.
+
+    def progress(self, fraction: float, text: str = "") -> None:
+        """Reports the handler's progress as a fraction from 0 to 1, with an optional message.
+
+        This never raises. If `fraction` is not a number, the previous fraction is kept. Nothing is
+        reported while a workflow replays its history.
+        """
+        with contextlib.suppress(Exception):
+            # NaN is neither more nor less than what stands beside it.
+            self._fraction = min(1.0, max(0.0, float(fraction)))
+        if self._is_catching_up:
+            return
+        said = redactor.clean(text_of(text), self._sensitive)[:SAID_LIMIT]
+        self._port.send(Progress(job=self._job.job, fraction=self._fraction, text=said))
+
+    def log(self, text: str, level: str = "info", **fields: Any) -> None:
+        """Writes a structured log line, which is shown with the task.
+
+        This never raises: a field that cannot be serialised is written as text. Nothing is logged
+        while a workflow replays its history.
+        """
+        if self._is_catching_up:
+            return
+        encoded = _fields_of(fields, self._sensitive) if fields else NIL
+        said = redactor.clean(text_of(text), self._sensitive)[:SAID_LIMIT]
+        level = text_of(level)[:SAID_LIMIT]
+        self._port.send(Log(job=self._job.job, level=level, text=said, fields=encoded))
+
+    # Other skills.
+
+    def options(self, **changes: Unpack[HandlerChanges]) -> "Context":
+        """Returns a copy of this context whose calls use the given options, such as a timeout.
+
+        Args:
+            changes: The options of `Client.options`, except ``principal``, ``patience`` and
+                ``awaited``, which are for clients. ``fresh=True`` starts a new child instead of
+                reusing that of an earlier attempt. Workflows also have ``repeatable`` (see `step`),
+                ``undoes`` (see `compensate`) and ``name``, which identifies a step within its run
+                by name instead of by position.
+        """
+        if changes.get("principal"):
+            raise TypeError(
+                "a handler cannot set principal=: its calls use the principal of its own task"
+            )
+        return self._with_options(self._options.changed(changes))
+
+    async def call(self, skill: SkillLike, /, **inputs: Any) -> Any:
+        """Calls a skill anywhere in the mesh, as a child task, and returns its result.
+
+        Raises:
+            TaskFailed: The child ended without a result.
+            Refused: The child was not accepted.
+        """
+        if self._journal is None:
+            return _raised(await self.wait_for(await self._submit(skill, [inputs])))[0]
+        with self._place(skill) as place:
+            calls = self._calls(skill, place, {place: inputs})
+            await calls.run()
+        return _raised(self._values_of(calls, skill))[0]
+
+    async def decide(
+        self,
+        skill: SkillLike,
+        input: Mapping[str, Any] | None = None,
+        *,
+        escalate: bool | Escalate = False,
+        **choices: Unpack[Choices],
+    ) -> Decision:
+        """Has several peers run a skill independently, and decides the result by their vote.
+
+        The voters are the mesh's electors, as for `Client.decide`.
+
+        A workflow waits until a quorum is available, unless it escalates or its ``deadline``
+        passes.
+
+        Args:
+            skill: The skill that each voter runs.
+            input: The skill's keyword inputs.
+            escalate: If True, people are asked when the electors cannot decide, and their answer is
+                the outcome. An `Escalate` sets further conditions and says whom to ask.
+            choices: The other arguments of `Client.decide`.
+
+        Raises:
+            Refused: The ballot cannot be held, or ended without a decision.
+            Unanswered: People were asked, and nobody answered in time.
+        """
+        when = escalation_of(escalate)
+        ballot, _ = wanted(skill, input, **choices)
+        held: Decision | Refused
+        try:
+            retry = of_ballot(choices.get("deadline"), escalates=when is not None)
+            held = await self._asked(BoardAsked("decide", ballot, decision_of), retry)
+        except Refused as refused:
+            held = refused
+        put = put_after(ballot, held, when)
+        if put is None or when is None:
+            assert isinstance(held, Decision), "a refusal is raised"
+            return held
+        answer = await self.ask(
+            put.text, options=put.options, schema=put.schema, about=put.about, who=when.who,
+            timeout=when.timeout,
+        )  # fmt: skip
+        return settled(held, answer)
+
+    async def combine(self, answers: Iterable[Any], how: How = ALL) -> Any:
+        """Combines several answers into one.
+
+        Args:
+            answers: Plain values, or `Answer` objects, which add an author, a confidence and a
+                reason. None values are skipped.
+            how: ``"all"`` to get a list of the answers in order, or a `Best`, `Vote` or
+                `Deliberate`.
+        """
+        return await combine(self, answers, how)
+
+    async def submit(self, skill: SkillLike, /, **inputs: Any) -> ChildHandle:
+        """Submits a child task without waiting for it. Await the returned handle for its result."""
+        if self._journal is None:
+            (child,) = await self._submit(skill, [inputs], is_one_way=True)
+            return ChildHandle(self, child, partial(self._result_of, child))
+        calls = await self._started(skill, inputs, is_one_way=True)
+
+        async def result() -> Any:
+            await calls.join()
+            return _raised(self._values_of(calls, skill))[0]
+
+        return ChildHandle(self, calls.children[0], result, calls.places[0])
+
+    async def stream(self, skill: SkillLike, /, **inputs: Any) -> AsyncIterator[Any]:
+        """Calls a skill whose handler is a generator, and yields its values as they arrive.
+
+        If the child's stream starts again, for example after a crash, a `Restart` marker is
+        yielded: discard the values that came before it. If this handler yields the `Restart` in
+        turn, its own stream restarts too. Leaving the loop early leaves the child running.
+
+        Raises:
+            TaskFailed: The child ended without a result.
+        """
+        calls = None if self._journal is None else await self._started(skill, inputs)
+        (child,) = await self._submit(skill, [inputs]) if calls is None else calls.children
+        reader, child.read = StreamReader(child.id, reader_of(skill)), None
+        # No slot until the end: the child may have the very one, and parts would wait for it.
+        with contextlib.ExitStack() as afterwards:
+            async with self._port.parking(self._job.job).waiting():
+                for number in count(1):
+                    if calls is None:
+                        told = await self._next_parts(child, reader)
+                    else:
+                        told = await self._recorded_parts(calls, reader, number)
+                    if told is None:
+                        break
+                    for part in reader.take(told):
+                        yield part
+                if self._journal is not None:  # No branch overtakes it while the slot comes back.
+                    afterwards.enter_context(self._journal.scheduler.in_one_turn())
+        if calls is None:
+            result = await self._result_of(child)
+        else:
+            await calls.join()
+            result = _raised(self._values_of(calls, ""))[0]
+        for part in reader.end(result):
+            yield part
+
+    async def map(
+        self,
+        skill: SkillLike,
+        inputs: Iterable[Mapping[str, Any]],
+        *,
+        return_exceptions: bool = False,
+        fail_fast: bool = False,
+    ) -> list[Any]:
+        """Calls a skill once for each dict of inputs, and returns the results in input order.
+
+        With `fail_fast`, the first call that fails cancels the others, and its error is raised.
+
+        Raises:
+            TaskFailed: A child ended without a result. With `return_exceptions`, the error is put
+                in the list instead.
+        """
+        if fail_fast and return_exceptions:
+            raise ValueError(
+                "fail_fast raises the first error, so it cannot be combined with return_exceptions"
+            )
+        each, journal = list(inputs), self._journal
+        if journal is None:
+            children = await self._submit(skill, each)
+            if fail_fast:
+                waits = [self._result_of(child, outlives_race=False) for child in children]
+                return list(await self.gather(*waits, fail_fast=True))
+            values = await self.wait_for(children)
+            return values if return_exceptions else _raised(values)
+        if fail_fast:
+            journal.needs_withdrawal("fail_fast")
+        with self._place(skill) as place:
+            places = {f"{place}.{number + 1}.1": one for number, one in enumerate(each)}
+            calls = self._calls(skill, place, places)
+            await calls.run(fail_fast=fail_fast)
+        values = self._values_of(calls, skill)
+        errors = [value for value in values if isinstance(value, Exception)]
+        if return_exceptions or not errors:
+            return values
+        journal.causes.join(errors[0], errors[1:])
+        calls.cancel_others()
+        raise errors[0]
+
+    async def gather(
+        self, *awaitables: Awaitable[Any], allow_partial: bool = False, fail_fast: bool = False
+    ) -> Partial:
+        """Awaits several calls concurrently, and returns their results in argument order.
+
+        With `allow_partial`, a call that fails leaves None in the list and an entry in
+        `Partial.missing`, and this task's result is marked incomplete. With `fail_fast`, the first
+        call that fails cancels the others, in the same way as `first` does.
+
+        Raises:
+            Exception: A call failed and `allow_partial` is false. The error is the first in
+                argument order or, with `fail_fast`, the first that occurred.
+        """
+        if fail_fast and allow_partial:
+            _close(awaitables)
+            raise ValueError(
+                "fail_fast raises the first error, so it cannot be combined with allow_partial"
+            )
+        values, errors = await self._side_by_side(awaitables, "fail_fast" if fail_fast else "")
+        missing = [Missing(index, errors[index]) for index in sorted(errors)]
+        if missing and not allow_partial:
+            if self._journal is not None:
+                self._journal.causes.join(missing[0].error, [gap.error for gap in missing[1:]])
+            raise missing[0].error
+        self.missing.extend(f"{gap.index}: {text_of(gap.error)}" for gap in missing)
+        return Partial([values.get(index) for index in range(len(awaitables))], missing)
+
+    async def first(self, *awaitables: Awaitable[Any]) -> tuple[int, Any]:
+        """Awaits several calls concurrently, and returns the index and result of the first to end.
+
+        The other calls and their child tasks are cancelled, except children that `submit` or
+        `stream` started. In a workflow, the questions of the cancelled calls are closed, those
+        calls consume no message, and the same call wins in every replay. In a plain skill,
+        questions stay open until the attempt ends.
+
+        Raises:
+            Exception: The first call to end raised this error.
+        """
+        if not awaitables:
+            raise ValueError("ctx.first needs at least one thing to wait for")
+        values, errors = await self._side_by_side(awaitables, "ctx.first")
+        for error in errors.values():
+            raise error
+        return next(iter(values.items()))
+
+    async def _side_by_side(
+        self, awaitables: Sequence[Awaitable[Any]], race: str
+    ) -> tuple[dict[int, Any], dict[int, Exception]]:
+        """The values and errors of branches, by index: of all, or up to the end of a `race`."""
+        values: dict[int, Any] = {}
+        errors: dict[int, Exception] = {}
+        journal, decided = self._journal, Race()
+
+        async def run(index: int) -> bool:
+            RACE.set(decided if race else RACE.get())
+            try:
+                value = await awaitables[index]
+            except Exception as error:  # noqa: BLE001  # reported to the caller below, never lost
+                if not decided.is_over:
+                    errors[index] = error
+                decided.is_over |= bool(race) or (journal is not None and bool(journal.failure))
+            else:
+                if not decided.is_over:
+                    values[index] = value
+                decided.is_over |= race == "ctx.first"
+            return decided.is_over
+
+        branches: list[Callable[[], Awaitable[bool]]] = [
+            partial(run, index) for index in range(len(awaitables))
+        ]
+        try:
+            if journal is None:
+                await self._split(branches)
+            else:
+                if race:
+                    journal.needs_withdrawal(race)
+                what = "ctx.first" if race == "ctx.first" else "ctx.gather"
+                with journal.step(what, name=self._options.name, is_harmless=True) as place:
+                    await journal.split(place, branches)
+                journal.check_open(what)
+        finally:
+            _close(awaitables)
+        return values, errors
+
+    async def _split(self, branches: list[Callable[[], Awaitable[bool]]]) -> None:
+        """Runs branches of a plain handler. One that returns True cancels the others."""
+        parking = self._port.parking(self._job.job)
+        stop, left = parking.make_event(), len(branches)
+
+        async def run(branch: Callable[[], Awaitable[bool]]) -> None:
+            nonlocal left
+            is_decided = await branch()
+            left -= 1
+            if is_decided or not left:
+                stop.set()
+
+        if branches:
+            await self._run_all([partial(run, branch) for branch in branches], stop)
+            await parking.regain()
+
+    def call_sync(self, skill: SkillLike, /, **inputs: Any) -> Any:
+        """Calls a skill as a child task and blocks until it can return the result.
+
+        This is the version of `call` for synchronous handlers.
+
+        Raises:
+            TaskFailed: The child ended without a result.
+            Cancelled: This attempt was stopped while it waited.
+        """
+        return self._blocking(lambda: self.call(skill, **inputs))
+
+    def map_sync(
+        self,
+        skill: SkillLike,
+        inputs: Iterable[Mapping[str, Any]],
+        *,
+        return_exceptions: bool = False,
+        fail_fast: bool = False,
+    ) -> list[Any]:
+        """Calls a skill once for each dict of inputs, and returns the results in input order.
+
+        This is the blocking version of `map`, for synchronous handlers.
+        """
+        how = {"return_exceptions": return_exceptions, "fail_fast": fail_fast}
+        return self._blocking(lambda: self.map(skill, inputs, **how))
+
+    def ask_sync(self, text: str, **how: Any) -> Any:
+        """Asks people a question, and blocks until it can return their answer.
+
+        This is the version of `ask` for synchronous handlers, and takes the same arguments.
+        """
+        return self._blocking(lambda: self.ask(text, **how))
+
+    def sleep_sync(self, seconds: float) -> None:
+        """Blocks for a number of seconds. This is the version of `sleep` for synchronous handlers.
+
+        Raises:
+            Cancelled: This attempt was stopped while it waited.
+        """
+        self._blocking(lambda: self.sleep(seconds))
+
+    # Inside.
+
+    def _blocking(self, function: Callable[[], Awaitable[T]]) -> T:
+        """Runs one of this context's async methods for a synchronous handler."""
+
+        async def run() -> T:
+            with using(self._sensitive):
+                return await function()
+
+        return self._port.run_on_loop(self._job.job, run)
+
+    def begin_stream(self) -> Yielded:
+        """Returns the stream to which a generator handler's parts are added. Internal."""
+        self._parts = Yielded(self.send_part)
+        return self._parts
+
+    def send_part(self, number: int, value: msgspec.Raw) -> None:
+        """Sends a value that a generator handler yielded to its stream's readers. Internal."""
+        is_replay = self._journal is not None
+        self._port.send(
+            Part(task=self.task, attempt=self.attempt, number=number, value=value, replay=is_replay)
+        )
+
+    def _workflow(self, member: str) -> "Journal":
+        journal = super()._workflow(member)
+        is_stopped = self._stops and not (journal.scheduler.awaited or self._skipped)
+        if is_stopped and member in ("step", "call"):
+            self._skipped.append(member)
+            # Its error would end with the attempt, and nobody would learn of the missing cleanup.
+            text = f"ctx.{member} did not start: {journal.scheduler.error}"
+            self._port.send(Log(job=self._job.job, level="warning", text=text, fields=NIL))
+        return journal
+
+    def _place(self, skill: SkillLike) -> AbstractContextManager[str]:
+        """Where a workflow's call stands."""
+        name = skill if isinstance(skill, str) else getattr(skill, "__name__", "a skill")
+        options = self._options
+        self._workflow("call").ignores(
+            "a call", "make the called skill a workflow, and set the option on its step",
+            repeatable=not options.repeatable,
+        )  # fmt: skip
+        return self._workflow("call").step(f"the call of {name}", options.key, options.name)
+
+    def _calls(
+        self,
+        skill: SkillLike,
+        place: str,
+        inputs: dict[str, Mapping[str, Any]],
+        *,
+        is_one_way: bool = False,
+    ) -> "Calls":
+        """The calls of a workflow's step, with the inputs of each by its place."""
+        from mesh.agent.workflow.child_calls import Calls
+
+        each = list(inputs.values())
+        name, keys = self._options.meant(skill)[0], self._keys(len(each))
+
+        async def submit(indexes: list[int], requests: list[Request]) -> list["Child"]:
+            chosen = [keys[index] for index in indexes] if keys else []
+            return await self._submit(
+                skill, [each[index] for index in indexes], chosen, requests, is_one_way=is_one_way
+            )
+
+        return Calls(
+            self._workflow("call"), place, name, inputs, submit, is_fresh=self._options.fresh
+        )
+
+    async def _started(
+        self, skill: SkillLike, inputs: Mapping[str, Any], *, is_one_way: bool = False
+    ) -> "Calls":
+        with self._place(skill) as place:
+            calls = self._calls(skill, place, {place: inputs}, is_one_way=is_one_way)
+            await calls.start()
+        return calls
+
+    def _values_of(self, calls: "Calls", skill: SkillLike) -> list[Any]:
+        """The ends of a workflow's children: values, as `skill` returns them, or exceptions."""
+        journal, read = self._workflow("call"), reader_of(skill)
+        values = []
+        for child, place in zip(calls.children, calls.places, strict=True):
+            child.read = read
+            value = _value_or_error(child)
+            values.append(journal.blame(value, place) if isinstance(value, Exception) else value)
+        return values
+
+    async def _next_parts(self, child: "Child", reader: StreamReader) -> dict[str, Any] | None:
+        """The next answer with parts of a child's stream; None when the child has ended."""
+        while not child.is_settled:
+            asked = BoardAsked(PARTS, reader.wanted, lambda told: told)
+            told: dict[str, Any] | None = await self._port.children.ask(asked, child)
+            if told is not None:
+                return told
+            reader.take(None)
+        return None
+
+    async def _recorded_parts(self, calls: "Calls", reader: StreamReader, number: int) -> Any:
+        """The same in a workflow, where a replay has to yield what the first run did."""
+        journal = self._workflow("stream")
+
+        async def read(wait: Wait) -> Noted:
+            await calls.accept(wait)
+            journal.scheduler.set_patience(wait, "here")
+            return Noted(DONE, encode_value(await self._next_parts(calls.children[0], reader)))
+
+        journal.check_open("ctx.stream")
+        request = Request(f"{calls.places[0]}#p{number}", NOTE, "parts")
+        return decode_value((await journal.note(request, read)).value)
+
+    def _keys(self, calls: int) -> list[str]:
+        """The idempotency keys of so many calls."""
+        key = self._options.key
+        return [f"{key}/{index}" if calls != 1 else key for index in range(calls)] if key else []
+
+    async def _submit(
+        self,
+        skill: SkillLike,
+        inputs: list[Mapping[str, Any]],
+        keys: list[str] | None = None,
+        steps: Sequence[Request] = (),
+        *,
+        is_one_way: bool = False,
+    ) -> list["Child"]:
+        """Submits children; a workflow says which steps they are, and the peer counts others."""
+        name, version = self._options.meant(skill)
+        options = self._options
+        asked = self._clock() + options.deadline if options.deadline else None
+        # An actor that wakes itself must not be bound by the deadline of its first call.
+        inherited = None if is_one_way and self._turn is not None else self._deadline
+        trace = options if options.traceparent else self
+        template = Submit(
+            request=0,
+            skill=name,
+            version=version,
+            inputs=[],
+            keys=self._keys(len(inputs)) if keys is None else keys,
+            deadline_ms=remaining_ms(_earliest(asked, inherited), self._clock),
+            traceparent=trace.traceparent,
+            tracestate=trace.tracestate,
+            parent=self.task,
+            attempt=self.attempt,
+            places=[step.place for step in steps],
+            fingerprints=[step.fingerprint.text for step in steps],
+            fresh=options.fresh,
+            is_one_way=is_one_way,
+            depth=self._job.depth + 1,
+            space=self._job.space,
+            principal=self._job.principal,
+            **options.fields(),
+        )
+        if options.weight:
+            weight_us = milliseconds(options.weight) * 1000
+            template = msgspec.structs.replace(template, weights_us=[weight_us] * len(inputs))
+        raw = [encode_inputs(each) for each in inputs]
+        refuse_secrets(f"the input for {name}", options.key, raw)
+        values = self._sensitive
+        if values and values.masks and any(spans := [values.spans_in(each) for each in raw]):
+            template = msgspec.structs.replace(template, spans=spans)
+        children, read = await self._port.children.submit(template, raw), reader_of(skill)
+        for child in children:
+            child.read = read
+        return children
+
+    async def _result_of(self, child: "Child", *, outlives_race: bool = True) -> Any:
+        """The value of a plain handler's child."""
+        return _raised(await self._ends_of([child], outlives_race=outlives_race))[0]
+
+    async def wait_for(self, children: list["Child"]) -> list[Any]:
+        """Waits for child tasks and returns the result or the error of each. Internal.
+
+        The worker may run another task in this attempt's slot meanwhile.
+        """
+        return await self._ends_of(children, outlives_race=False)
+
+    async def _ends_of(self, children: list["Child"], *, outlives_race: bool) -> list[Any]:
+        try:
+            if not all(child.is_settled for child in children):
+                async with self._port.parking(self._job.job).waiting():
+                    for child in children:
+                        if not child.is_settled:
+                            await child.wait()
+        except BaseException:
+            race = RACE.get()
+            # Where the whole attempt is stopped, whoever keeps the task sees to them, and the next
+            # attempt may want them.
+            is_stopped = self._job.steps and self._stops
+            if not is_stopped and not (outlives_race and race is not None and race.is_over):
+                for child in children:
+                    self.cancel_child(child)
+            raise
+        return [_value_or_error(child) for child in children]
+
+    def cancel_child(self, child: "Child") -> None:
+        """Requests the cancellation of a child task. Handlers use `ChildHandle.cancel`."""
+        journal = self._journal
+        if journal is None:
+            self._port.children.cancel(child)
+        elif journal.thread == get_ident():
+            journal.cancel(child)
+        else:  # A plain function that is a step.
+
+            async def cancel() -> None:
+                journal.cancel(child)
+
+            self._port.run_on_loop(self._job.job, cancel)
+
+
+def _raised(values: list[Any]) -> list[Any]:
+    """The same values, unless one of them is an error."""
+    for value in values:
+        if isinstance(value, Exception):
+            raise value
+    return values
+
+
+def _close(awaitables: Iterable[Awaitable[Any]]) -> None:
+    """Coroutines that were stopped before they began would be complained of."""
+    for each in awaitables:
+        if inspect.iscoroutine(each) and inspect.getcoroutinestate(each) == inspect.CORO_CREATED:
+            each.close()
+
+
+def _fields_of(fields: dict[str, Any], sensitive: SensitiveValues | None) -> msgspec.Raw:
+    """The fields of a log line, encoded, without secrets."""
+    told = {}
+    for name, value in fields.items():
+        try:
+            told[text_of(name)] = decode_value(encode_plain(value))
+        except BaseException:  # noqa: BLE001  # whatever code of the value's author does
+            told[text_of(name)] = text_of(value)
+    encoded = encode_plain(redactor.plain(told, sensitive, numbers=True))
+    size = memoryview(encoded).nbytes
+    return encoded if size <= SAID_LIMIT else encode_plain({"bytes": size})
+
+
+def _value_or_error(child: "Child") -> Any:
+    try:
+        return child.value()
+    except TaskFailed as error:
+        return error
+
+
+def _earliest(one: float | None, other: float | None) -> float | None:
+    if one is None or other is None:
+        return other if one is None else one
+    return min(one, other)

@@ -1,0 +1,78 @@
+"""The `Context` members for state that all handlers share: the blackboard and blobs."""
+
+from collections.abc import Callable, Coroutine
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
+
+from mesh.local.api.async_blobs import AsyncBlobs
+from mesh.local.api.async_board import AsyncBoard
+from mesh.local.generated.blobs import Blobs
+from mesh.local.generated.board import Board
+from mesh.local.messages import LocalJob, LocalMessage
+from mesh.local.requests.board_requests import BoardAsked
+
+if TYPE_CHECKING:
+    from mesh.agent.jobs.children import Children
+    from mesh.agent.jobs.parking import Parking
+
+T = TypeVar("T")
+
+
+class Asking(Protocol):
+    """What these need of the process that runs the handler."""
+
+    @property
+    def children(self) -> "Children":
+        """The children of this process, and its questions."""
+
+    @property
+    def is_on_loop(self) -> bool:
+        """Whether the caller runs on the loop of coroutine handlers, and not in a thread."""
+
+    def send(self, message: LocalMessage) -> None:
+        """Sends a message to the peer; callable from any thread."""
+
+    def parking(self, job: int) -> "Parking":
+        """Where a job stands with its slot; the same object for the same job."""
+
+    def run_on_loop(self, job: int, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
+        """Runs a coroutine of a job on the loop, from the job's thread, and waits for it."""
+
+
+class Shared:
+    """The members of `Context` that give access to the blackboard and to blobs."""
+
+    _job: LocalJob
+    _port: Asking
+
+    @property
+    def board(self) -> AsyncBoard:
+        """The blackboard, a key-value store that all peers share, for async handlers.
+
+        For example: ``await ctx.board.get("key")``.
+        """
+        return AsyncBoard(self._asked)
+
+    @property
+    def board_sync(self) -> Board:
+        """The blackboard, a key-value store that all peers share, for synchronous handlers."""
+        return Board(self._ask_on_loop)
+
+    @property
+    def blobs(self) -> AsyncBlobs:
+        """The store for large binary values, for async handlers: ``await ctx.blobs.get(ref)``."""
+        return AsyncBlobs(self._asked)
+
+    @property
+    def blobs_sync(self) -> Blobs:
+        """The store for large binary values (blobs), for synchronous handlers."""
+        return Blobs(self._ask_on_loop)
+
+    async def _asked(self, asked: BoardAsked) -> Any:
+        if asked.verb != "decide":
+            return await self._port.children.ask(asked)
+        # Its voters run skills, perhaps in the very slot that this handler has.
+        async with self._port.parking(self._job.job).waiting():
+            return await self._port.children.ask(asked)
+
+    def _ask_on_loop(self, asked: BoardAsked) -> Any:
+        return self._port.run_on_loop(self._job.job, lambda: self._port.children.ask(asked))

@@ -1,0 +1,399 @@
+"""The `Context` members for budgets and rate limits. See docs/protocols/bounds.md.
+
+An attempt reports running totals to its task's leader, never increments, so a lost or duplicated
+report does no harm. Spending is not a workflow step: it is reported whenever the code that costs
+something runs.
+"""
+
+import threading
+from collections.abc import Awaitable, Callable, Coroutine, Generator, Sequence
+from contextvars import ContextVar
+from functools import partial
+from operator import sub
+from typing import TYPE_CHECKING, Any, TypedDict, Unpack
+
+import msgspec
+
+from mesh.agent.context.streaming_steps import StreamingSteps
+from mesh.agent.records.step_records import DONE, LABEL_LIMIT, NOTE, Noted, refused
+from mesh.agent.workflow.history import Request
+from mesh.agent.workflow.scheduler import Wait
+from mesh.agent.workflow.step_positions import LANE, STEP
+from mesh.limits import AMOUNT_LIMIT, UNITS
+from mesh.local.amounts import REQUESTS, amounts_of, by_unit, rate_of
+from mesh.local.errors import BudgetExceeded, Refused
+from mesh.local.ipc.codec import encode_value
+from mesh.local.ipc.value_encoding import decode_value
+from mesh.local.messages import Keep, KeptStep
+from mesh.local.options import typed
+
+if TYPE_CHECKING:
+    from mesh.agent.jobs.children import Event
+
+SPEND, LIMIT = "spend", "limit"
+NOWHERE = "-"
+"""The place of what is in no history."""
+UNAWAITED = -1
+"""The number of a request whose answer nobody waits for."""
+PARK_S = 0.1
+"""A handler gives its slot back once it has waited so long."""
+FRESH_S = 0.25
+"""A turn is given back where the slot to use it took longer to come."""
+OPEN_LIMIT = 1024
+"""Reservations that an attempt has or asks for: the custodian's `HOLDS_LIMIT`."""
+NOTHING = (0,) * len(UNITS)
+
+Amounts = tuple[int, ...]
+Waiting = Callable[[], Coroutine[Any, Any, None]]
+_lock = threading.Lock()
+
+
+class Units(TypedDict, total=False):
+    """The units in which budgets, reservations and costs are given, as keyword arguments."""
+
+    tokens: int
+    usd: float
+    calls: int
+    seconds: float
+
+
+class Meter:
+    """The thread-safe total of what one attempt has spent and reserved.
+
+    Attributes:
+        spent: The amount spent in each unit, or None before the first cost is reported.
+        open: The reservations that are not settled yet, by their number.
+    """
+
+    def __init__(self) -> None:
+        self.spent: Amounts | None = None
+        self.open: dict[int, Reservation] = {}
+        self._number = 0
+
+    def report(
+        self, more: Amounts | None = None, wanted: "Reservation | None" = None, closed: int = 0
+    ) -> msgspec.Raw:
+        """Adds a cost, opens or closes a reservation, and returns the encoded report of totals."""
+        with _lock:
+            self._number += 1
+            self.open.pop(closed, None)
+            if more is not None:
+                self.spent = _sum(self.spent or NOTHING, more)
+            if wanted is not None:
+                wanted.number = self._number
+                if any(wanted.most):
+                    self.open[self._number] = wanted
+            most = None if wanted is None else wanted.most
+            return encode_value((self._number, self.spent or NOTHING, list(self.open), most))
+
+    def total(self) -> Amounts | None:
+        """Returns the attempt's final cost, in which open reservations count as fully spent."""
+        if self.spent is None:
+            return None
+        with _lock:
+            return _sum(self.spent, *[each.most for each in self.open.values()])
+
+
+class Reservation:
+    """A context manager that holds part of a budget while a block runs; see `Context.reserve`.
+
+    Use ``async with`` in async handlers, and ``with`` in synchronous ones.
+    """
+
+    def __init__(self, context: "Spending", most: Amounts) -> None:
+        self._context = context
+        self._outer: Reservation | None = None
+        self.most = most
+        self.spent: Amounts | None = None
+        self.number = 0
+        self.is_open = False
+
+    async def __aenter__(self) -> None:
+        if self._context.budget:
+            await self._context.on_loop(self._context.reserving(self))
+        self._open()
+
+    async def __aexit__(self, *error: object) -> None:
+        self.__exit__()
+
+    def __enter__(self) -> None:
+        if self._context.budget:
+            self._context.from_thread(self._context.reserving(self), "async with ctx.reserve(…)")
+        self._open()
+
+    def __exit__(self, *error: object) -> None:
+        self.is_open = False
+        if _RESERVED.get() is self:  # a generator may be closed from elsewhere
+            _RESERVED.set(self._outer)
+        if self.number or self.spent is not None:
+            self._context.settle(self.most if self.spent is None else self.spent, self.number)
+
+    def take(self, spent: Amounts) -> Amounts:
+        """Adds a cost to this reservation, and returns the excess that must be reported at once.
+
+        The first cost is taken in full, even if it is above the reserved amount. Later costs are
+        taken only as far as the reservation covers them, and the rest is unreserved spending.
+        """
+        with _lock:
+            before, whole = self.spent, _sum(self.spent or NOTHING, spent)
+            self.spent = whole
+            if self.number and before is not None:
+                self.spent = tuple(map(min, whole, map(max, before, self.most)))
+            return tuple(map(sub, whole, self.spent))
+
+    def _open(self) -> None:
+        self.is_open, self._outer = True, _RESERVED.get()
+        _RESERVED.set(self)
+
+
+_RESERVED: ContextVar[Reservation | None] = ContextVar("mesh_reserved", default=None)
+
+
+class _Optional:
+    """Something that may be awaited, and need not be."""
+
+    def __init__(self, wait: Waiting | None = None) -> None:
+        self._wait = wait
+
+    def __await__(self) -> Generator[Any, Any, None]:
+        if self._wait is not None:
+            yield from self._wait().__await__()
+
+
+class Spending(StreamingSteps):
+    """The members of `Context` for budgets and rate limits."""
+
+    meter: Meter
+
+    @property
+    def budget(self) -> dict[str, Any]:
+        """The budget that applies to this task, as a dict from a unit such as ``usd`` to its limit.
+
+        If several budgets apply, the dict has the lowest limit for each unit. It is empty if the
+        task has no budget.
+        """
+        return {} if self._job.budget is None else by_unit(self._job.budget)
+
+    def reserve(self, **most: Unpack[Units]) -> Reservation:
+        """Reserves budget for the most that a block of code can cost, before that block runs.
+
+        Write ``async with ctx.reserve(tokens=2000):``, and report the actual cost with `spend`
+        inside the block. If you report nothing, or the process dies, the whole reservation is
+        charged. If the budget is held by other reservations that may yet cost less, this waits, and
+        the worker may run another task meanwhile.
+
+        Raises:
+            BudgetExceeded: On entering the block, if a budget cannot cover the reservation.
+        """
+        return Reservation(self, amounts_of(most))
+
+    def spend(self, **amounts: Unpack[Units]) -> Awaitable[None]:
+        """Charges an actual cost to the task's budget: ``ctx.spend(tokens=120, usd=0.01)``.
+
+        The cost is charged whether or not you await the result.
+
+        Raises:
+            BudgetExceeded: The call is outside a reservation, and a budget is now exceeded. An
+                async handler gets this error only if it awaits the result.
+        """
+        spent, within = amounts_of(amounts), _RESERVED.get()
+        if within is not None and within.is_open:
+            if within.number or not self._is_catching_up:
+                excess = within.take(spent)
+                if any(excess):
+                    self.settle(excess)
+            return _Optional()
+        if not self._is_catching_up:
+            self.settle(spent)
+        if self._job.budget is None:
+            return _Optional()
+        check = self.reserving(Reservation(self, NOTHING))
+        if self._port.is_on_loop:
+            return _Optional(check)
+        self._port.run_on_loop(self._job.job, check)
+        return _Optional()
+
+    async def limit(self, name: str, rate: str, *, tokens: int | None = None) -> None:
+        """Waits until a mesh-wide rate limit allows the handler to continue.
+
+        The handler's slot is free while it waits.
+
+        Args:
+            name: The name of the limit, such as that of the service that imposes it.
+            rate: The rate, such as ``"60/min"`` or ``"90000 tokens/min"``.
+            tokens: The number of tokens to take, if the rate is in tokens. The default is the
+                number in the enclosing reservation.
+
+        Raises:
+            Refused: The rate can never allow this many tokens (``TooLarge``).
+        """
+        await self.on_loop(self._limiting(name, rate, tokens))
+
+    def limit_sync(self, name: str, rate: str, *, tokens: int | None = None) -> None:
+        """Blocks until a mesh-wide rate limit allows the handler to continue.
+
+        This is the version of `limit` for synchronous handlers.
+        """
+        self.from_thread(self._limiting(name, rate, tokens), "await ctx.limit(…)")
+
+    # For reservations.
+
+    def reserving(self, reservation: Reservation) -> Waiting:
+        """Returns an async function that waits until a budget reservation is granted. Internal."""
+        is_replayed = self._journal is not None and not STEP.get() and self._port.is_on_loop
+        return partial(self._reserve_as_step if is_replayed else self._reserve, reservation)
+
+    def settle(self, spent: Amounts | None, reservation: int = 0) -> None:
+        """Reports a cost to the peer that manages this task, without awaiting a reply. Internal."""
+        job, report = self._job, self.meter.report(spent, closed=reservation)
+        self._port.send(
+            Keep(
+                request=UNAWAITED, task=job.task, attempt=job.attempt, place=NOWHERE, kind=SPEND,
+                label=SPEND, body=report,
+            )
+        )  # fmt: skip
+
+    async def on_loop(self, wait: Waiting) -> None:
+        """Runs `wait` on the worker's event loop, even if called from another loop. Internal."""
+        if self._port.is_on_loop:
+            await wait()
+            return
+        from anyio.to_thread import run_sync
+
+        await run_sync(self._port.run_on_loop, self._job.job, wait)
+
+    def from_thread(self, wait: Waiting, instead: str) -> None:
+        """Runs `wait` on the worker's event loop, and blocks this thread meanwhile. Internal."""
+        if self._port.is_on_loop:
+            raise TypeError(f"this blocking call would deadlock the event loop: write `{instead}`")
+        self._port.run_on_loop(self._job.job, wait)
+
+    # Inside.
+
+    @property
+    def _is_catching_up(self) -> bool:
+        return self._journal is not None and self._journal.is_catching_up
+
+    async def _reserve(self, reservation: Reservation) -> None:
+        if any(reservation.most) and len(self.meter.open) >= OPEN_LIMIT:
+            text = f"this attempt has {OPEN_LIMIT} open budget reservations already"
+            raise Refused(
+                "TooLarge", f"{text}: make fewer at once, or split the work into several tasks"
+            )
+        try:
+            await self._granted(SPEND, SPEND, self.meter.report(wanted=reservation))
+        except BaseException:
+            self.settle(None, reservation.number)
+            raise
+
+    async def _reserve_as_step(self, reservation: Reservation) -> None:
+        """Between the steps of a workflow a refusal decides what follows, so it is kept."""
+
+        async def ask(wait: Wait) -> Noted:
+            try:
+                await self._reserve(reservation)
+            except BudgetExceeded as error:
+                return refused(error)
+            return Noted(DONE)
+
+        step = await self._noted("budget", ask, is_harmless=True)
+        if step.state != DONE:
+            raise self._workflow("reserve").blame(BudgetExceeded(step.error_message), step.place)
+        if not reservation.number and any(reservation.most) and not self._is_catching_up:
+            await self._reserve(reservation)  # the one on record was lost with its attempt
+
+    def _limiting(self, name: str, text: str, tokens: int | None) -> Waiting:
+        rate, within = rate_of(text), _RESERVED.get()
+        if not 0 < len(typed("name", name, str)) <= LABEL_LIMIT:
+            raise ValueError(f"the name of a rate limit must have 1 to {LABEL_LIMIT} characters")
+        if rate.unit == REQUESTS:
+            amount = 1
+        elif tokens is not None:
+            amount = amounts_of({"tokens": tokens})[0]
+        elif within is not None and within.is_open:
+            amount = within.most[0]
+        else:
+            raise TypeError(
+                f"say how many tokens it is for: ctx.limit({name!r}, {text!r}, tokens=…)"
+            )
+
+        async def wait() -> None:
+            turn, told = await self._granted(LIMIT, name, encode_value((rate, amount)))
+            if self._clock() - told > FRESH_S:
+                # Slots are scarcer than turns: this time it keeps its own.
+                again = encode_value((rate, amount, decode_value(turn.value)))
+                await self._port.children.keep(self._job, NOWHERE, LIMIT, name, again)
+
+        journal = self._journal
+        if journal is None or STEP.get():
+            return wait
+        # A replay may have no live branch, so its waits do not count.
+        has_company = journal.scheduler.waits and journal.scheduler.live is None
+        if LANE.get() is None and (has_company or journal.branch.parent is not None):
+            return partial(self._limit_as_step, name, wait)
+        return _at_once if self._is_catching_up else wait
+
+    async def _limit_as_step(self, name: str, take_turn: Waiting) -> None:
+        """Beside other branches a turn is recorded, so that a replay goes on in the same order."""
+        journal = self._workflow("limit")
+        journal.check_open("ctx.limit")
+        branch = journal.branch
+        branch.turns += 1
+        request = Request(f"{branch.place}#turn{branch.turns}", NOTE, f"turn {name}"[:LABEL_LIMIT])
+        was_recorded = journal.has_ended(request.place)
+
+        async def take(wait: Wait) -> Noted:
+            journal.scheduler.set_patience(wait, "here")
+            await take_turn()
+            return Noted(DONE)
+
+        if was_recorded or not journal.history.was_begun(branch.following):
+            await journal.note(request, take)
+        if was_recorded and not self._is_catching_up:  # That turn has passed unused.
+            with journal.scheduler.in_one_turn():
+                await take_turn()
+
+    async def _granted(self, kind: str, label: str, body: msgspec.Raw) -> tuple[KeptStep, float]:
+        """The custodian's answer, and when it came; a long wait gives the slot back."""
+        parking = self._port.parking(self._job.job)
+        answered = parking.make_event()
+        answers: list[tuple[KeptStep, float] | Refused] = []
+
+        async def ask() -> None:
+            try:
+                step = await self._port.children.keep(self._job, NOWHERE, kind, label, body)
+                answers.append((step, self._clock()))
+            except Refused as error:
+                answers.append(error)
+            answered.set()
+
+        async def park() -> None:
+            await self._at_most(answered, PARK_S)
+            if not answers:
+                async with parking.waiting():
+                    await answered.wait()
+
+        await self._run_all([ask, park])
+        (answer,) = answers
+        if isinstance(answer, Refused):
+            is_exceeded = answer.kind == BudgetExceeded.__name__
+            raise BudgetExceeded(answer.message) if is_exceeded else answer
+        return answer
+
+    def _may_leave(self) -> bool:
+        """A reservation belongs to its attempt, so a workflow that holds one stays in memory."""
+        return not self.meter.open
+
+    async def _at_most(self, event: "Event", seconds: float) -> None:
+        import anyio
+
+        with anyio.move_on_after(seconds):
+            await event.wait()
+
+
+async def _at_once() -> None:
+    return
+
+
+def _sum(*amounts: Sequence[int]) -> Amounts:
+    return tuple([min(AMOUNT_LIMIT, sum(each)) for each in zip(*amounts, strict=True)])

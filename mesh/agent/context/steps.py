@@ -1,0 +1,928 @@
+"""The `Context` methods for durable steps: functions, questions, messages, time and randomness.
+
+In a workflow, each of these operations is a step, which returns its recorded result when the
+handler is replayed. Requests to the blackboard, the electors and the blob store are steps too. A
+skill that is not a workflow can also ask people.
+"""
+
+import copy
+import inspect
+import math
+import time
+from collections.abc import Awaitable, Callable, Coroutine, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from datetime import timedelta
+from functools import partial
+from random import Random
+from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, overload
+
+import msgspec
+
+from mesh.agent.actors.memory import Memory, as_undo_step
+from mesh.agent.actors.turn import ActorTerms, Turn, TurnSteps
+from mesh.agent.context.shared import Asking, Shared
+from mesh.agent.context.yielded_parts import Yielded
+from mesh.agent.failures import transient_errors
+from mesh.agent.failures.transient_errors import (
+    NO_HOST,
+    NOT_FOUND,
+    NOT_FOUND_TRIES,
+    PAUSES,
+    TIMEOUT,
+    Retry,
+)
+from mesh.agent.functions import Timeout, name_of_function, outcome_of
+from mesh.agent.mailbox import UnreadMessage, messages_in
+from mesh.agent.masking.egress import refuse_secrets
+from mesh.agent.masking.redaction import SENSITIVE, redactor
+from mesh.agent.outcome import GoOn, OutcomeUnknown, StepFailed, Unanswered
+from mesh.agent.records.fingerprints import (
+    PORTABLE_SINCE,
+    UNKNOWN,
+    Fingerprint,
+    of_function,
+    of_values,
+)
+from mesh.agent.records.question_records import NOTHING, body_of, check_default, question_of
+from mesh.agent.records.step_records import (
+    ASK,
+    CLOSE,
+    DONE,
+    LABEL_LIMIT,
+    NOTE,
+    RECEIVE,
+    SLEEP,
+    UNKNOWN_OUTCOME,
+    Noted,
+    refusal_of,
+    refused,
+)
+from mesh.agent.signatures.outputs import WriteOutput
+from mesh.agent.signatures.signature import Signature, is_sensitive_type, note_received, returned_by
+from mesh.agent.workflow import event_loop
+from mesh.agent.workflow.board_writes import IdentifiedWrite, needs_identity
+from mesh.agent.workflow.history import Request
+from mesh.agent.workflow.kept_blobs import KeptBlobs
+from mesh.agent.workflow.scheduler import After, Function, Host, Leave, Patience, Wait
+from mesh.agent.workflow.step_positions import LANE, STEP, first_try
+from mesh.agent.workflow.step_runner import SHORT_SLEEP_S, Journal
+from mesh.agent.workflow.undo_functions import UNDOING, check_undo
+from mesh.agent.workflow.workflow_run import WorkflowRun
+from mesh.limits import CLOSING_BYTES
+from mesh.local.api.async_blobs import AsyncBlobs
+from mesh.local.errors import Refused, may_have_arrived, with_unknown_outcome
+from mesh.local.ipc.codec import encode_value
+from mesh.local.ipc.value_encoding import KEPT, decode_value, encode_plain
+from mesh.local.messages import INPUT_LIMIT, NIL, JobEnd, KeptStep, LocalJob, Log, WorkflowReport
+from mesh.local.options import Options, milliseconds, seconds_left, timeout_ms, typed
+from mesh.local.requests.board_requests import BoardAsked
+from mesh.local.requests.strong_requests import Grant
+from mesh.local.values.conversion import SENT, read_sent
+from mesh.local.values.sensitive import is_marked
+from mesh.sensitive_spans import SPANS_SINCE
+
+if TYPE_CHECKING:
+    from mesh.agent.jobs.children import Event
+
+T = TypeVar("T")
+P = ParamSpec("P")
+
+Duration = float | timedelta
+InThread = Callable[[Callable[[], Any]], Awaitable[Any]]
+UNANSWERED = ("Unanswered", "Expired", "MailboxClosed")
+"""Kinds of steps that ended because their time was up, or no message could come."""
+VERSION_LIMIT = 32
+NOT_STARTED: Any = object()
+"""What stands for the value of a function that was no longer wanted when it got its thread."""
+
+
+class Steps(Shared):
+    """The methods of `Context` whose results a workflow records in its history."""
+
+    task: str
+    _job: LocalJob
+    _port: Asking
+    _options: Options
+    _clock: Callable[[], float]
+    _journal: Journal | None = None
+    _run: WorkflowRun | None = None
+    _handler: Callable[..., Any] | None = None
+    _in_thread: InThread | None = None
+    _parts: Yielded | None = None
+    _turn: TurnSteps | None = None
+
+    # What only workflows have.
+
+    if TYPE_CHECKING:
+
+        @overload
+        async def step(
+            self,
+            function: Callable[P, Coroutine[Any, Any, T]],
+            /,
+            *args: P.args,
+            **kwargs: P.kwargs,
+        ) -> T: ...
+
+        @overload
+        async def step(
+            self, function: Callable[P, T], /, *args: P.args, **kwargs: P.kwargs
+        ) -> T: ...
+
+    async def step(self, function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
+        """Runs a function in this worker as a workflow step, and records and returns its result.
+
+        A plain function runs in a thread. Later attempts return the recorded result instead of
+        running the function again. The result is converted to the function's return type, or to
+        plain data if it has no annotation, on the first run as well as in replays.
+
+        Set the retry policy with `options`: ``retries`` (2 by default), ``backoff``, and a
+        ``timeout`` for each try. Use ``repeatable=False`` for a function that must not run again if
+        the outcome of an earlier try is unknown.
+
+        Raises:
+            StepFailed: The function failed and has no retries left. Every replay raises this again.
+            OutcomeUnknown: The step is not repeatable, and an earlier attempt was lost while
+                running it.
+        """
+        journal = self._workflow("step")
+        schema, write, read = returned_by(function)
+        make = self._tries_of(function, args, kwargs, write, journal.pause)
+        fingerprint = self._fingerprint_of(function, args, kwargs, schema)
+        if watch := journal.context_watch if LANE.get() else None:
+            make = partial(watch.step, function, make)
+        step = await self._noted(name_of_function(function), make, fingerprint)
+        if watch:
+            watch.skip(step.place.__eq__)
+        self._raise_failure_of(step)
+        return read(decode_value(step.value))
+
+    def _tries_of(
+        self,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        write: WriteOutput,
+        between_tries: Callable[[Wait, int, float, bool], Awaitable[None]],
+    ) -> Callable[[Wait], Awaitable[Noted]]:
+        """Returns the work of a step, which runs its function under the retry policy."""
+        journal, options = self._workflow("step"), self._options
+        if options.delay or options.at or options.deadline:
+            journal.ignores(
+                "ctx.step", "use `ctx.sleep` before it, and `timeout` for each try",
+                delay=options.delay, at=options.at, deadline=options.deadline,
+            )  # fmt: skip
+
+        def start(wait: Wait) -> bool:
+            scheduler = journal.scheduler
+            if scheduler.starts_work and not (wait.is_gone or scheduler.error or journal.is_halted):
+                wait.runs = "loop" if inspect.iscoroutinefunction(function) else "thread"
+            return bool(wait.runs)
+
+        async def call(wait: Wait, failures: int) -> Any:
+            if failures and not options.repeatable:
+                await journal.begin_try(wait, failures)
+            call = partial(function, *args, **kwargs)
+            value = await self._run_function(call, function, partial(start, wait))
+            if value is NOT_STARTED:
+                await journal.scheduler.hang(wait)
+            # As of `lambda: fetch(url)`, which does not tell that it makes a coroutine.
+            return await value if inspect.isawaitable(value) else value
+
+        async def make(wait: Wait) -> Noted:
+            (place,) = wait.places
+            reset = STEP.set(place)
+            try:
+                pause, failures = partial(between_tries, wait), journal.failed_tries(place)
+                return await outcome_of(partial(call, wait), write, options, pause, failures)
+            finally:
+                STEP.reset(reset)
+
+        return make
+
+    def _fingerprint_of(
+        self,
+        function: Callable[..., Any],
+        args: Sequence[Any],
+        kwargs: Mapping[str, Any],
+        schema: str,
+    ) -> Fingerprint:
+        journal = self._workflow("step")
+        fingerprint = of_function(
+            function, args, kwargs, self._handler, not self._options.repeatable,
+            is_strict=journal.history.is_strict,
+            has_portable=journal.mesh_version >= PORTABLE_SINCE,
+        )  # fmt: skip
+        return fingerprint._replace(is_sensitive=True) if is_marked(schema) else fingerprint
+
+    def _raise_failure_of(self, step: KeptStep) -> None:
+        if step.state == DONE:
+            return
+        if (step.error_kind, step.error_message) == (UNKNOWN_OUTCOME.error_kind, ""):
+            raise OutcomeUnknown(step.label, self._key_of(step.place))
+        error = StepFailed(step.label, step.error_kind, step.error_message)
+        raise self._workflow("step").blame(error, step.place)
+
+    def compensate(self, function: Callable[P, Any], /, *args: P.args, **kwargs: P.kwargs) -> None:
+        """Registers an undo step, which runs if this run is cancelled or fails permanently.
+
+        Undo steps run like `step`, with the options of this context, in the reverse order of their
+        registration. A suspension, a crash or an attempt's timeout never triggers them. `go_on`
+        discards them together with the history. To undo work with a call or a message, pass that
+        method as the function: ``ctx.compensate(ctx.call, "unbook", seat=seat)``.
+
+        A fork has to know which step is undone. Pass the function that step's result, or name the
+        step: ``ctx.options(undoes="book").compensate(unbook, order)``.
+        """
+        self._workflow("compensate")
+        assert self._run is not None, "it is a workflow"
+        if not callable(function):
+            raise TypeError(
+                f"ctx.compensate takes a function and its arguments, not a "
+                f"{type(function).__name__}: write `ctx.compensate(unbook, seat)`"
+            )
+        owner = getattr(function, "__self__", None)
+        if isinstance(owner, Steps) and function.__name__ in UNDOING:
+            options = owner._options.over(self._options)  # noqa: SLF001  # It is of this class.
+            if options.key:
+                raise TypeError(
+                    f"an undo step cannot have a key, and this one has {options.key!r}: it belongs "
+                    "to its run alone. Pass the key as an input, to a skill that uses it"
+                )
+            undo = getattr(Steps._without_label(self._with_options(options)), function.__name__)
+        elif (undo := as_undo_step(function)) is None:
+            check_undo(function, [*args, *kwargs.values()], Steps)
+            returned_by(function)
+            undo = partial(self._without_label().step, function)
+        call = partial(function, *args, **kwargs)
+        self._run.register(partial(undo, *args, **kwargs), call, self._options.undoes)
+
+    if TYPE_CHECKING:
+
+        @overload
+        async def receive(
+            self, name: str, *, type: type[T], timeout: Duration | None = None
+        ) -> T: ...
+
+        @overload
+        async def receive(
+            self, name: str, *, timeout: Duration | None = None, type: Any = None
+        ) -> Any: ...
+
+    async def receive(self, name: str, *, timeout: Duration | None = None, type: Any = None) -> Any:
+        """Waits for a message with this name, and returns the oldest one not yet received.
+
+        Args:
+            name: The name that the sender passed to `Client.send` or `send`.
+            timeout: The number of seconds to wait. 0 takes only a message that has already arrived,
+                and None waits indefinitely.
+            type: The type to convert the message's value to.
+
+        Raises:
+            Unanswered: No message arrived in time, or the mailbox is closed.
+        """
+        self._workflow("receive")
+        self._check_timeout("receive", timeout)
+        body = encode_value(timeout_ms(timeout))
+        fingerprint = Fingerprint(is_sensitive=is_sensitive_type(type))
+        step = await self._kept(RECEIVE, _message_name(name), body, fingerprint=fingerprint)
+        return self._value_of(step, type)
+
+    async def close_mailbox(self, types: Mapping[str, Any] | None = None) -> list[UnreadMessage]:
+        """Returns all messages that have not been received, oldest first, and refuses later ones.
+
+        Both happen in one recorded step, so each sender either has its message returned here or is
+        refused as ``MailboxClosed``. The mailbox stays closed, also after `go_on` or a redrive.
+
+        Args:
+            types: The types to convert the values to, by the names of the messages.
+        """
+        journal, types = self._workflow("close_mailbox"), dict(types or {})
+        fingerprint = Fingerprint(is_sensitive=any(map(is_sensitive_type, types.values())))
+        # A refusal is not recorded, so a replay could not follow a handler that has caught one.
+        with journal.fatal(Refused):
+            step = await self._kept(CLOSE, "mailbox", NIL, "soon", fingerprint)
+        messages = messages_in(step.value, types)
+        if len(step.value) >= CLOSING_BYTES:
+            messages += await self._without_label().close_mailbox(types)
+        return messages
+
+    async def send(self, task: str, name: str, value: Any = None) -> None:
+        """Sends a message to a workflow, which reads it with `receive`. It is delivered once.
+
+        During an outage this keeps waiting, unless the option ``timeout`` or ``deadline`` sets a
+        limit.
+
+        Raises:
+            Refused: The task does not exist or has ended, or its mailbox is full or closed. If
+                `outcome_unknown` is set, no leader has confirmed it, but it may have arrived.
+        """
+        self._workflow("send")
+        message = {"task": typed("task", task, str), "name": _message_name(name)}
+        refuse_secrets(f"the input for task {task}", encode_plain(value, SENT))
+
+        async def deliver() -> None:
+            key = self._options.key or self._key_of(STEP.get())
+            arguments = {**message, "value": value, "key": key}
+            await self._port.children.ask(BoardAsked("send", arguments, _as_it_is))
+
+        retry = transient_errors.OF_MESSAGES
+        await self._recorded("send", [task, name, value], deliver, retry, f"{task}, {name}")
+
+    def go_on(self, state: Any = None, *, version: str = "") -> Any:
+        """Restarts the workflow with an empty history (continue-as-new).
+
+        Return its value from the handler: ``return ctx.go_on(state)``. The handler then runs again
+        from the start with the same inputs, and reads the value from `state`.
+
+        Args:
+            state: A plain value to pass to the next run.
+            version: The version of this workflow to continue with, or ``"latest"`` for the highest
+                one that is hosted.
+        """
+        journal = self._workflow("go_on")
+        if version := typed("version", version, str):
+            journal.needs_withdrawal("go_on(version=…)")
+        if len(version) > VERSION_LIMIT:
+            raise ValueError(f"a version can have at most {VERSION_LIMIT} characters")
+        return GoOn(state, version)
+
+    @property
+    def scheduled_time(self) -> float | None:
+        """The time for which a cron schedule started this task, in seconds since 1970.
+
+        It is None if the task was not started by a schedule.
+        """
+        return self._job.scheduled_ms / 1000 if self._job.scheduled_ms else None
+
+    @property
+    def state(self) -> Any:
+        """The value that this workflow passed to `go_on` (continue-as-new) when it last restarted.
+
+        It is None in the workflow's first run.
+        """
+        return _gone_on(self._job)[1]
+
+    # What only actors have.
+
+    @property
+    def actor(self) -> Turn | None:
+        """The actor that this handler or query runs for, or None in any other skill."""
+        return None if self._turn is None else Turn(self._turn._replace(options=self._options))
+
+    @property
+    def memory(self) -> Memory:
+        """This actor's durable state: named values and lists that are kept between calls.
+
+        Raises:
+            Refused: This skill is not a handler or a query of an actor.
+        """
+        if self._turn is None:
+            raise Refused(
+                "NoActor",
+                f"ctx.memory belongs to an actor, and {self._job.skill} has none: write `support = "
+                'agent.actor("support", key="customer")`, and declare it with @support.handler',
+            )
+        return Memory(self._turn._replace(options=self._options))
+
+    # What plain skills have as well.
+
+    if TYPE_CHECKING:
+
+        @overload
+        async def ask(
+            self,
+            text: str,
+            *,
+            type: type[T],
+            options: Iterable[str] = (),
+            about: Any = None,
+            who: str = "",
+            timeout: Duration | None = None,
+            default: Any = NOTHING,
+        ) -> T: ...
+
+        @overload
+        async def ask(
+            self,
+            text: str,
+            *,
+            options: Iterable[str] = (),
+            type: Any = None,
+            schema: Mapping[str, Any] | None = None,
+            about: Any = None,
+            who: str = "",
+            timeout: Duration | None = None,
+            default: Any = NOTHING,
+        ) -> Any: ...
+
+    async def ask(
+        self,
+        text: str,
+        *,
+        options: Iterable[str] = (),
+        type: Any = None,
+        schema: Mapping[str, Any] | None = None,
+        about: Any = None,
+        who: str = "",
+        timeout: Duration | None = None,
+        default: Any = NOTHING,
+    ) -> Any:
+        """Asks people a question, and waits for and returns the answer.
+
+        ``mesh questions`` lists the question at every peer. A program may answer it too.
+
+        Args:
+            text: The question.
+            options: The answers to choose from.
+            type: The type of the answer, such as ``bool`` or a dataclass.
+            schema: The type of the answer as a JSON Schema.
+            about: A plain value that is shown with the question.
+            who: The role that a peer must have to answer.
+            timeout: The number of seconds to wait for an answer. None waits indefinitely.
+            default: The value to return on a timeout. It must be a valid answer, or None.
+
+        Raises:
+            Unanswered: Nobody answered in time, and there is no default.
+        """
+        question = question_of(text, options, schema, type, about, who, timeout, default)
+        check_default(question, type)
+        self._check_timeout("ask", timeout)
+        label = question.text.partition("\n")[0][:LABEL_LIMIT]
+        asked = [text, question.options, about], [question.schema, question.who]
+        described = f"{text} {list(question.options)}" if question.options else text
+        fingerprint = of_values(*asked, described)
+        if is_marked(question.schema.decode()):
+            fingerprint = fingerprint._replace(is_sensitive=True)
+        step = await self._kept(ASK, label, body_of(question), fingerprint=fingerprint)
+        is_none = default is None and step.state == DONE and decode_value(step.value) is None
+        return self._value_of(step, None if is_none else type)
+
+    async def sleep(self, seconds: Duration) -> None:
+        """Waits for a number of seconds or a `timedelta`, under any event loop.
+
+        A workflow is suspended during a long wait: it leaves the worker's memory and frees its slot
+        (its share of the worker's concurrency) until the time is up. A skill that is not a workflow
+        keeps its slot. A negative duration returns at once. In tests with `LocalMesh`, the time is
+        simulated.
+        """
+        if self._journal is None or STEP.get():
+            await self._pause(math.inf if seconds == math.inf else seconds_left("seconds", seconds))
+            return
+        left = seconds_left("seconds", seconds)
+        patience: Patience = "long" if left > SHORT_SLEEP_S else "soon"
+        # Its length tells it from another sleep under the same key, and is not recorded.
+        length = Fingerprint(function=str(left), description=f"{left:g} s")
+        await self._kept(SLEEP, "sleep", encode_value(milliseconds(left)), patience, length, left)
+
+    async def now(self) -> float:
+        """Returns the time in seconds since 1970. A workflow gets the same value in each replay."""
+        if self._journal is None or STEP.get():
+            return self._wall()
+
+        async def look(wait: Wait) -> Noted:
+            return Noted(DONE, encode_value(self._wall()))
+
+        return float(decode_value((await self._noted("now", look, is_harmless=True)).value))
+
+    @property
+    def random(self) -> Random:
+        """A random number generator that gives a workflow the same numbers in every replay.
+
+        Each branch of a workflow has its own generator. The seed is derived from the task's id, so
+        do not use the numbers for secrets.
+        """
+        if self._journal is None or STEP.get():
+            if self._own_random is None:
+                self._own_random = Random(f"{self.task}/{self._job.attempt}")
+            return self._own_random
+        branch = self._journal.counting
+        if branch.random is None:
+            branch.random = Random(f"{self._journal.seed}/{branch.place}")
+        return branch.random
+
+    _own_random: Random | None = None
+
+    @property
+    def idempotency_key(self) -> str:
+        """A key that is the same for every attempt, for external services that accept one.
+
+        In a handler it identifies the task. Inside a step's function it identifies the step, and
+        inside a framework's tool or node it identifies that call.
+        """
+        place = STEP.get()
+        if not place and self._journal is not None and LANE.get() is not None:
+            place = self._journal.branch.place.removesuffix(".")
+        return self._key_of(place) if place else self.task
+
+    def _key_of(self, place: str) -> str:
+        times, place = _gone_on(self._job)[0], first_try(place)
+        return f"{self.task}/{times}/{place}" if times else f"{self.task}/{place}"
+
+    # The blackboard and blobs.
+
+    @property
+    def blobs(self) -> AsyncBlobs:
+        """The store for large binary values, for async handlers: ``await ctx.blobs.get(ref)``."""
+        if self._journal is None or STEP.get():
+            return super().blobs
+        return KeptBlobs(super()._asked, self._recorded, self._journal)
+
+    async def _asked(self, asked: BoardAsked, retry: Retry | None = None) -> Any:
+        if self._journal is None:
+            return await super()._asked(asked)
+        retry, made = retry or transient_errors.of_request(asked), time.monotonic()
+        write = None
+        if self._options.repeatable and needs_identity(asked, self._journal):
+            write = IdentifiedWrite(self._journal, _gone_on(self._job)[0])
+
+        async def ask() -> list[Any]:
+            plain = msgspec.structs.replace(asked, read=_as_it_is)
+            if write is not None:
+                plain = msgspec.structs.replace(plain, arguments=asked.arguments | write.arguments)
+            if NO_HOST in retry.kinds:
+                plain = msgspec.structs.replace(
+                    plain, arguments={**asked.arguments, "will_retry": True}
+                )
+            return [self._wall(), await super(Steps, self)._asked(plain)]
+
+        if STEP.get():
+            began, answer = await self._retried(asked.verb, ask, retry)
+        else:
+            about = str(asked.arguments.get("key") or asked.arguments.get("skill") or "")
+            began, answer = await self._recorded(
+                asked.verb, asked.arguments, ask, retry, about, write
+            )
+        value = asked.read(answer)
+        if isinstance(value, Grant):
+            # It counts its time from when the request was made, and was given at `began`.
+            shift = time.monotonic() - made - max(0, self._wall() - began)
+            value = msgspec.structs.replace(value, ends=value.ends + shift)
+        return value
+
+    def _ask_on_loop(self, asked: BoardAsked) -> Any:
+        place = STEP.get()
+        if self._journal is None or not place:
+            return super()._ask_on_loop(asked)
+
+        async def ask() -> Any:
+            reset = STEP.set(place)
+            try:
+                return await self._asked(asked)
+            finally:
+                STEP.reset(reset)
+
+        return self._port.run_on_loop(self._job.job, ask)
+
+    # Inside.
+
+    async def follow(
+        self,
+        function: Callable[..., Coroutine[Any, Any, Any]],
+        inputs: Mapping[str, Any],
+        *,
+        leave: Leave | None = None,
+        after: After | None = None,
+        in_thread: InThread | None = None,
+        strict: bool = False,
+    ) -> Any:
+        """Runs a workflow's handler, replaying recorded steps and recording new ones. Internal.
+
+        Args:
+            function: The handler.
+            inputs: The handler's inputs.
+            leave: Cancels the handler to suspend it. `end_away` then says how the attempt ends.
+            after: Calls a function after a number of seconds.
+            in_thread: Runs plain step functions, instead of the worker's own threads.
+            strict: Whether every difference between the handler and its history is an error.
+        """
+        self._in_thread = in_thread
+        run = self._begin_run(function, leave, after, strict=strict)
+        return await run.run(partial(function, self, **inputs), function)
+
+    def _begin_run(
+        self,
+        function: Callable[..., Any],
+        leave: Leave | None,
+        after: After | None,
+        *,
+        strict: bool,
+    ) -> WorkflowRun:
+        if not self._job.steps:
+            raise Refused(
+                "NoSteps",
+                "the peer that leads this task runs an older release, which cannot record steps: "
+                "upgrade that peer",
+            )
+        host = Host(
+            self._port.parking(self._job.job), self._clock, self._spawn, self._checkpoint,
+            self._run_all, self._loop_deadline, leave, after,
+        )  # fmt: skip
+        self._journal = Journal(
+            self._job, self._port.children, host, is_strict=strict, may_leave=self._may_leave
+        )
+        self._handler = function
+        self._run = WorkflowRun(self._journal)
+        return self._run
+
+    @property
+    def awaited(self) -> list[str]:
+        """The positions of the steps that a suspended workflow is waiting for. Internal."""
+        return [] if self._journal is None else self._journal.scheduler.awaited
+
+    def gone_on(self, state: Any) -> msgspec.Raw:
+        """Encodes the state that `go_on` passes to the workflow's next run. Internal.
+
+        The encoding includes how often the workflow has restarted in this way (continue-as-new).
+
+        Raises:
+            TypeError, Refused: The state cannot be serialised, or is too large.
+        """
+        raw = encode_plain([_gone_on(self._job)[0] + 1, state], KEPT)
+        values, progress = SENSITIVE.get(), self._job.workflow
+        if values and values.masks and progress and progress.mesh_version >= SPANS_SINCE:
+            times, kept = msgspec.msgpack.decode(raw, type=list[msgspec.Raw])
+            if spans := values.spans_in(kept):
+                raw = msgspec.Raw(
+                    msgspec.msgpack.encode([times, kept, self._job.task, spans.hex()])
+                )
+        size = memoryview(raw).nbytes
+        if size > INPUT_LIMIT:
+            raise Refused(
+                "TooLarge",
+                f"a state of {size} bytes is over the limit of {INPUT_LIMIT} bytes: store large "
+                "values as blobs, and keep only their references in the state",
+            )
+        return raw
+
+    def _workflow(self, member: str) -> Journal:
+        if self._journal is None:
+            raise TypeError(
+                f"ctx.{member} is for workflows, whose steps are recorded: write @agent.workflow "
+                "in place of @agent.skill"
+            )
+        return self._journal
+
+    def _with_options(self, options: Options) -> Self:
+        view = copy.copy(self)
+        vars(view)["_options"] = options
+        return view
+
+    def _check_timeout(self, member: str, timeout: Duration | None) -> None:
+        if self._journal is not None and timeout is None:
+            self._journal.ignores(
+                f"ctx.{member}", f"write `ctx.{member}(…, timeout=60)`",
+                timeout=self._options.timeout, deadline=self._options.deadline,
+            )  # fmt: skip
+
+    def _without_label(self) -> Self:
+        """A view whose steps are counted, whatever name or key this one has."""
+        return self._with_options(msgspec.structs.replace(self._options, key="", name=""))
+
+    async def _noted(
+        self,
+        label: str,
+        make: Callable[[Wait], Awaitable[Noted]],
+        fingerprint: Fingerprint = UNKNOWN,
+        *,
+        is_harmless: bool = False,
+    ) -> KeptStep:
+        """What `make` came to at this place, now or in an earlier attempt."""
+        with self._note_request(label, fingerprint, is_harmless=is_harmless) as request:
+            journal = self._workflow("step")
+            return await journal.note(request, make, is_repeatable=self._options.repeatable)
+
+    @contextmanager
+    def _note_request(
+        self, label: str, fingerprint: Fingerprint, *, is_harmless: bool = False
+    ) -> Iterator[Request]:
+        """Takes the next place for a step that runs in this worker."""
+        journal, options = self._workflow("step"), self._options
+        with journal.step(
+            label, options.key, options.name, is_harmless=is_harmless, may_retry=options.repeatable
+        ) as place:
+            yield Request(place, NOTE, label, fingerprint, not options.repeatable)
+
+    async def _recorded(
+        self,
+        label: str,
+        arguments: Any,
+        act: Callable[[], Awaitable[Any]],
+        retry: Retry,
+        description: str = "",
+        write: IdentifiedWrite | None = None,
+    ) -> Any:
+        """The plain answer to a request of the peer, now or in an earlier attempt.
+
+        Raises:
+            Refused, TimeoutError: as the request did.
+        """
+        fingerprint = of_values(arguments, None, description)
+
+        async def make(wait: Wait) -> Noted:
+            if write is not None:
+                await write.begin(wait, Request(wait.places[0], NOTE, label, fingerprint))
+            reset = STEP.set(wait.places[0])
+            try:
+                return Noted(DONE, encode_value(await self._retried(label, act, retry)))
+            except Refused as error:
+                is_forgotten = write is not None and error.kind == UNKNOWN_OUTCOME.error_kind
+                return UNKNOWN_OUTCOME if is_forgotten else refused(error)
+            except TimeoutError as error:
+                return refused(Refused(TIMEOUT, str(error)))
+            finally:
+                STEP.reset(reset)
+
+        step = await self._noted(label, make, fingerprint)
+        if write is not None:
+            write.recorded(was_written=step.state == DONE)
+        if step.state == DONE:
+            return decode_value(step.value)
+        if (step.error_kind, step.error_message) == (UNKNOWN_OUTCOME.error_kind, ""):
+            raise OutcomeUnknown(label, self._key_of(step.place))
+        error = TimeoutError(step.error_message) if step.error_kind == TIMEOUT else refusal_of(step)
+        raise self._workflow("step").blame(error, step.place)
+
+    async def _retried(self, label: str, act: Callable[[], Awaitable[T]], retry: Retry) -> T:
+        """Make a request within a step, and repeat it for as long as its refusal may pass.
+
+        Raises:
+            Refused, TimeoutError: as the last try did.
+        """
+        journal, options, place = self._workflow("step"), self._options, STEP.get()
+        seconds = min(retry.seconds, options.timeout or math.inf, options.deadline or math.inf)
+        ends, misses, is_unconfirmed = self._clock() + seconds, 0, False
+        tries = 0
+        while True:
+            tries += 1
+            try:
+                return await act()
+            except (Refused, TimeoutError) as error:
+                last = error
+            if isinstance(last, Refused):
+                misses = misses + 1 if last.kind in NOT_FOUND else 0
+                is_unconfirmed = may_have_arrived(last, was_unconfirmed=is_unconfirmed)
+            if not retry.is_worth(last) or misses == NOT_FOUND_TRIES:
+                break
+            if tries == 1:
+                text = redactor.clean(
+                    f"the step {label} could not complete yet and will be retried: {last}"
+                )
+                self._port.send(Log(job=self._job.job, level="warning", text=text, fields=NIL))
+            async with journal.host.parking.waiting():
+                await self._pause(max(0, min(PAUSES.pause(tries), ends - self._clock())))
+                await journal.confirm_attempt()
+            # A function in a thread runs on after its step was given up.
+            if self._clock() >= ends or place in journal.abandoned or journal.has_ended(place):
+                break
+        if isinstance(last, Refused) and is_unconfirmed:
+            is_said = may_have_arrived(last, was_unconfirmed=False)
+            earlier = "" if is_said else f"{last.message}; an earlier try may have had its effect"
+            raise with_unknown_outcome(last, earlier)
+        raise last
+
+    async def _kept(
+        self,
+        kind: str,
+        label: str,
+        body: msgspec.Raw,
+        patience: Patience = "long",
+        fingerprint: Fingerprint = UNKNOWN,
+        seconds: float = math.inf,
+    ) -> KeptStep:
+        """How something ended that the custodian sees to."""
+        journal, options = self._journal, self._options
+        if journal is None:
+            async with self._port.parking(self._job.job).waiting():
+                keep = self._port.children.keep
+                return await keep(self._job, "", kind, label, body, fingerprint.text)
+        what = f"receive {label}" if kind == RECEIVE else label
+        with journal.step(
+            what, options.key, options.name, is_harmless=kind in (ASK, SLEEP), may_retry=True
+        ) as place:
+            request = Request(place, kind, label, fingerprint, is_exact=True)
+            return await journal.kept(request, body, patience, seconds)
+
+    def _value_of(self, step: KeptStep, kind: Any) -> Any:
+        """The value of a question or a message.
+
+        Raises:
+            StepFailed: there is none, or not of that type.
+        """
+        if step.state == DONE:
+            note_received(step.value, kind)
+            try:
+                return read_sent(step.value, kind)
+            except msgspec.ValidationError as invalid:
+                error = StepFailed(step.label, "InvalidAnswer", str(invalid))
+        else:
+            failure = Unanswered if step.error_kind in UNANSWERED else StepFailed
+            error = failure(step.label, step.error_kind, step.error_message)
+        raise error if self._journal is None else self._journal.blame(error, step.place)
+
+    # What a simulated mesh does in its own way.
+
+    async def _run_function(
+        self, call: Callable[[], Any], function: Callable[..., Any], start: Callable[[], bool]
+    ) -> Any:
+        """Runs a function that is a step, on the loop or in a thread, if `start` says so then."""
+        seconds, is_async = self._options.timeout or math.inf, inspect.iscoroutinefunction(function)
+        if self._in_thread is not None and not is_async:
+            call = partial(self._in_thread, call)
+        elif not is_async:
+            from mesh.agent.jobs.step_threads import step_threads
+
+            threads, key = step_threads(), self.idempotency_key
+            if not await threads.is_free_within(key, seconds):
+                raise Timeout("its earlier try is still running, so it was not started again")
+            turn = await threads.turn(key)
+            if not start():
+                threads.give_back(turn)
+                return NOT_STARTED
+            call = partial(threads.run, turn, call)
+        if not start():
+            return NOT_STARTED
+        if seconds == math.inf:
+            return await call()
+        import anyio
+
+        with anyio.move_on_after(seconds):
+            value = await call()
+            return await value if inspect.isawaitable(value) else value
+        raise Timeout(f"it did not end within {seconds:g} s")
+
+    async def _run_all(self, functions: list[Function], stop: "Event | None" = None) -> None:
+        await event_loop.run_all(functions, stop)
+
+    def _spawn(self, function: Function) -> Callable[[], object]:
+        return event_loop.spawn(function)
+
+    async def _checkpoint(self) -> None:
+        await event_loop.checkpoint()
+
+    def _loop_deadline(self) -> float:
+        return event_loop.deadline()
+
+    async def _pause(self, seconds: float) -> None:
+        import anyio
+
+        await anyio.sleep(seconds)
+
+    def _wall(self) -> float:
+        return time.time()
+
+    def _may_leave(self) -> bool:
+        return True
+
+
+def journal_of(context: Steps | None) -> Journal | None:
+    """For integrations: the journal that takes steps here; None in plain skills and in steps."""
+    return None if context is None or STEP.get() else context._journal  # noqa: SLF001
+
+
+def handler_module_of(context: Steps | None) -> str:
+    """For integrations: the name of the module that defines the workflow's handler."""
+    return str(getattr(context and context._handler, "__module__", ""))  # noqa: SLF001
+
+
+def forget_undo_steps(context: Steps) -> None:
+    """For integrations that own a whole workflow: drops the undo steps registered so far."""
+    run = context._run  # noqa: SLF001
+    assert run is not None, "it is a workflow"
+    run.forget_undo_steps()
+
+
+def begin_turn(context: Steps, terms: ActorTerms, signature: Signature) -> None:
+    """Gives the context of a handler its actor, before the handler starts."""
+    context._turn = TurnSteps(terms, signature, context._workflow("actor"), Options())  # noqa: SLF001
+
+
+def report_of(context: Steps, end: JobEnd) -> WorkflowReport | None:
+    """What the custodian is told with the end of an attempt; None for a plain skill's."""
+    run, progress = context._run, context._job.workflow  # noqa: SLF001
+    if run is None or progress is None:
+        return None
+    report = msgspec.structs.replace(
+        run.report(), version=(end.workflow or WorkflowReport()).version
+    )
+    yielded = context._parts  # noqa: SLF001
+    is_kept = end.status in ("away", "failed", "rejected", "spent") and not report.is_compensating
+    if is_kept and yielded is not None and (yielded.parts or progress.parts):
+        # All are sent, because any stored part may be of a step that has run again since.
+        report = msgspec.structs.replace(report, parts=encode_value(yielded.parts))
+    return report
+
+
+def _message_name(name: str) -> str:
+    if not 0 < len(name := typed("name", name, str)) <= LABEL_LIMIT:
+        raise ValueError(f"the name of a message must have 1 to {LABEL_LIMIT} characters")
+    return name
+
+
+def _as_it_is(answer: Any) -> Any:
+    return answer
+
+
+def _gone_on(job: LocalJob) -> list[Any]:
+    """How often a workflow has continued as new, its state, and perhaps its seed and its spans."""
+    return decode_value(job.state) or [0, None]

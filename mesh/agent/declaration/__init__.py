@@ -1,0 +1,1 @@
+"""What authors declare: agents, skills, actors, subscriptions and prices."""

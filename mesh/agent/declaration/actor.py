@@ -1,0 +1,148 @@
+"""Actors as agent authors declare them: a type, the input that is its key, and its handlers."""
+
+import functools
+import json
+import re
+from collections.abc import Callable
+from datetime import timedelta
+from typing import Any, TypeVar, get_args, overload
+
+from mesh.agent.actors.turn import ActorTerms, Busy
+from mesh.agent.context.steps import begin_turn
+from mesh.agent.signatures.signature import Signature
+from mesh.local.options import typed
+from mesh.local.parsing.durations import retention_ms_of
+from mesh.local.values.sensitive import is_marked
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+QUERY_RETENTION_S = 60
+_TYPE = re.compile(r"(?!mesh\.)[A-Za-z0-9_.-]{1,64}")
+
+
+class Actor:
+    """A type of actor, which `Agent.actor` returns.
+
+    Each key, such as a customer's id, has its own durable state and its own queue of calls.
+
+    Attributes:
+        type: The name of the type.
+        key: The name of the input that holds the key.
+    """
+
+    def __init__(
+        self,
+        workflow: Callable[..., Any],
+        type: str,
+        key: str,
+        expire: float | str | timedelta | None,
+    ) -> None:
+        self.type = typed("type", type, str)
+        self.key = typed("key", key, str)
+        if not _TYPE.fullmatch(self.type):
+            raise ValueError(
+                f"{type!r} is not a valid type of actor: use 1 to 64 letters, digits, '_', '.' "
+                "and '-', and do not start with 'mesh.'"
+            )
+        try:
+            expire_ms = 0 if expire is None else retention_ms_of(expire)
+        except ValueError:
+            raise ValueError(
+                f"actor {type}: expire must be a duration between one second and 31 years, such as "
+                f'"30d", not {expire!r}'
+            ) from None
+        self._workflow = workflow
+        self._terms = ActorTerms(self.type, self.key, expire_ms=expire_ms)
+
+    def __repr__(self) -> str:
+        return f"Actor({self.type!r}, key={self.key!r})"
+
+    @overload
+    def handler(self, function: F, /) -> F: ...
+
+    @overload
+    def handler(self, /, *, busy: Busy = "queue", **options: Any) -> Callable[[F], F]: ...
+
+    def handler(self, function: Any = None, /, *, busy: Busy = "queue", **options: Any) -> Any:
+        """Registers a workflow as a handler. Calls with the same key run one at a time, in order.
+
+        One such call is a turn, and it holds the key like a lock while it runs.
+
+        Args:
+            function: The handler, if the decorator is used without parentheses.
+            busy: What a call does if another turn has the key. With ``"queue"`` it waits, with
+                ``"reject"`` it fails, and with ``"interrupt"`` it cancels that turn. With
+                ``"steer"`` it waits, but the running turn can call `Turn.steering` to handle the
+                waiting call's input itself. Both calls then get that turn's outcome.
+            **options: The options of `Agent.workflow`, except ``cache``.
+
+        Raises:
+            TypeError: The key is not a required input of type ``str`` or ``int``.
+            ValueError: An option is invalid.
+        """
+        if busy not in get_args(Busy):
+            choices = ", ".join(map(repr, get_args(Busy)))
+            raise ValueError(f"actor {self.type}: busy must be one of {choices}, not {busy!r}")
+        return self._declared(function, self._terms._replace(busy=busy), options)
+
+    @overload
+    def query(self, function: F, /) -> F: ...
+
+    @overload
+    def query(self, /, **options: Any) -> Callable[[F], F]: ...
+
+    def query(self, function: Any = None, /, **options: Any) -> Any:
+        """Registers a workflow that reads the actor's memory without waiting for a running call.
+
+        Args:
+            function: The handler, if the decorator is used without parentheses.
+            **options: The options of `Agent.workflow`, except ``cache``. The default
+                ``retention`` is one minute.
+        """
+        if "busy" in options:
+            raise TypeError(f"actor {self.type}: a query never waits for a turn, so remove busy=")
+        options = {"retention": QUERY_RETENTION_S, **options}
+        return self._declared(function, self._terms._replace(query=True), options)
+
+    def _declared(self, function: Any, terms: ActorTerms, options: dict[str, Any]) -> Any:
+        if options.get("cache") is not None:
+            raise ValueError(
+                f"actor {self.type}: cache= is not allowed, because the result of a call depends "
+                "on the actor's memory: cache a skill that the handler calls"
+            )
+        return self._workflow(function, actor=terms, **options)
+
+
+def as_turn(
+    function: Callable[..., Any], terms: ActorTerms, signature: Callable[[], Signature]
+) -> Callable[..., Any]:
+    """Returns a handler that gives its context the actor, and then runs `function`."""
+
+    @functools.wraps(function)
+    async def turn(*context: Any, **inputs: Any) -> Any:
+        if context:
+            begin_turn(context[0], terms, signature())
+        return await function(*context, **inputs)
+
+    return turn
+
+
+def check_key(skill: str, terms: ActorTerms, input_schema: str) -> None:
+    """Checks that a skill has an input that can be its actor's key.
+
+    Raises:
+        TypeError: It has none.
+    """
+    schema, key = json.loads(input_schema), terms.key
+    said = f"skill {skill}: the input {key!r} is the key of the actor {terms.type}, so"
+    if key not in schema.get("required", ()):
+        raise TypeError(f"{said} the function needs a parameter `{key}: str` without a default")
+    own = schema.get("properties", {}).get(key, {})
+    if is_marked(json.dumps(own)):
+        raise TypeError(
+            f"{said} it is shown in lists and errors and cannot be sensitive: use an id or a hash"
+        )
+    for choice in own.get("anyOf", [own]):
+        found = schema.get("$defs", {}).get(choice.get("$ref", "").rpartition("/")[2], choice)
+        if found.get("type", "string") not in ("string", "integer"):
+            raise TypeError(f"{said} it must be a str or an int, not of type {found['type']}")

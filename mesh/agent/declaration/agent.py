@@ -1,0 +1,716 @@
+"""Agents and their skills, as agent authors declare them."""
+
+import inspect
+import json
+import os
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from contextlib import suppress
+from datetime import datetime, timedelta
+from functools import cached_property
+from importlib import import_module
+from typing import Any, Literal, TypedDict, TypeVar, Unpack, overload
+
+from mesh.agent.actors.turn import ActorTerms
+from mesh.agent.context.context import Context
+from mesh.agent.declaration.actor import Actor, as_turn, check_key
+from mesh.agent.declaration.adapters import description_of, handler_of, name_of
+from mesh.agent.declaration.generator_handlers import STREAMS, collecting, yields
+from mesh.agent.declaration.pricing import EVERY_S, HEALTH_TIMEOUT_S, TIMEOUT_S, Handler, asked
+from mesh.agent.declaration.subscriptions import subscription_of
+from mesh.agent.signatures.signature import Signature, compile_signature
+from mesh.local.amounts import REQUESTS, amounts_of, rate_of
+from mesh.local.messages import SkillDeclaration
+from mesh.local.options import (
+    Backoff,
+    backoff_of,
+    checked_count,
+    checked_seconds,
+    milliseconds,
+    typed,
+)
+from mesh.local.options import labels as checked_labels
+from mesh.local.parsing.durations import retention_ms_of
+from mesh.local.parsing.sizes import worker_limit
+from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
+
+F = TypeVar("F", bound=Callable[..., Any])
+
+Loop = Literal["asyncio", "trio"]
+
+WORKFLOW_SLOTS = 16
+
+
+class Bounds(TypedDict, total=False):
+    """The optional limits of a skill or workflow, by keyword. `Agent.skill` describes each."""
+
+    target: float | None
+    rate: str | None
+    cache: float | None
+    reserve: Mapping[str, float] | None
+    repeats: int | None
+    retention: float | str | timedelta | None
+    index_text: bool
+    wait_for_workers: bool
+
+
+class Skill:
+    """A skill is a named function that the mesh can run. This holds its handler and settings.
+
+    Attributes:
+        function: The handler. For a generator, this is a wrapper that collects its parts.
+        is_async: Whether the handler is a coroutine function. Other handlers run in threads.
+        timeout: The number of seconds that one attempt may run, or None for no limit.
+        retries: How often a failed attempt is retried.
+        slots: The number of attempts that may run at once.
+        inline: Whether the handler runs in the peer's own event loop.
+        backoff: How long to wait before a retry, or None for the mesh's default.
+        is_workflow: Whether the skill is a workflow, whose steps are recorded.
+        is_strict: Whether any difference between a workflow and its history is an error.
+        target: The latency target of a task in seconds, or None if there is none.
+        actor: The actor that the skill is a handler or a query of, or None.
+        subscriptions: The subscriptions that deliver to it, by topic and name.
+    """
+
+    def __init__(
+        self,
+        function: Callable[..., Any],
+        *,
+        name: str,
+        version: str,
+        timeout: float | None,
+        retries: int,
+        slots: int,
+        inline: bool,
+        description: str,
+        requires: tuple[str, ...] = (),
+        backoff: Backoff | float | None = None,
+        is_workflow: bool = False,
+        is_strict: bool = False,
+        target: float | None = None,
+        rate: str | None = None,
+        cache: float | None = None,
+        reserve: Mapping[str, float] | None = None,
+        repeats: int | None = None,
+        retention: float | str | timedelta | None = None,
+        index_text: bool = False,
+        wait_for_workers: bool = False,
+        actor: ActorTerms | None = None,
+    ) -> None:
+        try:
+            name, version = typed("name", name, str), typed("version", version, str)
+            retries, slots = typed("retries", retries, int), typed("slots", slots, int)
+            timeout = None if timeout is None else typed("timeout", timeout, float)
+            description = typed("description", description, str)
+            self.backoff = None if backoff is None else backoff_of(backoff)
+            self.target = _duration("target", target)
+            self._terms = _terms_of(rate, cache, reserve, repeats)
+            if retention is not None:
+                self._terms["retention_ms"] = retention_ms_of(retention)
+            if typed("index_text", index_text, bool):
+                self._terms["index_text"] = True
+            if typed("wait_for_workers", wait_for_workers, bool):
+                self._terms["wait_for_workers"] = True
+            if is_workflow and reserve:
+                raise ValueError(
+                    "a workflow cannot use reserve=: reserve around its steps with "
+                    "`async with ctx.reserve(…)`"
+                )
+        except (TypeError, ValueError) as error:
+            raise type(error)(f"skill {name}: {error}") from None
+        if not name or "@" in name:
+            raise ValueError(
+                f"{name!r} is not a valid skill name: it must not be empty or contain @"
+            )
+        if slots < 1:
+            raise ValueError(f"skill {name}: slots must be at least 1")
+        if retries < 0:
+            raise ValueError(f"skill {name}: retries must not be below zero")
+        if timeout is not None and timeout <= 0:
+            raise ValueError(f"skill {name}: timeout must be above zero, or None")
+        _refuse_method(name, function)
+        if yields(function) or hasattr(function, STREAMS):
+            self._terms["stream"] = True
+        if yields(function):
+            function = collecting(function, lambda: self.signature)
+        self.function = function
+        self.name = name
+        self.version = version
+        self.timeout = timeout
+        self.retries = retries
+        self.slots = slots
+        self.inline = inline
+        self.description = description
+        self.requires = requires
+        self.is_async = inspect.iscoroutinefunction(function)
+        self.is_workflow = is_workflow
+        self.is_strict = typed("strict", is_strict, bool)
+        if is_workflow and not self.is_async:
+            raise TypeError(
+                f"workflow {name}: write `async def`, because a workflow awaits its steps; to run "
+                "a plain function as a step, use `await ctx.step(function, …)`"
+            )
+        self.actor = actor
+        self.subscriptions: dict[tuple[str, str], dict[str, Any]] = {}
+        if actor is not None:
+            self.function = as_turn(function, actor, lambda: self.signature)
+            with suppress(NameError):  # A hint names a later class, so `declaration` checks it.
+                self._input_schema()
+
+    @cached_property
+    def signature(self) -> Signature:
+        """The handler's signature, compiled on first use so that forward references resolve."""
+        return compile_signature(self.function, Context)
+
+    def subscribe(self, terms: dict[str, Any]) -> None:
+        """Subscribes this skill to a topic. Internal: use `Agent.subscribe` instead."""
+        if "cache_ms" in self._terms or (self.actor is not None and self.actor.query):
+            raise ValueError(
+                f"skill {self.name}: a subscriber has to act on every event, so it cannot have "
+                "cache= or be a query"
+            )
+        if len(self.subscriptions) >= SKILL_SUBSCRIPTIONS_LIMIT:
+            most = SKILL_SUBSCRIPTIONS_LIMIT
+            raise ValueError(f"skill {self.name}: a skill can have at most {most} subscriptions")
+        self.subscriptions[terms["topic"], terms["name"]] = terms
+
+    def declaration(self) -> SkillDeclaration:
+        """Returns the message that declares this skill to a peer."""
+        return SkillDeclaration(
+            name=self.name,
+            version=self.version,
+            input_schema=self._input_schema(),
+            output_schema=self.signature.output_schema,
+            slots=self.slots,
+            timeout_ms=milliseconds(self.timeout or 0),
+            retries=self.retries,
+            description=self.description,
+            inline=self.inline,
+            requires=list(self.requires),
+        )
+
+    def _input_schema(self) -> str:
+        """The schema, with what custodians are to know of the skill besides."""
+        known = dict(self._terms)
+        if self.is_workflow:
+            known["workflow"] = True
+        if self.is_strict:
+            known["strict"] = True
+        if self.backoff is not None:
+            known["backoff"] = self.backoff.numbers()
+        if self.target:
+            known["target_ms"] = milliseconds(self.target)
+        schema = self.signature.input_schema
+        if self.actor is not None:
+            check_key(self.name, self.actor, schema)
+            known["actor"] = self.actor._asdict()
+        if self.subscriptions:
+            known["subscriptions"] = list(self.subscriptions.values())
+        if not known:
+            return schema
+        return json.dumps({**json.loads(schema), "x-mesh": known}, separators=(",", ":"))
+
+
+class Agent:
+    """A named set of skills (functions that the mesh can call), which one worker process runs.
+
+    Args:
+        name: The agent's name, which is shown to people and used by calls that name an agent.
+        loop: The event loop that the agent's coroutines need: ``"asyncio"`` or ``"trio"``.
+        memory: The memory limit of the worker process, such as ``"512MB"``, or None for no limit.
+            Agents in one file share a process, so their limits add up.
+        python: The interpreter that runs the file, such as ``"venv/bin/python"`` (relative to the
+            file). It must be a string literal, because it is read before the file is imported.
+        labels: Labels that a peer has for as long as it runs this agent, such as ``("gpu",)``.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        *,
+        loop: Loop = "asyncio",
+        memory: str | int | None = None,
+        python: str = "",
+        labels: str | Iterable[str] = (),
+    ) -> None:
+        name = typed("name", name, str)
+        if not name:
+            raise ValueError("an agent needs a name")
+        if loop not in ("asyncio", "trio"):
+            raise ValueError(f"loop must be 'asyncio' or 'trio', not {loop!r}")
+        self.name = name
+        self.loop: Loop = loop
+        self.python = python
+        self.labels = checked_labels(labels)
+        self.memory = 0 if memory is None else worker_limit(memory)
+        self.skills: dict[tuple[str, str], Skill] = {}
+        self.bidding: Handler | None = None
+        self.checking: Handler | None = None
+
+    def __repr__(self) -> str:
+        return f"Agent({self.name!r}, skills={[name for name, _ in self.skills]})"
+
+    @overload
+    def skill(self, function: F, /) -> F: ...
+
+    @overload
+    def skill(
+        self,
+        /,
+        *,
+        version: str = "1",
+        name: str | None = None,
+        timeout: float | None = None,
+        retries: int = 2,
+        slots: int = 1,
+        inline: bool = False,
+        description: str | None = None,
+        requires: str | Iterable[str] = (),
+        backoff: Backoff | float | None = None,
+        **bounds: Unpack[Bounds],
+    ) -> Callable[[F], F]: ...
+
+    def skill(
+        self,
+        function: Any = None,
+        /,
+        *,
+        version: str = "1",
+        name: str | None = None,
+        timeout: float | None = None,
+        retries: int = 2,
+        slots: int = 1,
+        inline: bool = False,
+        description: str | None = None,
+        requires: str | Iterable[str] = (),
+        backoff: Backoff | float | None = None,
+        **bounds: Unpack[Bounds],
+    ) -> Any:
+        """Registers a function as a skill. The function can still be called directly.
+
+        Args:
+            function: The handler, if the decorator is used without parentheses.
+            version: The skill's version. Raise it when the inputs or outputs change.
+            name: The skill's name. The default is the function's name.
+            timeout: The number of seconds that one attempt may run.
+            retries: How often a failed attempt is retried.
+            slots: The number of attempts that one worker runs at once.
+            inline: Whether to run the handler in the peer's own event loop. Use it only for short
+                handlers that you trust: trio coroutines, or plain functions that never block.
+            description: A description for people. The default is the docstring's first paragraph.
+            requires: Labels that a peer must have to run the skill, such as ``"gpu"``.
+            backoff: How long to wait before a retry, in seconds or as a `Backoff`. A `Backoff` can
+                also restrict which errors are retried.
+            **bounds: Further limits. ``rate`` is a mesh-wide rate limit on starts, such as
+                ``"60/min"``. ``cache`` is the number of seconds for which equal calls share a
+                result. ``reserve`` is the most that an attempt may cost, such as ``{"tokens":
+                2000}``. ``repeats`` is the maximum number of equal calls below the task. ``target``
+                is a latency target in seconds. ``retention`` is how long a task is kept after it
+                has ended: seconds, a `timedelta`, or a text such as ``"7d"``. ``index_text`` keeps
+                an index of the ended tasks' text, so that a search finds old ones quickly.
+                ``wait_for_workers`` lets calls wait while no worker can run them.
+
+        Raises:
+            ValueError: The agent already has this name and version, or a limit is invalid.
+        """
+        return self._declared(
+            function,
+            version=version,
+            name=name,
+            timeout=timeout,
+            retries=retries,
+            slots=slots,
+            inline=inline,
+            description=description,
+            requires=requires,
+            backoff=backoff,
+            **bounds,
+        )
+
+    @overload
+    def workflow(self, function: F, /) -> F: ...
+
+    @overload
+    def workflow(
+        self,
+        /,
+        *,
+        version: str = "1",
+        name: str | None = None,
+        timeout: float | None = None,
+        retries: int = 2,
+        slots: int = WORKFLOW_SLOTS,
+        strict: bool = False,
+        description: str | None = None,
+        requires: str | Iterable[str] = (),
+        backoff: Backoff | float | None = None,
+        **bounds: Unpack[Bounds],
+    ) -> Callable[[F], F]: ...
+
+    def workflow(
+        self,
+        function: Any = None,
+        /,
+        *,
+        version: str = "1",
+        name: str | None = None,
+        timeout: float | None = None,
+        retries: int = 2,
+        slots: int = WORKFLOW_SLOTS,
+        strict: bool = False,
+        description: str | None = None,
+        requires: str | Iterable[str] = (),
+        backoff: Backoff | float | None = None,
+        **bounds: Unpack[Bounds],
+    ) -> Any:
+        """Registers an async function as a durable workflow: a skill whose steps are recorded.
+
+        However an attempt ends, the next one replays the handler from the start, and the context
+        calls that it already awaited return their recorded results. The code between steps must
+        therefore be deterministic. A run stays on the version that it started with, unless
+        `Client.move` or ``ctx.go_on(version=…)`` changes it.
+
+        Args:
+            function: The handler, if the decorator is used without parentheses.
+            version: The workflow's version. Raise it when the steps, inputs or outputs change.
+            name: The workflow's name. The default is the function's name.
+            timeout: The number of seconds that one attempt may run.
+            retries: How often a failed attempt is retried.
+            slots: The number of attempts that one worker runs at once. A waiting attempt does not
+                use a slot.
+            strict: Whether every difference between the code and a run's history is an error.
+                Otherwise some are only warnings. It also makes an event loop timeout around a step
+                an error.
+            description: A description for people. The default is the docstring's first paragraph.
+            requires: Labels that a peer must have to run the workflow, such as ``"gpu"``.
+            backoff: As for `skill`.
+            **bounds: As for `skill`, except that ``reserve`` is not allowed.
+
+        Raises:
+            TypeError: The handler is not an ``async def`` function.
+            ValueError: As for `skill`.
+        """
+        return self._declared(
+            function,
+            version=version,
+            name=name,
+            timeout=timeout,
+            retries=retries,
+            slots=slots,
+            inline=False,
+            description=description,
+            requires=requires,
+            backoff=backoff,
+            is_workflow=True,
+            is_strict=strict,
+            **bounds,
+        )
+
+    def actor(self, type: str, *, key: str, expire: float | str | timedelta | None = None) -> Actor:
+        """Declares a type of actor: an entity with durable state that handles one call at a time.
+
+        There is one actor for each key, such as a customer's id. Its state is ``ctx.memory``.
+
+        Args:
+            type: The name of the type. All handlers of a type share the memory of a key, also if
+                they belong to different agents.
+            key: The name of the input that holds the key, such as ``"customer"``.
+            expire: How long an idle actor keeps its memory: seconds, a `timedelta`, or a text such
+                as ``"30d"``. By default it is kept until the actor is deleted.
+
+        Returns:
+            The type, whose `Actor.handler` and `Actor.query` register functions with this agent.
+
+        Raises:
+            ValueError: The name of the type or the duration is invalid.
+        """
+        return Actor(self.workflow, type, key, expire)
+
+    def subscribe(
+        self,
+        topic: str,
+        *,
+        name: str,
+        start: datetime | str | float = "beginning",
+        budget: Mapping[str, Any] | None = None,
+        principal: str = "",
+        **options: Any,
+    ) -> Callable[[F], F]:
+        """Registers a function that is called once for each event of a topic.
+
+        The event's fields are its inputs, and those that it does not take are left out. An async
+        function becomes a workflow, and a plain one a skill. To deliver to an actor's handler or
+        to another declared skill, put this decorator above the one that declares it.
+
+        Args:
+            topic: The topic's name.
+            name: The subscription's name, under which the mesh remembers how far it has got.
+            start: Where a new subscription begins: at the ``"beginning"`` of what the topic has
+                kept, at its ``"end"``, or at a time, which is a datetime, ISO 8601 text or seconds
+                since 1970. It has no effect on a subscription that exists.
+            budget: The budget of each delivery, as for `Client.options`.
+            principal: The name that deliveries are charged to. They then share the budget.
+            **options: The options of `workflow` or `skill`. The default for ``slots`` is 16.
+
+        Raises:
+            ValueError: An argument is invalid, or another skill has this subscription.
+        """
+        terms = subscription_of(topic, name, start, budget, principal)
+
+        def declare(handler: F) -> F:
+            if getattr(handler, "__mesh_skill__", None) not in self.skills.values():
+                kind: Any = self.workflow if inspect.iscoroutinefunction(handler) else self.skill
+                kind(**{"slots": WORKFLOW_SLOTS, **options})(handler)
+            elif options:
+                raise TypeError(
+                    f"subscription {name}: give {', '.join(options)} to the decorator below, which "
+                    "declares the skill"
+                )
+            skill: Skill = vars(handler)["__mesh_skill__"]
+            for other in self.skills.values():
+                if other.name != skill.name and (topic, name) in other.subscriptions:
+                    raise ValueError(
+                        f"the skill {other.name} has the subscription {name!r} to {topic!r} "
+                        f"already: give that of {skill.name} another name"
+                    )
+            skill.subscribe(terms)
+            return handler
+
+        return declare
+
+    def _declared(
+        self,
+        function: Any,
+        *,
+        name: str | None,
+        description: str | None,
+        requires: str | Iterable[str],
+        **limits: Any,
+    ) -> Any:
+        def declare(handler: F) -> F:
+            doc = (inspect.getdoc(handler) or "").partition("\n\n")[0].replace("\n", " ")
+            skill = Skill(
+                handler,
+                name=name or handler.__name__,
+                description=doc if description is None else description,
+                requires=checked_labels(requires),
+                **limits,
+            )
+            former = self.skills.get((skill.name, skill.version))
+            if former is not None and not _is_redefined(former.function, handler):
+                taken = f"{skill.name}@{skill.version}"
+                hint = ": put @agent.subscribe above other decorators" * bool(former.subscriptions)
+                raise ValueError(f"agent {self.name} has a skill {taken} already{hint}")
+            self.skills[skill.name, skill.version] = skill
+            handler.__mesh_skill__ = skill  # type: ignore[attr-defined]  # a mark for callers
+            return handler
+
+        return declare if function is None else declare(function)
+
+    def add(
+        self,
+        thing: Any,
+        /,
+        name: str = "",
+        *,
+        method: str = "",
+        argument: str = "",
+        description: str | None = None,
+        workflow: bool = False,
+        **limits: Any,
+    ) -> Any:
+        """Registers any callable, or an object from another framework, as a skill.
+
+        Examples are a graph or chain with ``invoke``, a crew with ``kickoff``, and a pipeline with
+        ``run``; see `adapting`. The results are converted to plain data.
+
+        Args:
+            thing: A function, a callable object, or an object with one of those methods.
+            name: The skill's name. The default is the object's own name.
+            method: The name of the method to call, if it is not one of the usual ones.
+            argument: The name of the skill's only input, whose value is passed to the object
+                directly. Use it for objects that take a string instead of a dict.
+            description: A description for people. The default is the object's own description.
+            workflow: Whether to register a workflow, whose steps are recorded. Integrations set
+                this automatically.
+            **limits: The options of `skill`, such as ``version``, ``timeout``, ``retries`` and
+                ``slots``. A workflow also takes ``strict``.
+
+        Returns:
+            The handler, which callers can pass instead of the skill's name.
+
+        Raises:
+            TypeError: The object is not callable, has no name, or has a parameter that cannot be a
+                skill's input.
+            ValueError: As for `skill`.
+        """
+        called = name or name_of(thing)
+        if not called:
+            raise TypeError(f"cannot derive a skill name from {thing!r}: pass name=")
+        handler = handler_of(thing, called, loop=self.loop, method=method, argument=argument)
+        if description is None:
+            description = description_of(thing)
+        is_workflow = workflow or getattr(handler, "__mesh_workflow__", False)
+        declare = self.workflow if is_workflow else self.skill
+        return declare(name=called, description=description, **limits)(handler)
+
+    def add_mcp(self, server: str | Sequence[str], /, **how: Any) -> list[Any]:
+        """Registers each tool of a Model Context Protocol (MCP) server as a skill.
+
+        This needs the ``mcp`` extra.
+
+        Args:
+            server: The command that starts the server, or its URL.
+            **how: The options of `mesh.integrations.mcp.tools.add_tools`.
+
+        Returns:
+            The handlers, which callers can pass instead of the skills' names.
+        """
+        # By name: integrations stand on agents, and are installed apart from them.
+        tools = import_module("mesh.integrations.mcp.tools")
+        return list(tools.add_tools(self, server, **how))
+
+    def add_a2a(self, url: str, /, **how: Any) -> list[Any]:
+        """Registers each skill of a remote Agent2Agent (A2A) agent as a durable workflow.
+
+        A remote skill ``quote`` of ``Agent("carrier")`` is named ``carrier_quote``. It takes
+        ``text``, ``data`` or both, and returns a list of parts. This needs the ``a2a`` extra.
+
+        Args:
+            url: The remote agent's base URL, or that of its card.
+            **how: The options of `mesh.integrations.a2a.skills.add_skills`.
+
+        Returns:
+            The handlers, which callers can pass instead of the skills' names.
+        """
+        return list(import_module("mesh.integrations.a2a.skills").add_skills(self, url, **how))
+
+    @overload
+    def bid(self, function: F, /) -> F: ...
+
+    @overload
+    def bid(self, /, *, every: float = EVERY_S, timeout: float = TIMEOUT_S) -> Callable[[F], F]: ...
+
+    def bid(
+        self, function: Any = None, /, *, every: float = EVERY_S, timeout: float = TIMEOUT_S
+    ) -> Any:
+        """Registers the function that prices this agent's skills in the auctions that assign tasks.
+
+        The function takes an `Offer` and returns a `Bid` or None. The worker calls it periodically,
+        not during an auction, and the peer uses the latest answer in all its bids. If the function
+        returns None or does not answer, the peer bids from its own measurements.
+
+        Args:
+            function: The handler, which may be a plain or an async function.
+            every: The number of seconds between an answer and the next call.
+            timeout: The number of seconds that the function may take for each skill.
+
+        Raises:
+            ValueError: The agent already has a bid handler, or a duration is invalid.
+        """
+
+        def declare(handler: F) -> F:
+            if self.bidding and not _is_redefined(self.bidding.function, handler):
+                raise ValueError(f"agent {self.name} has a bid handler already")
+            self.bidding = asked("bid", handler, every, timeout)
+            return handler
+
+        return declare if function is None else declare(function)
+
+    @overload
+    def health(self, function: F, /) -> F: ...
+
+    @overload
+    def health(
+        self, /, *, every: float = EVERY_S, timeout: float = HEALTH_TIMEOUT_S
+    ) -> Callable[[F], F]: ...
+
+    def health(
+        self,
+        function: Any = None,
+        /,
+        *,
+        every: float = EVERY_S,
+        timeout: float = HEALTH_TIMEOUT_S,
+    ) -> Any:
+        """Registers a function as this agent's health check.
+
+        The function returns None or True if the agent is healthy, and False or a reason if it is
+        not. An exception or a timeout also fails the check. While the check fails, the peer offers
+        none of the agent's slots. Attempts that are already running continue.
+
+        Args:
+            function: The handler, a plain or an async function without parameters.
+            every: The number of seconds between an answer and the next call.
+            timeout: The number of seconds that the function may take.
+
+        Raises:
+            ValueError: The agent already has a health check, or a duration is invalid.
+        """
+
+        def declare(handler: F) -> F:
+            if self.checking and not _is_redefined(self.checking.function, handler):
+                raise ValueError(f"agent {self.name} has a health handler already")
+            self.checking = asked("health", handler, every, timeout)
+            return handler
+
+        return declare if function is None else declare(function)
+
+
+def _terms_of(
+    rate: str | None, cache: float | None, reserve: Mapping[str, float] | None, repeats: int | None
+) -> dict[str, Any]:
+    """What custodians hold a skill's tasks to, as its schema says it."""
+    terms: dict[str, Any] = {}
+    if rate is not None:
+        terms["rate"] = rate_of(rate)
+        if terms["rate"].unit != REQUESTS:
+            raise ValueError(f"rate= counts calls; for tokens write ctx.limit(name, {rate!r}, …)")
+    if seconds := _duration("cache", cache):
+        terms["cache_ms"] = milliseconds(seconds)
+    if reserve is not None:
+        terms["reserve"] = amounts_of(typed("reserve", reserve, dict))
+    if repeats is not None:
+        terms["repeats"] = checked_count("repeats", repeats)
+    return terms
+
+
+def _duration(name: str, seconds: float | None) -> float | None:
+    if seconds is None:
+        return None
+    seconds = checked_seconds(name, typed(name, seconds, float))
+    if not seconds:
+        raise ValueError(f"{name} must be a number of seconds above zero, or None")
+    return seconds
+
+
+def _refuse_method(skill: str, function: Any) -> None:
+    """Refuses a function that only an object of its class could call.
+
+    Raises:
+        TypeError: and what to write instead.
+    """
+    owner, _, name = getattr(function, "__qualname__", "").rpartition(".")
+    kind = owner.rpartition(".")[2]
+    if kind in ("", "<locals>"):
+        return
+    code = getattr(function, "__code__", None)
+    takes_object = code is not None and code.co_varnames[: min(1, code.co_argcount)] == ("self",)
+    if takes_object or isinstance(function, classmethod):
+        raise TypeError(
+            f"skill {skill}: {kind}.{name} is a method, so it needs an instance to be called on: "
+            f"remove the decorator, and after the class write agent.add({kind}().{name})"
+        )
+
+
+def _is_redefined(former: Any, handler: Any) -> bool:
+    """Whether a notebook's cell, or a line typed by hand, defines the same function anew.
+
+    Two functions of one name in a file are a mistake. What is typed is in no file, and each
+    cell is a source of its own.
+    """
+    old, new = (getattr(inspect.unwrap(each), "__code__", None) for each in (former, handler))
+    if old is None or new is None or os.path.exists(new.co_filename):
+        return False
+    if (former.__module__, former.__qualname__) != (handler.__module__, handler.__qualname__):
+        return False
+    return bool(old.co_filename != new.co_filename or old.co_firstlineno == new.co_firstlineno)

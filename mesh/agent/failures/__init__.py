@@ -1,0 +1,1 @@
+"""Describes and classifies the errors that handlers raise or receive."""

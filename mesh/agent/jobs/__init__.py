@@ -1,0 +1,1 @@
+"""What the running jobs of a worker share: child tasks, slots and threads."""

@@ -1,0 +1,48 @@
+"""Counts the threads that ended jobs have left running, so that their worker can be replaced.
+
+A coroutine stops at once when it is cancelled, but a step or an `asyncio.to_thread` call that it
+was waiting for does not. Enough of those would use up the threads that all handlers share.
+"""
+
+import threading
+from collections.abc import Callable, Container
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+from typing import Any, TypeVar
+
+from mesh.local.workers.handler_slot import JOB
+
+T = TypeVar("T")
+
+LEFT_LIMIT = 64
+"""A worker asks to be replaced when this many threads run for jobs that have ended."""
+
+_jobs: dict[int, int] = {}
+"""The job for which each thread is running a function."""
+
+
+def counted(function: Callable[[], T]) -> Callable[[], T]:
+    """Wrap a function that another thread will run for the current job."""
+    return partial(_run, JOB.get(), function)
+
+
+def _run(job: int, function: Callable[[], T]) -> T:
+    thread = threading.get_ident()
+    _jobs[thread] = job
+    try:
+        return function()
+    finally:
+        del _jobs[thread]
+
+
+def are_too_many(running: Container[int]) -> bool:
+    """Return whether the threads of other jobs than these have reached the limit."""
+    return sum(job not in running for job in list(_jobs.values()) if job) >= LEFT_LIMIT
+
+
+class CountedExecutor(ThreadPoolExecutor):
+    """An executor whose functions are counted."""
+
+    def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        """Run a function for the current job."""
+        return super().submit(counted(partial(function, *args, **kwargs)))

@@ -1,0 +1,1 @@
+"""The parts of a worker process, which `mesh.agent.worker` puts together."""

@@ -1,0 +1,42 @@
+"""A digest of the source that a worker has loaded, by which operators compare hosts."""
+
+import contextlib
+import hashlib
+import sys
+from pathlib import Path
+
+from mesh.local.workers.agent_files import import_folder, split_target
+
+DIGEST_BYTES = 6
+INSTALLED = ("site-packages", "dist-packages")
+OWN_PACKAGES = ("mesh", "protocols")
+
+
+def code_digest(targets: list[str]) -> str:
+    """Return a digest of loaded agent files, and of the modules imported from their folders.
+
+    It does not depend on where those folders are. Call it right after loading the agents.
+    """
+    parts = set()
+    for target in targets:
+        for file in _sources_of(target):
+            with contextlib.suppress(OSError):
+                parts.add(hashlib.blake2b(file.read_bytes()).digest())
+    return hashlib.blake2b(b"".join(sorted(parts)), digest_size=DIGEST_BYTES).hexdigest()
+
+
+def _sources_of(target: str) -> set[Path]:
+    file, folder = split_target(target)[0].resolve(), import_folder(target)
+    # The neighbours of an installed agent are other people's packages.
+    only = file.relative_to(folder).parts[0] if folder.name in INSTALLED else None
+    sources, prefix = {file}, f"{str(folder).rstrip('/')}/"
+    for name, module in list(sys.modules.items()):
+        package = name.partition(".")[0]
+        if package in OWN_PACKAGES or only not in (None, package):
+            continue
+        with contextlib.suppress(AttributeError):
+            # An ordinary attribute access would make a lazy module load itself.
+            path = str(object.__getattribute__(module, "__file__"))
+            if path.endswith(".py") and path.startswith(prefix + package):
+                sources.add(Path(path))
+    return sources

@@ -1,0 +1,191 @@
+"""Coroutine handlers: a task per job on the worker's loop.
+
+A handler may block that loop, so any thread may call `take`, `give_back`, `stop_waiting`,
+`waiting`, `halt` and `replays`. The rest is confined to the loop. Whoever pops a job from
+`_waiting`, which is atomic, is the one to end it, so a job that was taken out never begins.
+"""
+
+from collections import deque
+from collections.abc import Callable
+from functools import partial
+
+from mesh.agent.context.context import Context
+from mesh.agent.context.steps import journal_of
+from mesh.agent.current import CURRENT
+from mesh.agent.declaration.agent import Skill
+from mesh.agent.masking.redaction import SENSITIVE, SensitiveValues
+from mesh.agent.process.blocked_replays import UndoReplay
+from mesh.agent.process.execution import (
+    clock_ns,
+    end_away,
+    end_returned,
+    end_stopped,
+    end_with_error,
+    end_with_value,
+    metered,
+)
+from mesh.agent.process.loop import LoopHost
+from mesh.local.messages import JobEnd, LocalJob
+from mesh.local.workers.handler_slot import JOB
+
+AWAY = "away"
+"""Why a workflow's handler is stopped that waits for steps alone."""
+
+
+class CoroutineRunner:
+    """Runs the jobs of one skill whose handler is a coroutine function."""
+
+    def __init__(
+        self,
+        skill: Skill,
+        loop: LoopHost,
+        ended: Callable[[JobEnd], None],
+        make_context: Callable[[LocalJob], Context],
+    ) -> None:
+        self._skill = skill
+        self._loop = loop
+        self._ended = ended
+        self._make_context = make_context
+        self._waiting: dict[int, LocalJob] = {}
+        self._queue: deque[int] = deque()
+        self._running = 0
+        self._stops: dict[int, str] = {}
+        self._cancels: dict[int, Callable[[], object]] = {}
+        self._contexts: dict[int, Context] = {}
+        self._started: set[int] = set()
+        self._abandoned: set[int] = set()
+
+    def take(self, jobs: list[LocalJob]) -> None:
+        """Take jobs, to be run in this order. The caller has the loop call `fill` afterwards."""
+        for job in jobs:
+            self._waiting[job.job] = job
+            self._queue.append(job.job)
+
+    def waiting(self) -> list[int]:
+        """Return the jobs that have not begun."""
+        return list(self._waiting)
+
+    def replays(self) -> list[UndoReplay]:
+        """Return the workflows that are being replayed to find their undo steps."""
+        journals = [journal_of(context) for context in list(self._contexts.values())]
+        return [
+            UndoReplay(journal, self._skill.function)
+            for journal in journals
+            if journal is not None and journal.scheduler.is_replay
+        ]
+
+    def halt(self, job: int) -> None:
+        """Keep a workflow from starting new steps until the loop gets to call `stop`."""
+        if (journal := journal_of(self._contexts.get(job))) is not None:
+            journal.halt()
+
+    def stop_waiting(self, job: int, reason: str) -> JobEnd | None:
+        """Take out a job if it has not begun, and return its end."""
+        return None if self._waiting.pop(job, None) is None else end_stopped(job, 0, reason)
+
+    def stop(self, job: int, reason: str) -> None:
+        """Cancel a job that has begun, unless it has ended."""
+        if (journal := journal_of(self._contexts.get(job))) is not None:
+            journal.is_halted = False  # A step in its cleanup code would wait for ever.
+        if job in self._started:
+            self._stops[job] = reason
+            if job in self._contexts:
+                self._contexts[job].stop(reason)
+            self._cancels[job]()
+
+    def abandon(self, job: int) -> None:
+        """Let another job have the slot of one that does not stop."""
+        if job in self._started:
+            self._abandoned.add(job)
+            self.fill()
+
+    def give_back(self, jobs: list[int]) -> list[JobEnd]:
+        """Take out those of these jobs that have not begun, and return their ends."""
+        found = [self._waiting.pop(job, None) for job in jobs]
+        return [end_returned(job) for job in found if job is not None]
+
+    def slot_changed(self, free: bool) -> None:
+        """A job of this skill parks, or has its slot again."""
+        self._running += -1 if free else 1
+        self.fill()
+
+    def fill(self) -> None:
+        """Start a task for each queued job that has a slot."""
+        while self._queue and self._running < self._skill.slots + len(self._abandoned):
+            job = self._queue.popleft()
+            if job in self._waiting:
+                self._running += 1
+                self._cancels[job] = self._loop.spawn(self._run, job)
+
+    async def _run(self, number: int) -> None:
+        job = self._waiting.pop(number, None)
+        if job is None:  # It was taken out before this task had its first turn.
+            del self._cancels[number]
+            self.slot_changed(True)
+            return
+        skill = self._skill
+        started_ns = clock_ns()
+        end: JobEnd | None = None
+        context: Context | None = None
+        self._started.add(job.job)
+        JOB.set(job.job)
+        SENSITIVE.set(SensitiveValues(job))
+        CURRENT.set(partial(self._context, job))
+        try:
+            inputs = skill.signature.read_input(job.input)
+            if skill.signature.takes_context:
+                context = self._context(job)
+                if skill.is_workflow:
+                    leave = partial(self._put_away, job.job)
+                    value = await context.follow(
+                        skill.function,
+                        inputs,
+                        leave=leave,
+                        after=self._after,
+                        strict=skill.is_strict,
+                    )
+                else:
+                    value = await skill.function(context, **inputs)
+            else:
+                value = await skill.function(**inputs)
+            end = end_with_value(skill, job.job, started_ns, value, context)
+        except BaseException as error:  # noqa: BLE001  # whatever a handler raises ends its job
+            # Where that is its being cancelled, it ends here, too: nobody awaits this task.
+            if job.job not in self._stops:
+                end = end_with_error(job.job, started_ns, error, skill.backoff)
+        self._finish(job, started_ns, end)
+
+    def _context(self, job: LocalJob) -> Context:
+        context = self._contexts.get(job.job) or self._make_context(job)
+        if job.job in self._started:  # else it is for what the handler left running
+            self._contexts[job.job] = context
+        return context
+
+    def _put_away(self, job: int) -> None:
+        """A workflow's handler waits for steps alone, and need not stay in memory."""
+        if job not in self._stops:
+            self.stop(job, AWAY)
+
+    def _after(self, seconds: float, function: Callable[[], None]) -> None:
+        self._loop.spawn(self._call_later, seconds, function)
+
+    async def _call_later(self, seconds: float, function: Callable[[], None]) -> None:
+        import anyio
+
+        await anyio.sleep(seconds)
+        function()
+
+    def _finish(self, job: LocalJob, started_ns: int, end: JobEnd | None) -> None:
+        del self._cancels[job.job]
+        self._started.discard(job.job)
+        self._abandoned.discard(job.job)
+        context = self._contexts.pop(job.job, None)
+        reason = self._stops.pop(job.job, "")
+        if reason == AWAY and context is not None:
+            end = end_away(job.job, started_ns, context.awaited)
+        elif reason or end is None:
+            end = end_stopped(job, started_ns, reason)
+        # A job that ends while parked has given its slot back already; `Worker` says so.
+        self._running -= 1
+        self._ended(metered(end, context))
+        self.fill()

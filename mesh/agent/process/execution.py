@@ -1,0 +1,240 @@
+"""How one attempt turns into its end: inputs in, the handler's value or error out."""
+
+import time
+from collections.abc import Iterator
+from typing import Any, NamedTuple
+
+import msgspec
+
+from mesh.agent.context.context import Context
+from mesh.agent.context.steps import report_of
+from mesh.agent.declaration.agent import Skill
+from mesh.agent.failures.error_groups import members_of, story_in
+from mesh.agent.failures.error_text import (
+    CHAIN_LIMIT,
+    ERROR_TEXT_LIMIT,
+    name_of,
+    shortened,
+    text_of,
+)
+from mesh.agent.masking.egress import checked_end, rejected
+from mesh.agent.masking.redaction import redactor
+from mesh.agent.outcome import (
+    ASKED_PAUSE,
+    Cancelled,
+    GoOn,
+    NoRetry,
+    Result,
+    RetryAfter,
+    StepFailed,
+    WorkflowChanged,
+)  # fmt: skip
+from mesh.agent.signatures.signature import InvalidInput, InvalidOutput
+from mesh.agent.workflow.workflow_run import Compensated
+from mesh.local.errors import Refused, TaskFailed
+from mesh.local.ipc.value_encoding import encode_plain
+from mesh.local.messages import JobEnd, LocalJob, WorkflowReport
+from mesh.local.options import Backoff, milliseconds
+
+KIND_LIMIT = 128
+MILLIONTHS = 1_000_000
+FAILED_FOR_GOOD = ("failed", "dead")
+"""How a task ends that no retry helps."""
+
+OF_THE_RUN = ("BudgetExceeded", "LoopDetected")
+"""Errors that keep their name on their way to the top of a run."""
+
+clock_ns = time.monotonic_ns
+
+
+def end_with_value(
+    skill: Skill, job: int, started_ns: int, value: Any, context: Context | None
+) -> JobEnd:
+    """The end of a handler that returned.
+
+    Raises:
+        BaseException: whatever code of the value's author does; see `end_with_error`.
+    """
+    confidence = -1
+    if type(value) is Compensated:
+        return JobEnd(
+            job=job,
+            status="compensated",
+            elapsed_us=(clock_ns() - started_ns) // 1000,
+            error_message=redactor.clean(value.trouble)[:ERROR_TEXT_LIMIT],
+        )
+    if type(value) is GoOn:
+        assert context is not None, "only a context makes it"
+        return JobEnd(
+            job=job,
+            status="anew",
+            value=context.gone_on(value.state),
+            elapsed_us=(clock_ns() - started_ns) // 1000,
+            workflow=WorkflowReport(version=value.version),
+        )
+    if type(value) is Result:
+        if value.confidence is not None:
+            confidence = min(MILLIONTHS, max(0, round(value.confidence * MILLIONTHS)))
+        value = value.value
+    elapsed_us = (clock_ns() - started_ns) // 1000
+    try:
+        raw = skill.signature.write_output(value)
+    except InvalidOutput as error:
+        return JobEnd(
+            job=job,
+            status="rejected",
+            elapsed_us=elapsed_us,
+            error_kind="InvalidOutput",
+            error_message=redactor.clean(text_of(error))[:ERROR_TEXT_LIMIT],
+        )
+    if found := redactor.found_in(raw, but_inputs=skill.signature.may_return_inputs):
+        return rejected(JobEnd(job=job, status="ok", elapsed_us=elapsed_us), found)
+    if context is not None and context.missing:
+        gaps = redactor.clean("missing " + "; ".join(context.missing))
+        return JobEnd(
+            job=job,
+            status="ok",
+            value=raw,
+            elapsed_us=elapsed_us,
+            confidence=confidence,
+            incomplete=True,
+            error_kind="Incomplete",
+            error_message=gaps[:ERROR_TEXT_LIMIT],
+        )
+    return JobEnd(job=job, status="ok", value=raw, elapsed_us=elapsed_us, confidence=confidence)
+
+
+def end_with_error(
+    job: int, started_ns: int, error: BaseException, backoff: Backoff | None = None
+) -> JobEnd:
+    """The end of a handler that raised, or whose inputs did not fit.
+
+    Errors that come again with any retry are ``rejected``: inputs that do not
+    fit, `NoRetry`, a child that was refused for good, and what its backoff does not name.
+    What a redriving may mend is ``spent``, and becomes a dead letter at once: an error that a
+    child's end caused, for that had its own retries, and a workflow whose code has changed.
+
+    A group counts as the member that speaks most against a retry.
+
+    This never raises, whatever the error is.
+    """
+    verdict = max((_judge(each, backoff) for each in members_of(error, backoff)), key=_gravity)
+    if verdict.bound is not None:
+        name, text = _said(verdict.bound, "kind"), text_of(_said(verdict.bound, "message"))
+    else:
+        name = name_of(verdict.error)
+        text = text_of(error) if type(error) is InvalidInput else story_in(error, verdict.error)
+    return JobEnd(
+        job=job,
+        status=verdict.status,
+        elapsed_us=(clock_ns() - started_ns) // 1000,
+        error_kind=name[:KIND_LIMIT],
+        error_message=shortened(redactor.clean(text)),
+        retry_after_ms=verdict.retry_after_ms,
+    )
+
+
+class _Verdict(NamedTuple):
+    """How an error ends an attempt. `bound` is the limit of the run that caused it, if any."""
+
+    error: BaseException
+    status: str
+    retry_after_ms: int
+    bound: BaseException | None
+
+
+def _gravity(verdict: _Verdict) -> tuple[int, ...]:
+    finality = ("failed", "spent", "rejected").index(verdict.status)
+    is_on_record = type(verdict.error) is StepFailed
+    return verdict.bound is not None, finality, is_on_record, verdict.retry_after_ms
+
+
+def _judge(error: BaseException, backoff: Backoff | None) -> _Verdict:
+    kind, status, retry_after_ms = type(error), "failed", 0
+    bound = next(filter(_is_of_the_run, _behind(error)), None)
+    if bound is not None or issubclass(kind, InvalidInput | NoRetry | Refused):
+        status = "rejected"
+    elif issubclass(kind, WorkflowChanged):
+        status = "spent"
+    elif issubclass(kind, RetryAfter):
+        seconds = _said(error, "seconds")
+        retry_after_ms = milliseconds(seconds) if type(seconds) in (int, float) else 0
+    elif any(map(_is_of_a_child, _behind(error))):
+        # A spent attempt of this name would be taken for one whose history cannot be replayed.
+        status = "rejected" if name_of(error) == WorkflowChanged.__name__ else "spent"
+    elif backoff is not None and not issubclass(kind, backoff.errors or BaseException):
+        status = "rejected"
+    else:
+        pauses = (_said(each, ASKED_PAUSE) for each in _behind(error))
+        retry_after_ms = milliseconds(min(filter(None, pauses), default=0))
+    return _Verdict(error, status, retry_after_ms, bound)
+
+
+def _is_of_a_child(error: BaseException) -> bool:
+    """Whether it is that of a child that failed for good."""
+    return issubclass(type(error), TaskFailed) and _said(error, "state") in FAILED_FOR_GOOD
+
+
+def _is_of_the_run(error: BaseException) -> bool:
+    is_ours = issubclass(type(error), TaskFailed | StepFailed | Refused)
+    return is_ours and _said(error, "kind") in OF_THE_RUN
+
+
+def _behind(error: BaseException) -> Iterator[BaseException]:
+    """An error, its causes, and those of a group."""
+    waiting: list[BaseException | None] = [error]
+    for _ in range(CHAIN_LIMIT):
+        if not waiting:
+            return
+        each = waiting.pop()
+        if each is None:
+            continue
+        yield each
+        # Whatever an error's author made of its attributes: by those that all errors have.
+        waiting.append(BaseException.__dict__["__cause__"].__get__(each))
+        if issubclass(type(each), BaseExceptionGroup):
+            waiting += BaseExceptionGroup.__dict__["exceptions"].__get__(each)
+
+
+def _said(error: BaseException, name: str) -> Any:
+    """What an error has under a name, without asking code of its author."""
+    return BaseException.__dict__["__dict__"].__get__(error).get(name)
+
+
+def metered(end: JobEnd, context: Context | None) -> JobEnd:
+    """An end as it is sent: with a workflow's report and what was spent, and without secrets."""
+    if context is not None and (report := report_of(context, end)) is not None:
+        # A retry would only be shown the recorded failure again.
+        is_on_record = end.status == "failed" and end.error_kind == "StepFailed" and report.causes
+        status = "spent" if is_on_record else end.status
+        end = msgspec.structs.replace(end, workflow=report, status=status)
+    end = checked_end(end)
+    if context is None or end.status in ("cancelled", "timeout", "crashed"):
+        return end
+    spent = context.meter.total()
+    return end if spent is None else msgspec.structs.replace(end, spent=spent)
+
+
+def end_away(job: int, started_ns: int, places: list[str]) -> JobEnd:
+    """The end of a workflow's attempt that was put away until one of these steps ends."""
+    elapsed_us = (clock_ns() - started_ns) // 1000
+    return JobEnd(job=job, status="away", value=encode_plain(places), elapsed_us=elapsed_us)
+
+
+def end_returned(job: LocalJob) -> JobEnd:
+    """The end of a job that its peer wanted back before it began."""
+    return JobEnd(job=job.job, status="returned")
+
+
+def end_stopped(job: LocalJob | int, started_ns: int, reason: str) -> JobEnd:
+    """The end of a job that its peer stopped; `reason` is ``cancelled`` or ``timeout``."""
+    number = job if isinstance(job, int) else job.job
+    elapsed_us = (clock_ns() - started_ns) // 1000 if started_ns else 0
+    status = "timeout" if reason == "timeout" else "cancelled"
+    return JobEnd(
+        job=number,
+        status=status,
+        elapsed_us=elapsed_us,
+        error_kind="Timeout" if status == "timeout" else Cancelled.__name__,
+        error_message=f"the attempt was stopped: {reason}",
+    )

@@ -1,0 +1,80 @@
+"""The process of a worker: how it ends, and what it has to do with its peer's."""
+
+import contextlib
+import io
+import os
+import signal
+import sys
+from typing import Any, NoReturn
+
+from mesh.agent.masking.redaction import CleanStream
+
+OOM_SCORE = "500"
+"""Added to what the kernel's out-of-memory killer makes of this process, of 1000."""
+
+
+def print_anything() -> None:
+    """Whatever the locale, half a letter in a line is no reason for a task to fail."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8", errors="backslashreplace")
+
+
+def clean_output() -> None:
+    """From now on no secret is written to this process's log, which handlers print to."""
+    print_anything()
+    streams: Any = sys
+    streams.stdout, streams.stderr = CleanStream(sys.stdout), CleanStream(sys.stderr)
+    streams.__stdout__, streams.__stderr__ = sys.stdout, sys.stderr
+
+
+def leave(status: int) -> NoReturn:
+    """Ends the process now: threads of handlers may never return."""
+    for stream in (sys.stdout, sys.stderr):
+        with contextlib.suppress(Exception):  # handlers may have put anything there
+            stream.flush()
+    os._exit(status)
+
+
+def die_with(parent: int) -> None:
+    """Has the kernel end this process with its parent, where it can (Linux)."""
+    if sys.platform == "linux":
+        import ctypes
+
+        pr_set_pdeathsig = 1
+        ctypes.CDLL(None).prctl(pr_set_pdeathsig, signal.SIGKILL)
+    if os.getppid() != parent:
+        leave(0)
+
+
+def outlast_sigterm() -> None:
+    """Leave SIGTERM to the supervisor, which drains. Service managers send it to every process.
+
+    Children must still end on it. They would inherit ``SIG_IGN``, so this installs a handler. A
+    fork blocks the signal until it has removed that handler.
+    """
+
+    def ignore(*_: object) -> None:
+        pass
+
+    def block() -> None:
+        signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+
+    def unblock() -> None:
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
+
+    def reset() -> None:
+        if signal.getsignal(signal.SIGTERM) is ignore:
+            signal.signal(signal.SIGTERM, signal.SIG_DFL)
+        unblock()
+
+    signal.signal(signal.SIGTERM, ignore)
+    signal.siginterrupt(signal.SIGTERM, False)
+    os.register_at_fork(before=block, after_in_parent=unblock, after_in_child=reset)
+
+
+def offer_itself_first() -> None:
+    """Where the machine's memory runs out, the kernel shall end a worker and not its peer."""
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError), open("/proc/self/oom_score_adj", "w") as file:
+            file.write(OOM_SCORE)

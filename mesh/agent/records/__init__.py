@@ -1,0 +1,1 @@
+"""What a workflow's history holds about each step."""

@@ -1,0 +1,118 @@
+"""What a handler asks of somebody outside, as its custodian keeps it."""
+
+import json
+from collections.abc import Iterable, Mapping
+from datetime import timedelta
+from typing import Any
+
+import msgspec
+
+from mesh.agent.masking.redaction import redactor
+from mesh.local.errors import Refused
+from mesh.local.ipc.codec import encode_value
+from mesh.local.ipc.value_encoding import decode_value, encode_plain
+from mesh.local.messages import NIL
+from mesh.local.options import timeout_ms, typed
+from mesh.local.values.conversion import SENT, read_sent, schema_of
+
+TEXT_LIMIT = 4096
+OPTIONS_LIMIT = 64
+SCHEMA_LIMIT = 16 * 1024
+ABOUT_LIMIT = 256 * 1024
+"""Bytes of what a question is about, and of its default answer."""
+NOTHING: Any = object()
+"""No default answer."""
+
+
+class Question(msgspec.Struct, frozen=True, array_like=True):
+    """A question, laid out as docs/protocols/runs.md has it. Times in milliseconds; 0 for none."""
+
+    text: str
+    options: tuple[str, ...] = ()
+    schema: bytes = b"{}"
+    about: msgspec.Raw = NIL
+    who: str = ""
+    timeout_ms: int = 0
+    default: tuple[msgspec.Raw, ...] = ()
+
+
+def question_of(
+    text: str,
+    options: Iterable[str],
+    schema: Mapping[str, Any] | None,
+    type: Any,
+    about: Any,
+    who: str,
+    timeout: float | timedelta | None,
+    default: Any,
+) -> Question:
+    """A question that can travel.
+
+    Raises:
+        TypeError, ValueError: something of it cannot.
+        Refused: it is too large, or holds a secret.
+    """
+    asked = redactor.clean(typed("text", text, str))
+    if len(text) <= TEXT_LIMIT:
+        asked = asked[:TEXT_LIMIT]  # A mask may be longer than its value.
+    choices = tuple(typed("option", each, str) for each in options)
+    if not 0 < len(asked) <= TEXT_LIMIT or any(len(each) > TEXT_LIMIT for each in choices):
+        raise ValueError(f"a question and its options must have 1 to {TEXT_LIMIT} characters each")
+    if len(choices) > OPTIONS_LIMIT:
+        raise ValueError(f"a question can have at most {OPTIONS_LIMIT} options, not {len(choices)}")
+    if type is not None and schema is not None:
+        raise TypeError("give type= or schema=, not both")
+    described: Mapping[str, Any] = schema or {}
+    if type is not None:
+        described = schema_of(type)
+    elif choices and schema is None:
+        described = {"enum": list(choices)}
+    encoded = json.dumps(described, separators=(",", ":")).encode()
+    raw_about = encode_plain(about)
+    raw_default = () if default is NOTHING else (encode_plain(default, SENT),)
+    for name, part, limit in (
+        ("the schema of its answer", encoded, SCHEMA_LIMIT),
+        ("what it is about", raw_about, ABOUT_LIMIT),
+        *(("its default answer", each, ABOUT_LIMIT) for each in raw_default),
+    ):
+        size = memoryview(part).nbytes
+        if size > limit:
+            raise Refused("TooLarge", f"{name} has {size} bytes, over the limit of {limit}")
+    found = redactor.found_in(raw_about, but_inputs=True)
+    if found:
+        raise Refused(
+            "SecretInQuestion",
+            f"the subject of the question holds {found}, which is not allowed because other "
+            "people can read it",
+        )
+    return Question(
+        asked,
+        choices,
+        encoded,
+        raw_about,
+        typed("who", who, str),
+        timeout_ms(timeout),
+        raw_default,
+    )
+
+
+def check_default(question: Question, kind: Any) -> None:
+    """Make sure now that the default answer can be given when the time is up. None always can.
+
+    Raises:
+        TypeError: it is not of the type that is asked for.
+    """
+    for raw in question.default:
+        default = decode_value(raw)
+        if kind is not None and default is not None:
+            try:
+                read_sent(raw, kind)
+            except msgspec.ValidationError as error:
+                raise TypeError(
+                    f"default={default!r} is not of the answer's type: {error}"
+                ) from None
+
+
+def body_of(question: Question) -> msgspec.Raw:
+    """A question as it travels."""
+    return encode_value(question)

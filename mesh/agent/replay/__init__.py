@@ -1,0 +1,1 @@
+"""Checks a recorded run against a workflow's code, without any effect on the mesh."""

@@ -1,0 +1,1 @@
+"""The schemas and converters that follow from a handler's type hints."""

@@ -1,0 +1,1 @@
+"""Runs a workflow's handler deterministically, and records or replays its steps."""

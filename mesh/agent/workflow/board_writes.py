@@ -1,0 +1,67 @@
+"""Gives a workflow's increments, appends and deposits an identity, so that they count once.
+
+The step's beginning is recorded before the write. Every attempt thus learns when the first try may
+have been, which the blackboard needs because it forgets identities, and whether there was one.
+"""
+
+from typing import Any
+
+from mesh.agent.records.step_records import BEGIN
+from mesh.agent.workflow.history import Request
+from mesh.agent.workflow.scheduler import Wait
+from mesh.agent.workflow.step_runner import Journal
+from mesh.local.ipc.codec import encode_value
+from mesh.local.ipc.value_encoding import decode_value
+from mesh.local.requests.board_requests import BoardAsked
+
+RECEIPTS_VERSION = 9
+"""The mesh version from which a repeatable step may have a recorded beginning."""
+ADDING = ("increment", "append", "deposit")
+REPEATABLE = encode_value(True)
+
+
+def needs_identity(asked: BoardAsked, journal: Journal) -> bool:
+    """Return whether a request adds to something, in a run that can record its beginning."""
+    if asked.verb != "board.write" or journal.mesh_version < RECEIPTS_VERSION:
+        return False
+    return any(edit["action"] in ADDING for edit in asked.arguments["edits"])
+
+
+class IdentifiedWrite:
+    """One attempt's try of a write.
+
+    Attributes:
+        arguments: What to add to the request once the step has begun. No fingerprint includes it.
+    """
+
+    def __init__(self, journal: Journal, generation: int) -> None:
+        """Take the run's journal, and how often the run has continued as new."""
+        self._journal = journal
+        self._generation = generation
+        self._is_first_try = False
+        self.arguments: dict[str, Any] = {}
+
+    async def begin(self, wait: Wait, request: Request) -> None:
+        """Record the step's beginning, unless an earlier attempt has."""
+        journal, job = self._journal, self._journal.job
+        self._is_first_try = request.place not in journal.history.steps
+        step = await journal.record(wait, request._replace(kind=BEGIN), REPEATABLE)
+        if isinstance(begun_ms := decode_value(step.value), int):
+            settled = journal.children.settled_writes
+            self.arguments["once"] = {
+                # A task's id is used again when its idempotency key has been forgotten.
+                "id": f"{job.task}/{self._generation}/{request.place}@{begun_ms}",
+                "begun_ms": begun_ms,
+                "attempt": job.attempt,
+                "settled": settled.pop() if settled else "",
+            }
+
+    def recorded(self, was_written: bool) -> None:
+        """Let a later write replace the receipts, if no other attempt can have tried the step."""
+        if (once := self.arguments.get("once")) is None:
+            return
+        settled = self._journal.children.settled_writes
+        if was_written and self._is_first_try:
+            settled.append(once["id"])
+        elif once["settled"]:  # The peer may have had no use for it.
+            settled.append(once["settled"])

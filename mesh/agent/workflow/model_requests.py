@@ -1,0 +1,130 @@
+"""Notices requests to language models, and refuses those that a workflow's replay would repeat.
+
+The clients of OpenAI, Anthropic and Gemini send through httpx or httpx2, and so do the frameworks
+above them. Only the code that builds a client can give it event hooks, so the public method `send`
+is wrapped instead, once the program has imported the package. Other requests pass unchanged.
+"""
+
+import sys
+from collections.abc import Callable
+from contextvars import ContextVar
+from typing import Any, Literal
+
+from mesh.agent.current import current_context
+from mesh.agent.workflow.step_positions import STEP, Branch
+from mesh.local.errors import Refused
+from mesh.patching import Function, Library
+
+Api = Literal["chat", "responses", "anthropic", "gemini"]
+Observer = Callable[[Api, Any], None]
+
+OBSERVER: ContextVar[Observer | None] = ContextVar("mesh_model_observer", default=None)
+"""Is given each HTTP response of a model here. Whoever sets it has called `check_recorded`."""
+UNRECORDED: ContextVar[set[Branch] | None] = ContextVar("mesh_unrecorded", default=None)
+"""Inside a framework's tool call or graph: the lanes that have made a request that is no step."""
+
+_unwatched = {"httpx", "httpx2"}
+_watched: set[type] = set()
+
+
+def check_recorded() -> None:
+    """Checks that a replay will not send the model request that the calling code is about to send.
+
+    The result of a tool call or a node covers its requests, unless it runs again after a step.
+
+    Raises:
+        Refused: It would, and the run is strict. Other runs get a warning.
+    """
+    if STEP.get() or (context := current_context()) is None:
+        return
+    if (journal := context._journal) is None:  # noqa: SLF001
+        return
+    if (lanes := UNRECORDED.get()) is not None:
+        lanes.add(lane := journal.branch)
+        if journal.history.was_begun(lane.following):
+            journal.refuse_or_warn(repeated_request("a tool or node", "a step"))
+    elif context.actor is None or not context.actor.is_query:
+        journal.refuse_or_warn(
+            Refused(
+                "NotDurable",
+                "a model request is not recorded, so a replay would get another answer: use "
+                "`run_agent` in place of `Runner.run`, `MeshDurability()` with pydantic-ai or "
+                "`run_graph` with LangGraph, or send the request inside `ctx.step`",
+            )
+        )
+
+
+def repeated_request(who: str, before: str) -> Refused:
+    """Returns the refusal for a request in a tool or node that runs again from its start."""
+    return Refused(
+        "NotDurable",
+        f"{who} makes a model request that is not recorded before {before}, and gets another "
+        "answer when it runs again: send the request inside `ctx.step`, or with LangChain's "
+        "`ainvoke` in a graph",
+    )
+
+
+def watch_http_clients() -> None:
+    """Wraps the clients of the HTTP packages that have been imported since the last call."""
+    for name in tuple(_unwatched):
+        if hasattr(sys.modules.get(name), "AsyncClient"):
+            for kind, wrapper in (("Client", _send), ("AsyncClient", _send_async)):
+                patch = Library(name).patch(f"{name}:{kind}.send", "...")
+                if patch.owner not in _watched:  # One package may be an alias of the other.
+                    _watched.add(patch.owner)
+                    patch.apply(wrapper)
+            _unwatched.discard(name)
+
+
+def body_of(request: Any) -> bytes:
+    """Returns the body of an HTTP request, or nothing if it is uploaded as a stream."""
+    try:
+        return bytes(request.content)
+    except RuntimeError:
+        return b""
+
+
+def _api_of(request: Any) -> Api | None:
+    if request.method != "POST":
+        return None
+    path = request.url.path
+    if path.endswith("/chat/completions"):
+        return "chat"
+    if path.endswith((":generateContent", ":streamGenerateContent")):
+        return "gemini"
+    # Other services have paths like the following too.
+    if path.endswith("/responses"):
+        body = body_of(request)
+        is_of_model = b'"input"' in body and (b'"model"' in body or b'"prompt"' in body)
+        return "responses" if is_of_model else None
+    if path.endswith(("/messages", ":rawPredict", ":streamRawPredict")):
+        is_of_model = "anthropic-version" in request.headers and b'"max_tokens"' in body_of(request)
+        return "anthropic" if is_of_model else None
+    return None
+
+
+def _before(request: Any) -> Callable[[Any], None]:
+    """Checks a request, and returns the function that takes its response."""
+    if api := _api_of(request):
+        if observer := OBSERVER.get():
+            return lambda response: observer(api, response)
+        check_recorded()
+    return lambda response: None
+
+
+def _send(original: Function) -> Function:
+    def send(client: Any, request: Any, *given: Any, **named: Any) -> Any:
+        after = _before(request)
+        after(response := original(client, request, *given, **named))
+        return response
+
+    return send
+
+
+def _send_async(original: Function) -> Function:
+    async def send(client: Any, request: Any, *given: Any, **named: Any) -> Any:
+        after = _before(request)
+        after(response := await original(client, request, *given, **named))
+        return response
+
+    return send

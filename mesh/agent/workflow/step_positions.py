@@ -1,0 +1,249 @@
+"""Where in a workflow's handler its steps stand, and which of its branches they belong to.
+
+``3`` is the third step of the handler itself, ``3.2.1`` the first one of the second branch that
+the third step opened, ``:tides`` the one with the name ``tides``, ``=paid`` the one with the
+key ``paid``. What the mesh records on behalf of a step follows a ``#``. See docs/protocols/runs.md.
+
+``3+search-2.1`` is the first step of the second asyncio task that the handler started for a
+coroutine named ``search`` after its third step.
+
+A framework runs tasks of its own, in any order, so its steps cannot be counted in one line. They
+stand in lanes, which go by name: ``3.@HASH.1`` is the first step of a lane of the third step.
+"""
+
+import hashlib
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from contextvars import ContextVar
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+if TYPE_CHECKING:
+    from random import Random
+
+    from mesh.agent.context.live_feeds import Feed
+    from mesh.agent.jobs.children import Event
+    from mesh.agent.workflow.scheduler import Wait
+
+UNDO = "undo"
+"""The place of the step that says that a workflow may have undo steps; these stand below it."""
+PLACE_MOST = 100
+"""Characters of a place that are told as they are; the rest of a longer one is a hash."""
+TASK_NAME_LIMIT, TASK_PREFIX_LIMIT = 20, 64
+# A key may hold the marks too, so they count only in these forms.
+_LANE = re.compile(r"^@|^[^=].*\.@|\.@[0-9a-f]{24}")
+_TASK = re.compile(r"(?:^|\.)\d+\+\w*-\d+(?=\.)")
+_NO_WORD = re.compile(r"\W", re.ASCII)
+_AGAIN = re.compile(r"#a(\d+)$")
+_FRESH = re.compile(r"!\d+(#p\d+)?$")
+_ADDED = re.compile(r"(?:!|#(?:r|t|p|limit|turn))\d+$")
+
+
+class Branch:
+    """A line of steps, one after the other.
+
+    Attributes:
+        place: what the places of its steps begin with: "" for the handler itself.
+        count: how many steps it has begun.
+        under_way: what it does now, in words; "" where it does nothing.
+        wait: what its own coroutine waits for, where that is a step.
+        waits: the same, and what the tasks wait for that it started by itself.
+        follower: what the branch beside it waits for to begin: that this one waits, or has ended.
+        random: its own numbers.
+        reads: the streamed model request whose chunks it was last given early.
+        parent: the branch that opened this one.
+        branches: those that it has opened, and that have not ended.
+        opened_at: how many steps the attempt had begun when this one was opened.
+        is_split: whether its own coroutine waits for branches.
+        is_cancelled: whether it has lost a race, or a branch above it has.
+        blocked: how many branches it waits for that a task of a framework opened.
+        lanes: how many lanes and tasks of each name it has opened.
+        cancel: cancels it, while it is an asyncio task that has not ended.
+        is_background: it is such a task, has taken no step, and the handler has not waited for it.
+        is_interrupted: it is such a task, and was cancelled. It may still take steps.
+        is_raced: it is such a task, and somebody waits to see whether it ends before others.
+        drifts_until: the `count` up to which its pace depends on a timer or on I/O, or -1.
+        joins: the tasks that it has waited for while it was in the background.
+        timers: how many timeouts of the event loop it has had recorded.
+        turns: the same of turns under a rate limit.
+    """
+
+    __slots__ = (
+        "blocked",
+        "branches",
+        "cancel",
+        "count",
+        "drifts_until",
+        "follower",
+        "is_background",
+        "is_cancelled",
+        "is_interrupted",
+        "is_raced",
+        "is_split",
+        "joins",
+        "lanes",
+        "opened_at",
+        "parent",
+        "place",
+        "random",
+        "reads",
+        "timers",
+        "turns",
+        "under_way",
+        "wait",
+        "waits",
+    )
+
+    def __init__(self, place: str = "") -> None:
+        self.place = place
+        self.count = 0
+        self.under_way = ""
+        self.wait: Wait | None = None
+        self.waits: dict[Wait, None] = {}
+        self.follower: Event | None = None
+        self.random: Random | None = None
+        self.reads: Feed | None = None
+        self.parent: Branch | None = None
+        self.branches: dict[Branch, None] = {}
+        self.opened_at = 0
+        self.is_split = False
+        self.is_cancelled = False
+        self.blocked = 0
+        self.lanes: Counter[str] | None = None
+        self.timers = self.turns = 0
+        self.cancel: Callable[[], object] | None = None
+        self.is_background = self.is_interrupted = self.is_raced = False
+        self.drifts_until = -1
+        self.joins: Sequence[Branch] = ()
+
+    def lineage(self) -> Iterator["Branch"]:
+        """This branch, and those above it."""
+        branch: Branch | None = self
+        while branch is not None:
+            yield branch
+            branch = branch.parent
+
+    @property
+    def following(self) -> str:
+        """The place of its next step."""
+        return f"{self.place}{self.count + 1}"
+
+    @property
+    def drifts(self) -> bool:
+        """Whether a timer or I/O has set its pace since its last step."""
+        return self.drifts_until >= self.count
+
+    def lane(self, name: str) -> "Branch":
+        """Opens a lane; those of one name are told apart by their order."""
+        digest = _digest(name)
+        return below(f"{self.place}@{_digest(f'{digest}/{self._number(digest)}')}")
+
+    def task(self, name: str) -> "Branch":
+        """Opens the branch of an asyncio task, which moves none of this branch's own steps."""
+        name = f"{self.count}+{_NO_WORD.sub('_', name)[:TASK_NAME_LIMIT]}"
+        # Only the part before the name is shortened, so that `tasks_above` still finds the task.
+        task = Branch(f"{self.task_prefix}{name}-{self._number(name)}.")
+        task.parent = self
+        return task
+
+    @property
+    def task_prefix(self) -> str:
+        """What the places of its tasks begin with."""
+        is_short = len(self.place) <= TASK_PREFIX_LIMIT
+        return self.place if is_short else f"{_cut_in_task(self.place, TASK_PREFIX_LIMIT)}."
+
+    def _number(self, name: str) -> int:
+        if self.lanes is None:
+            self.lanes = Counter()
+        self.lanes[name] += 1
+        return self.lanes[name]
+
+
+BRANCH: ContextVar[Branch | None] = ContextVar("mesh_branch", default=None)
+"""For tasks that a handler starts by itself: the branch that started them."""
+LANE: ContextVar[tuple[Branch, Callable[[], Branch]] | None] = ContextVar("mesh_lane", default=None)
+"""The branch that runs a framework here, and what finds the lane that stands in for it."""
+TASK_IN_LANE: ContextVar[tuple[Branch, Branch] | None] = ContextVar("mesh_lane_task", default=None)
+"""For a task that a tool or a node has started: that lane, and where the task counts its steps."""
+STEP: ContextVar[str] = ContextVar("mesh_step", default="")
+"""The place of the function that runs as a step here."""
+
+
+class Race:
+    """Branches side by side, of which some may be cancelled because another has ended."""
+
+    is_over = False
+
+
+RACE: ContextVar[Race | None] = ContextVar("mesh_race", default=None)
+
+
+def branch_of(place: str, number: int) -> Branch:
+    """A branch that a step opens, by its number from 1."""
+    return below(f"{place}.{number}")
+
+
+def below(place: str) -> Branch:
+    """The branch whose steps stand below a place."""
+    return Branch(f"{_short(place)}.")
+
+
+def keyed(key: str) -> str:
+    """The place of what has a key."""
+    return _short(f"={key}")
+
+
+def once_more(place: str) -> str:
+    """The place of a keyed step that is asked for again after it was cancelled."""
+    found = _AGAIN.search(place)
+    return f"{first_try(place)}#a{int(found[1]) + 1 if found else 2}"
+
+
+def first_try(place: str) -> str:
+    """The place that such a step had at first."""
+    return _AGAIN.sub("", place)
+
+
+def named(name: str) -> str:
+    """The place of what has a name. It has none of the marks that mean something in a place."""
+    return _short(":" + quote(name, safe=" /:=,").replace(".", "%2E"))
+
+
+def is_in_lane(place: str) -> bool:
+    """Whether a place belongs to a framework, whose replay may skip it."""
+    return "@" in place and _LANE.search(place) is not None
+
+
+def tasks_above(place: str) -> list[str]:
+    """The `Branch.place` of each asyncio task that a step is in, the outermost first."""
+    if "+" not in place or place.startswith("="):
+        return []
+    return [place[: found.end() + 1] for found in _TASK.finditer(place)]
+
+
+def is_fresh(place: str) -> bool:
+    """Whether a place is that of a fresh call, or of the parts that were read from one."""
+    return "!" in place and _FRESH.search(place) is not None
+
+
+def is_added(place: str) -> bool:
+    """Whether a place is that of a fresh call, or of what the mesh records on behalf of a step."""
+    return _ADDED.search(place) is not None
+
+
+def _short(place: str) -> str:
+    if len(place) <= PLACE_MOST:
+        return place
+    if tasks_above(place):
+        return _cut_in_task(place, PLACE_MOST)
+    return f"{place[: PLACE_MOST - 25]}~{_digest(place)}"
+
+
+def _cut_in_task(place: str, most: int) -> str:
+    """The names of tasks can push the mark of a lane into the part that is cut, so it is kept."""
+    return f"{place[: most - 27]}~{'.@' * is_in_lane(place)}{_digest(place)}"
+
+
+def _digest(text: str) -> str:
+    return hashlib.blake2b(text.encode(errors="surrogatepass"), digest_size=12).hexdigest()

@@ -1,0 +1,1 @@
+"""The commands for the credentials of peers and the access tokens of callers."""

@@ -1,0 +1,164 @@
+"""The commands that create, list, revoke and resume access tokens."""
+
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from mesh.cli.data.topics import client_of
+from mesh.cli.tasks.budgets import BudgetOption, budget_given
+from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
+from mesh.cli.terminal.output import USAGE, fail, fail_refused, print_json, print_table, say
+
+if TYPE_CHECKING:
+    from mesh.local.requests.task_search import MeshList
+
+COLUMNS = ["id", "name", "principal", "state", "expires", "permits"]
+WhichArgument = Annotated[
+    str | None, typer.Argument(metavar="[ID|NAME]", help="One token, or all tokens of a name.")
+]
+
+
+def _list_option(flag: str, help: str) -> Any:
+    return typer.Option(flag, metavar="A,B", help=help)
+
+
+def create(
+    name: Annotated[str, typer.Argument(metavar="NAME", help="Who or what the token is for.")],
+    skills: Annotated[
+        list[str] | None,
+        _list_option("--skills", "The skills it may call, such as chat,shop.*. Defaults to all."),
+    ] = None,
+    topics: Annotated[
+        list[str] | None,
+        _list_option("--topics", "The topics it may publish to. Defaults to none."),
+    ] = None,
+    actors: Annotated[
+        list[str] | None,
+        _list_option(
+            "--actors",
+            "The actors it may address, as TYPE:KEY. Defaults to the keys PRINCIPAL and "
+            "PRINCIPAL/*.",
+        ),
+    ] = None,
+    roles: Annotated[
+        list[str] | None, _list_option("--roles", "The roles whose questions it may answer.")
+    ] = None,
+    principal: Annotated[
+        str | None,
+        typer.Option("--principal", help="Who owns its runs and pays for them. Defaults to NAME."),
+    ] = None,
+    person: Annotated[
+        str | None,
+        typer.Option(
+            "--person", help="The name under which its actions are recorded. Defaults to NAME."
+        ),
+    ] = None,
+    budget: BudgetOption = None,
+    rate: Annotated[
+        str | None, typer.Option("--rate", help="Limit its requests, such as 60/min.")
+    ] = None,
+    expires: Annotated[
+        float | None, duration_option("--expires", "How long the token is valid. Defaults to 30d.")
+    ] = None,
+    read_only: Annotated[
+        bool, typer.Option("--read-only", help="Allow only requests that read.")
+    ] = False,
+    all_runs: Annotated[
+        bool, typer.Option("--all-runs", help="Let it see and control the runs of every principal.")
+    ] = False,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Create an access token, and print it. It is a secret, and cannot be shown again."""
+    from mesh.local.grants import ANY, DEFAULT_LIFETIME
+
+    limits = budget_given(budget)
+    with client_of(folder) as client:
+        made = client.tokens.create(
+            name, skills=_split(skills or [ANY]), topics=_split(topics), actors=_split(actors),
+            roles=_split(roles), principal=principal, person=person, budget=limits, rate=rate,
+            expires=DEFAULT_LIFETIME if expires is None else expires, read_only=read_only,
+            all_runs=all_runs,
+        )  # fmt: skip
+    if as_json:
+        print_json({"name": name, "token": made.token, **made.grant.described()})
+        return
+    print(made.token)
+    say(f"the token has the id {made.grant.id}, and expires at {_time(made.grant.expiry)}")
+    if not (skills or read_only):
+        say("it may call every skill; --skills limits that")
+
+
+def ls(which: WhichArgument = None, folder: DirOption = None, as_json: JsonOption = False) -> None:
+    """List the tokens with their states and permissions, but not their secret texts.
+
+    If a partition did not answer, the exit status is 4.
+    """
+    with client_of(folder) as client:
+        rows = client.tokens.list(which)
+    _print(rows, as_json)
+
+
+def revoke(
+    which: Annotated[
+        str, typer.Argument(metavar="ID|NAME", help="A token's id or text, or the name of tokens.")
+    ],
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Revoke one token, or all tokens of a name, within seconds at every peer.
+
+    The runs that they have started go on.
+    """
+    with client_of(folder) as client:
+        rows = client.tokens.revoke(which)
+    _print(rows, as_json)
+
+
+def resume(
+    which: WhichArgument = None,
+    everything: Annotated[bool, typer.Option("--all", help="Resume all suspended tokens.")] = False,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Accept tokens again that were suspended because the mesh was recovered or restored.
+
+    The lost data may have included revocations, so repeat recent ones first.
+    """
+    if everything == (which is not None):
+        fail("give either the id or name of a token, or --all", USAGE)
+    with client_of(folder) as client:
+        rows = client.tokens.resume(which)
+    _print(rows, as_json)
+
+
+def _split(words: list[str] | None) -> list[str]:
+    return [name.strip() for word in words or () if word for name in word.split(",")]
+
+
+def _time(seconds: int) -> str:
+    return f"{datetime.fromtimestamp(seconds, UTC):%Y-%m-%d %H:%M:%S} UTC"
+
+
+def _permits(row: dict[str, Any]) -> str:
+    if "workers" in row:
+        return f"workers={','.join(row['workers']) or '*'}"
+    lists = ("skills", "topics", "actors", "roles")
+    words = [f"{field}={','.join(row[field])}" for field in lists if row[field]]
+    words += [f"{unit}={amount}" for unit, amount in (row["budget"] or {}).items()]
+    words += [f"rate={row['rate']}"] if row["rate"] else []
+    words += [flag.replace("_", "-") for flag in ("read_only", "all_runs") if row[flag]]
+    return " ".join(words)
+
+
+def _print(rows: "MeshList", as_json: bool) -> None:
+    if as_json:
+        for row in rows:
+            print_json(row)
+    else:
+        shown = [row | {"expires": _time(row["expiry"]), "permits": _permits(row)} for row in rows]
+        print_table(shown, COLUMNS)
+    if rows.unanswered:
+        silent = ", ".join(rows.unanswered)
+        fail_refused("Unavailable", f"some tokens may be missing, because {silent} did not answer")

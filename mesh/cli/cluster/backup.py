@@ -1,0 +1,212 @@
+"""The command `backup`."""
+
+import os
+import time
+from collections.abc import Callable
+from datetime import UTC, datetime
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from mesh.cli.terminal.interrupts import on_interrupt
+from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
+from mesh.cli.terminal.output import (
+    USAGE,
+    fail,
+    fail_refused,
+    print_json,
+    print_table,
+    say,
+    say_if_slow,
+)
+
+if TYPE_CHECKING:
+    from mesh.backup.format import Manifest
+
+AGAIN_S = 60.0
+"""How soon `--every` repeats a backup that has failed."""
+
+
+def backup(
+    target: Annotated[
+        str, typer.Argument(metavar="TARGET", help="A folder, or s3://BUCKET/PREFIX.")
+    ],
+    every: Annotated[
+        float | None,
+        duration_option("--every", "Keep running, and start a backup this often.", least=1),
+    ] = None,
+    keep: Annotated[
+        int | None,
+        typer.Option(min=1, help="Verify the new backup, and then keep only this many."),
+    ] = None,
+    timeout: Annotated[
+        float, duration_option("--timeout", "How long to try again while the mesh is unavailable.")
+    ] = 60.0,
+    should_list: Annotated[
+        bool, typer.Option("--list", help="List the backups, and take none.")
+    ] = False,
+    should_verify: Annotated[
+        bool, typer.Option("--verify", help="Read and check the newest backup, and take none.")
+    ] = False,
+    chosen: Annotated[
+        str | None, typer.Option("--backup", metavar="ID", help="With --verify: check this one.")
+    ] = None,
+    max_age: Annotated[
+        float | None,
+        duration_option(
+            "--max-age",
+            "With --list or --verify: fail unless a backup that lacks nothing is this recent.",
+            least=1,
+        ),
+    ] = None,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Back up the whole running mesh to a folder or an S3 bucket.
+
+    A backup has everything that was acknowledged before it began. It has no private keys, but it is
+    not encrypted. `mesh restore` brings up a mesh from it.
+    """
+    from mesh.archive.errors import ArchiveError, StoreUnavailable
+    from mesh.backup.format import BackupError
+    from mesh.local.errors import Refused
+
+    if should_list + should_verify + bool(every or keep) > 1:
+        fail("--list and --verify take no backup: use one, without --every and --keep", USAGE)
+    if chosen is not None and not should_verify:
+        fail("--backup chooses the backup to check: add --verify", USAGE)
+    if max_age and (chosen or not (should_list or should_verify)):
+        fail("--max-age checks the newest backups: use --list or --verify, without --backup", USAGE)
+    take = partial(_take, target, keep, timeout, folder, as_json)
+    umask = os.umask(0o077)
+    try:
+        with on_interrupt(lambda: "stopped; an unfinished backup is never listed or restored"):
+            if should_list:
+                _list(target, max_age, as_json)
+            elif should_verify:
+                _verify(target, chosen, max_age, as_json)
+            elif every:
+                _repeat(take, every)
+            else:
+                take()
+    except ArchiveError as error:
+        fail(str(error), USAGE)
+    except (BackupError, StoreUnavailable) as error:
+        fail(str(error))
+    except Refused as error:
+        fail_refused(error.kind, error.message)
+    finally:
+        os.umask(umask)
+
+
+def _repeat(take: Callable[[], None], every: float) -> None:
+    from mesh.archive.errors import StoreUnavailable
+    from mesh.backup.format import BackupError
+    from mesh.local.errors import ConnectionLost, NoPeer, Refused
+
+    passing = (BackupError, StoreUnavailable, NoPeer, ConnectionLost, Refused, TimeoutError)
+    while True:
+        due = time.monotonic() + every
+        try:
+            take()
+        except passing as error:
+            if isinstance(error, Refused) and error.kind == "NotAllowed":
+                raise
+            say(f"mesh: this backup has failed, and will be repeated: {error}")
+            due = time.monotonic() + min(every, AGAIN_S)
+        time.sleep(max(0, due - time.monotonic()))
+
+
+def _take(target: str, keep: int | None, wait_s: float, folder: Path | None, as_json: bool) -> None:
+    from mesh.backup.pruning import prune
+    from mesh.backup.reader import Backup, backup_store
+    from mesh.backup.taking import take_backup
+    from mesh.backup.verifying import verify
+    from mesh.client import Client
+
+    store, deleted = backup_store(target), []
+    with Client(dir=folder) as client, say_if_slow(f"backing up to {target}"):
+        manifest = take_backup(client.ask, store, wait_s, say, may_delete=bool(keep))
+    if keep:
+        verify(Backup(store, manifest.backup))
+        deleted = prune(store, manifest, keep)
+    row = _row_of(manifest)
+    if as_json:
+        print_json({**row, "deleted": deleted})
+    else:
+        older = f", and deleted {', '.join(deleted)}" if deleted else ""
+        stored = f"{row['bytes']:,} bytes in {target}"
+        print(f"took the backup {manifest.backup} ({stored}){older}", flush=True)
+    _warn_of_gaps(manifest)
+
+
+def _verify(target: str, chosen: str | None, max_age: float | None, as_json: bool) -> None:
+    from mesh.backup.reader import open_backup, open_recent
+    from mesh.backup.verifying import verify
+
+    found = open_recent(target, max_age) if max_age else open_backup(target, chosen)
+    with say_if_slow(f"reading {found.manifest.backup}"):
+        verify(found)
+    if as_json:
+        print_json({**_row_of(found.manifest), "verified": True})
+    else:
+        print(f"the backup {found.manifest.backup} is intact")
+    _warn_of_gaps(found.manifest)
+
+
+def _list(target: str, max_age: float | None, as_json: bool) -> None:
+    from mesh.backup.format import BackupError
+    from mesh.backup.reader import Backup, backup_ids, backup_store, open_recent
+
+    store, rows, errors = backup_store(target), [], []
+    for each in backup_ids(store):
+        try:
+            rows.append(_row_of(Backup(store, each).manifest))
+        except BackupError as error:
+            errors.append(str(error))
+    if as_json:
+        for row in rows:
+            print_json(row)
+    elif rows:
+        shown = [{**row, "absent": ", ".join(row["absent"])} for row in rows]
+        print_table(shown, ["backup", "taken", "bytes", "release", "absent"])
+    elif not errors:
+        say(f"{target} has no backups")
+    if errors:
+        fail("\n".join(errors))
+    if max_age:
+        open_recent(target, max_age)
+
+
+def _row_of(manifest: "Manifest") -> dict[str, Any]:
+    taken = datetime.fromtimestamp(manifest.started_wall_ns // 10**9, UTC)
+    return {
+        "backup": manifest.backup,
+        "taken": taken.isoformat(),
+        "seconds": round((manifest.ended_wall_ns - manifest.started_wall_ns) / 1e9, 3),
+        "bytes": sum(part.size for parts in manifest.sections.values() for part in parts),
+        "mesh": manifest.mesh,
+        "release": manifest.release,
+        "partitions": manifest.partitions,
+        "peers": sorted(manifest.peers.values()),
+        "absent": manifest.absent,
+        "missing_blobs": manifest.missing_blobs,
+    }
+
+
+def _warn_of_gaps(manifest: "Manifest") -> None:
+    from mesh.local.errors import counted
+
+    if manifest.absent:
+        say(
+            f"mesh: warning: the backup was taken without {', '.join(manifest.absent)}. It has all "
+            "partitions, but lacks any blobs, unreplicated tasks and writes to the blackboard "
+            "that no other peer had. Start what is down, or revoke what is gone for good"
+        )
+    if manifest.missing_blobs:
+        say(
+            f"mesh: warning: the backup lacks {counted(len(manifest.missing_blobs), 'blob')} of "
+            "which no peer had an intact copy. `--json` has the names"
+        )

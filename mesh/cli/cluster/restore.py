@@ -1,0 +1,130 @@
+"""The command that creates a mesh from a backup, and ends its pause."""
+
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from mesh.cli.cluster.hosts import NameOption, NewDirOption, host_name, new_folder
+from mesh.cli.terminal.local_peers import ask_peer, open_folder, some_peer
+from mesh.cli.terminal.options import JsonOption
+from mesh.cli.terminal.output import FAILED, USAGE, dir_words, fail, print_json, print_table
+
+ANSWER_S = 30.0
+RUNNING_SHOWN = 20
+COUNTED = (
+    "tasks", "actors", "topics", "subscriptions", "schedules", "board_keys", "strong_keys", "blobs",
+)  # fmt: skip
+
+
+def restore(
+    source: Annotated[
+        str | None,
+        typer.Argument(metavar="SOURCE", help="The folder or s3:// address with the backups."),
+    ] = None,
+    backup: Annotated[
+        str | None,
+        typer.Option("--backup", metavar="ID", help="The backup to use. Defaults to the newest."),
+    ] = None,
+    paused: Annotated[
+        bool, typer.Option("--paused", help="Start no task until `mesh restore --resume`.")
+    ] = False,
+    dry_run: Annotated[
+        bool, typer.Option("--dry-run", help="Show what may run again, and write nothing.")
+    ] = False,
+    resume: Annotated[
+        bool, typer.Option("--resume", help="End the pause of a restored mesh that is running.")
+    ] = False,
+    name: NameOption = None,
+    mesh_name: Annotated[
+        str, typer.Option("--mesh", metavar="NAME", help="A display name for the new mesh.")
+    ] = "",
+    agents: Annotated[
+        list[str] | None,
+        typer.Option("--agents", metavar="FILE", help="An agent file to run. Can be repeated."),
+    ] = None,
+    at: NewDirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Create a new mesh with the data of a backup, without starting its peer.
+
+    The mesh gets new keys, so the old peers, workers and tokens cannot use it.
+    """
+    if resume:
+        if any((source, backup, paused, dry_run, name, mesh_name, agents)):
+            fail("--resume ends the pause of a running mesh: use it only with --dir", USAGE)
+        _resume(at, as_json)
+        return
+    if not source:
+        fail("give the folder or the s3:// address that `mesh backup` wrote to", USAGE)
+
+    from mesh.backup.reader import open_backup
+    from mesh.backup.restore import Restore
+    from mesh.runtime.process.launcher import PROBE, place_agents
+
+    path, peer = new_folder(at), host_name() if name is None else name
+    placed = place_agents(agents or [], [peer])[peer] or [PROBE]
+    work = Restore(open_backup(source, backup), paused)
+    if dry_run:
+        report = work.rehearse()
+    else:
+        report = work.into(path, mesh_name or path.absolute().parent.name, peer, placed)
+        folder = open_folder(path)
+        report |= {"mesh": folder.read().mesh, "name": peer, "id": folder.peer(peer).id}
+        report["dir"] = str(folder.path)
+    if as_json:
+        print_json(report)
+        return
+    _print_report(report)
+    if dry_run:
+        print("\nThis was a dry run, so nothing was written.")
+        return
+    print(f"\nRestored into {path} as the new mesh {report['mesh']}.")
+    print(f"Keep {path / 'root.key'} safe. Create new tokens for workers and callers.")
+    print("Make sure that the old mesh is stopped, or both will do the same work.")
+    print(f"next:  mesh serve{dir_words(path)}")
+    if paused:
+        print(f"then:  mesh restore --resume{dir_words(path)}")
+
+
+def _print_report(report: dict[str, Any]) -> None:
+    print(f"The backup {report['backup']} was taken at {report['taken']}.\n")
+    print_table([report], list(COUNTED))
+    print("\nEverything after that time is lost, so later idempotency keys are accepted again.")
+    if report["absent"]:
+        print("\nThese peers were away, so what only they had is missing:")
+        print_table([{"peer": peer} for peer in report["absent"]], ["peer"])
+    if count := len(report["missing_blobs"]):
+        print(f"\nBlobs of which no peer had an intact copy are lost: {count}. --json lists them.")
+    if count := report["board_rejected"]:
+        print(f"\nBlackboard records without a valid signature were left out: {count}.")
+    if unfinished := report["may_run_again"]:
+        print("\nThese unfinished tasks may run again, even their steps that are not repeatable:")
+        rows = [{"skill": skill, "tasks": count} for skill, count in unfinished.items()]
+        print_table(rows, ["skill", "tasks"])
+    if running := report["running"]:
+        print("\nThese of them were running:")
+        print_table(running[:RUNNING_SHOWN], ["task", "skill", "key"])
+        if len(running) > RUNNING_SHOWN:
+            print(f"and {len(running) - RUNNING_SHOWN} more, which --json lists")
+    if count := report["for_old_peers"]:
+        print(f"\nTasks that name an old peer with `to` become dead letters: {count}.")
+    if report["subscriptions"]:
+        print("\nEvents that subscribers handled after the backup are delivered again.")
+    if report["schedules"]:
+        print("\nSchedules count all times since the backup as missed, and may repeat those runs.")
+
+
+def _resume(at: Path | None, as_json: bool) -> None:
+    entry, _ = some_peer(open_folder(at))
+    told = ask_peer(entry, "restore.resume", None, ANSWER_S)
+    if as_json:
+        print_json(told)
+    if told["missing"]:
+        fail(
+            f"the partitions {', '.join(map(str, told['missing']))} did not answer, and may still "
+            "be paused: run this again when `mesh partitions` shows a leader for them",
+            FAILED,
+        )
+    if not as_json:
+        print("work has resumed" if told["resumed"] else "the mesh is not paused")

@@ -1,0 +1,495 @@
+"""The commands for peers on this machine: up, down, peers, kill, pause, resume."""
+
+import os
+import signal
+import time
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from mesh.cli.cluster.settings import founding_settings, peer_settings, settle
+from mesh.cli.observe.metrics import serve_beside
+from mesh.cli.observe.suspects import show_suspects
+from mesh.cli.terminal.hosting_limits import forbidden_lines, limit_words
+from mesh.cli.terminal.local_peers import open_folder
+from mesh.cli.terminal.options import (
+    BlobsOption,
+    DirOption,
+    JsonOption,
+    LabelsOption,
+    MemoryOption,
+    MetricsOption,
+    NotifyOption,
+    PartitionsOption,
+    PythonOption,
+    QuotaOption,
+    RecordingOption,
+    ReplicasOption,
+    RetentionOption,
+    SecretsOption,
+)
+from mesh.cli.terminal.output import (
+    FAILED,
+    NO_PEER,
+    TIMED_OUT,
+    USAGE,
+    dir_words,
+    fail,
+    print_json,
+    print_table,
+    say,
+)
+
+PeerArgument = Annotated[str, typer.Argument(metavar="PEER", help="A peer's name.")]
+CONVERGE_S = 60.0
+SILENT_S = 1.0
+ID_SHOWN = 8
+
+
+def up(
+    count: Annotated[
+        int | None,
+        typer.Option(
+            "-n", "--peers", min=1, help="The number of peers. Defaults to 3 for a new mesh."
+        ),
+    ] = None,
+    agents: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--agents",
+            metavar="FILE[@PEER,…]",
+            help="An agent file, a module (`shop.agent`) or a folder to run on all peers or the "
+            "named ones. Can be repeated. By default, existing peers keep their agents, and "
+            "a new mesh runs the built-in agent `probe`, with the skills echo, sleep, fail, "
+            "hang and crash.",
+        ),
+    ] = None,
+    recording: RecordingOption = None,
+    memory: MemoryOption = None,
+    blobs: BlobsOption = None,
+    quota: QuotaOption = None,
+    retention: RetentionOption = None,
+    python: PythonOption = None,
+    labels: LabelsOption = None,
+    secrets: SecretsOption = None,
+    notify: NotifyOption = None,
+    metrics: MetricsOption = None,
+    partitions: PartitionsOption = None,
+    replicas: ReplicasOption = None,
+    detach: Annotated[
+        bool,
+        typer.Option(
+            "--detach",
+            help="Return once the peers are up. Without this, the command stays in the "
+            "foreground, and Ctrl-C stops the peers.",
+        ),
+    ] = False,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Start a mesh on this machine, or start those of its peers that are not running."""
+    from mesh.runtime.process import launcher
+    from protocols.errors import ConfigurationError
+
+    begin = time.monotonic()
+    workers = peer_settings(memory, blobs, python, secrets, notify, retention, quota)
+    founding = founding_settings(partitions, replicas)
+    path = at or Path(os.environ.get("MESH_DIR") or ".mesh")
+    # It imports while keys are made, and ends with this process at the latest.
+    prefork = launcher.Prefork()
+    folder = launcher.prepare(path, count, agents or [], recording_mb=recording, founding=founding)
+    if (partitions or replicas) and not folder.founding.exists():
+        say("--partitions and --replicas have no effect: they were fixed when the mesh was founded")
+    settle(folder, workers, labels or [])
+    runs = launcher.running(folder)
+    missing = _missing(folder, runs)
+    if not missing and not runs:
+        prefork.close()
+        fail(f"there is no peer to start: {_why_none(folder)}", FAILED)
+    given = {
+        "--agents": agents, "--recording": recording, "--memory": memory, "--blobs": blobs,
+        "--python": python, "--labels": labels, "--secrets": secrets,
+        "--notify": notify, "--retention": retention, "--quota": quota,
+    }  # fmt: skip
+    _tell_kept(runs, [option for option, value in given.items() if value is not None])
+    try:
+        prefork.start(folder, missing) if missing else prefork.close()
+        try:
+            _converge(folder, missing, begin, as_json)
+        except ConfigurationError as error:
+            raise ConfigurationError(f"{error}{_undo(folder, missing)}") from None
+        serve_beside(folder.path, metrics)
+        if not as_json:
+            stays = "" if detach else "Ctrl-C stops them (--detach leaves them running)\n"
+            print(f"{stays}look: mesh ui{dir_words(folder.path)}", flush=True)
+        if not detach:
+            _stay(folder)
+    except KeyboardInterrupt:
+        if detach:
+            raise
+        _drain(folder)
+
+
+def _tell_kept(runs: dict[str, int], given: list[str]) -> None:
+    """What was given changes nothing of peers that run."""
+    if not runs or not given:
+        return
+    are = "is" if len(given) == 1 else "are"
+    say(
+        f"{', '.join(given)} {are} not applied to running peers ({', '.join(runs)}) until they "
+        "restart: run `mesh down`, then `mesh up`. To restart one peer, run `mesh drain PEER "
+        "--wait`, then `mesh up`"
+    )
+    if given == ["--agents"]:
+        say(
+            "a new agent file needs that restart. To load changes to the files that the peers "
+            "already run, `mesh reload --all` is enough"
+        )
+
+
+def _undo(folder: Any, missing: list[str]) -> str:
+    """Stops what was started in vain, and says so on a line of its own."""
+    from mesh.runtime.process import launcher
+
+    if not missing:
+        return ""
+    launcher.stop(folder, missing)
+    undone = "\nthe peers that this command started have been stopped"
+    if folder.is_new and not launcher.running(folder):
+        launcher.discard(folder.path)
+        undone += f", and the new folder {folder.path} has been removed"
+    return undone
+
+
+def _missing(folder: Any, runs: dict[str, int]) -> list[str]:
+    """The peers that do not run, and may."""
+    names = [entry.name for entry in folder.peers() if entry.name not in runs]
+    revoked = [name for name in names if folder.peer_folder(name).revoked.exists()]
+    if revoked:
+        say(f"revoked, and not started: {', '.join(revoked)}{_how_to_replace(folder, revoked)}")
+    names = [name for name in names if name not in revoked]
+    lost = [name for name in names if not folder.peer_folder(name).key.exists()]
+    if lost:
+        say(
+            f"not started because the key file is missing: {', '.join(lost)}. Restore the peer's "
+            "folder from a backup, or `mesh revoke` the peer and add another with a larger `mesh "
+            "up -n`"
+        )
+    return [name for name in names if name not in lost]
+
+
+def _how_to_replace(folder: Any, names: list[str]) -> str:
+    """Return a further sentence on these revoked peers, unless the folder has no others."""
+    if len(names) == len(folder.peers()):
+        return ""
+    return (
+        f". Run `mesh remove {' '.join(names)}`, and then `mesh up -n {len(folder.peers())}` if "
+        "you want a replacement with new keys"
+    )
+
+
+def _why_none(folder: Any) -> str:
+    place = folder.peer_folder(folder.peers()[0].name)
+    if not place.revoked.exists():
+        return f"{place.key} is missing"
+    return str(place.revoked.read_text(encoding="utf-8", errors="replace"))
+
+
+def _converge(folder: Any, started: list[str], begin: float, as_json: bool) -> None:
+    import msgspec
+
+    from mesh.cli.data.topics import await_subscriptions
+    from mesh.local.ipc.discovery import read_note
+    from mesh.runtime.process import converging, launcher
+
+    convergence = converging.wait_converged(folder, CONVERGE_S, expected=started)
+    if convergence.damaged:
+        ended = [f"{name} ended: {why}" for name, why in sorted(convergence.damaged.items())]
+        fail("\n".join([*ended, "the other peers keep running; `mesh down` stops them"]), USAGE)
+    seconds = time.monotonic() - begin
+    revoked = [name for name in started if folder.peer_folder(name).revoked.exists()]
+    if revoked:
+        say(f"revoked, and stopped: {', '.join(revoked)}{_how_to_replace(folder, revoked)}")
+    # A revoked peer answers for a moment before it stops.
+    statuses = {name: each for name, each in convergence.statuses.items() if name not in revoked}
+    convergence = msgspec.structs.replace(convergence, statuses=statuses)
+    for name in statuses if convergence.converged else ():
+        if not await_subscriptions(folder.peer(name)):
+            break
+    for status in statuses.values():
+        for line in forbidden_lines(status):
+            say(line)
+    summary = converging.summary(folder, convergence, seconds)
+    if as_json:
+        print_json(summary)
+    if revoked and not statuses:
+        say(f"no peer is up: {read_note(folder.peer_folder(revoked[0]).revoked)}")
+    elif not as_json:
+        _say_up(summary, folder)
+        for name in convergence.left:
+            say(
+                f"{name} was drained and has left: to restart it, run `mesh down {name}`, then "
+                "`mesh up`"
+            )
+        silent = set(launcher.running(folder)) - {
+            *convergence.statuses,
+            *convergence.left,
+            *revoked,
+        }
+        for name in sorted(silent):
+            say(f"{name} is running but does not answer: if it is paused, run `mesh resume {name}`")
+    if not convergence.converged:
+        fail(
+            f"not converged after {CONVERGE_S:g} s, still waiting for {convergence.waiting_for}; "
+            f"the peers keep running, and their logs are in {folder.path}/peers",
+            TIMED_OUT,
+        )
+
+
+def _say_up(summary: dict[str, Any], folder: Any) -> None:
+    count = len(summary["peers"])
+    for peer in summary["peers"]:
+        print(f"  {peer['name']:10} {peer['id'][:ID_SHOWN]}  {peer['address']}  pid {peer['pid']}")
+    are = "1 peer is up" if count == 1 else f"{count} peers are up"
+    if summary["converged"] and count > 1:
+        are = f"{count} peers see each other"
+    print(f"{are} after {summary['seconds']:.2f} s in {summary['dir']}")
+    if folder.read().seeds:
+        print("`mesh peers` shows the other peers of the mesh as they are met")
+    elif summary["tolerates"]:
+        print(
+            f"decisions by vote tolerate {summary['tolerates']} of the voting peers being dishonest"
+        )
+    elif count > 3:
+        print("decisions by vote need four electors (voting peers) to tolerate a dishonest one")
+        print("`mesh electors add PEER…` makes more peers electors")
+    print(f"try:  mesh {_first_words(folder)}{dir_words(Path(summary['dir']))}")
+
+
+def _first_words(folder: Any) -> str:
+    """A verb that works here: only the built-in agent has `echo`."""
+    from mesh.runtime.process import launcher
+
+    probed = any(launcher.PROBE in entry.agents for entry in folder.peers())
+    return "call echo greeting=hello" if probed else "peers"
+
+
+def _stay(folder: Any) -> None:
+    from mesh.runtime.process import launcher
+
+    while launcher.running(folder):
+        time.sleep(0.5)
+    say("all peers have ended")
+
+
+def _drain(folder: Any) -> None:
+    # Another Ctrl-C must not leave them running; `stop` makes use of it.
+    signal.signal(signal.SIGINT, signal.SIG_IGN)
+    from mesh.runtime.process import launcher
+
+    say("draining… (press Ctrl-C again to stop without waiting for running tasks)")
+    for name in launcher.stop(folder, list(launcher.running(folder))):
+        say(f"{name} did not stop in time and was killed")
+
+
+def down(
+    peers: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="[PEER]...", help="The peers to stop. Defaults to all."),
+    ] = None,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Drain and stop the peers of the mesh folder, including paused ones."""
+    from mesh.local.ipc.discovery import note_restart
+    from mesh.runtime.process import launcher
+
+    folder = open_folder(at)
+    wanted = {folder.peer(name).name for name in peers or ()}
+    names = [name for name in launcher.running(folder) if not wanted or name in wanted]
+    killed = launcher.stop(folder, names)
+    for name in wanted or [entry.name for entry in folder.peers()]:
+        note_restart(folder.peer_folder(name).path, is_expected=False)
+    if as_json:
+        print_json({"stopped": names, "killed": killed})
+    elif not names:
+        print("no peer runs")
+    else:
+        print(f"stopped {', '.join(names)}")
+        for name in killed:
+            say(f"{name} did not stop in time and was killed")
+
+
+STANDINGS = {
+    "restored": "runs on an older copy of its folder; as an elector it abstains until a quorum of "
+    "the others has reported which votes were already in progress (`mesh up` starts "
+    "them)",
+    "waits": "signs nothing as an elector until a quorum of the others has reported what they "
+    "have seen from it (`mesh up` starts them)",
+}
+"""What is said of electors that sign nothing now."""
+
+
+def peers(
+    at: DirOption = None,
+    as_json: JsonOption = False,
+    suspects: Annotated[
+        bool,
+        typer.Option(
+            "--suspects",
+            help="List the peers that signed contradictory messages instead. Anyone can verify "
+            "the evidence against them.",
+        ),
+    ] = False,
+) -> None:
+    """Show each peer: address, process, state, partitions, skills, and failing health checks.
+
+    ALIVE is the number of members that the peer sees alive. LEADS and REPLICAS count the partitions
+    that it leads and that it has a replica of. LAG is how many committed entries its slowest
+    replica lacks. COPIES is the number of copies of the least replicated partition, and so is the
+    same in every row. CODE is a digest of the source that the peer's agents were loaded from.
+    """
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+    from mesh.local.requests.partition_status import AWAY, ask_partitions, kept, share_of
+    from mesh.runtime.process_table import is_paused
+
+    folder = open_folder(at, guess=True)
+    if suspects:
+        show_suspects(folder, as_json)
+        return
+    rows: list[dict[str, Any]] = []
+    answering: list[Path] = []
+    others: dict[str, dict[str, Any]] = {}
+    for entry in folder.peers():
+        pid = folder.peer_folder(entry.name).running_pid()
+        row = _row(folder, entry, pid)
+        if pid is not None:
+            try:
+                status = ask(Path(entry.socket), "status", timeout_s=SILENT_S)
+            except (NoAnswer, QuestionRefused):
+                row["state"] = "paused" if pid and is_paused(pid) else "silent"
+            else:
+                is_member = status["state"] != "left"
+                answering.insert(0 if is_member else len(answering), Path(entry.socket))
+                row.update((key, status[key]) for key in row if key in status)
+                others.update((member["id"], member) for member in status["members"])
+        rows.append(row)
+    local = {row["id"] for row in rows}
+    rows += [
+        {**dict.fromkeys(rows[0]), **{k: m[k] for k in m if k in rows[0]}}
+        for peer_id, m in sorted(others.items())
+        if peer_id not in local
+    ]
+    partitions = ask_partitions(answering, SILENT_S)
+    for row in rows:
+        row.update(kept(partitions, row["state"] in AWAY) | share_of(row["id"], partitions))
+    if as_json:
+        for row in rows:
+            print_json(row)
+    else:
+        _print_peers(rows)
+    if not answering:
+        fail(f"no peer answers: {_why_silent({row['state'] for row in rows})}", NO_PEER)
+
+
+def _why_silent(states: set[str]) -> str:
+    """What to try where no peer answers, by the states that they are in."""
+    if states == {"revoked"}:
+        return "they were revoked"
+    if "paused" in states:
+        return "if a peer is paused, run `mesh resume PEER`"
+    return "`mesh logs` may tell why" if "silent" in states else "`mesh up` starts them again"
+
+
+def _row(folder: Any, entry: Any, pid: int | None) -> dict[str, Any]:
+    """What is told of a peer that does not answer."""
+    return {
+        "name": entry.name,
+        "id": entry.id,
+        "address": entry.door,
+        "pid": pid,
+        "state": _without_process(folder, entry.name) if pid is None else "silent",
+        "alive": None,
+        "skills": [],
+        "sick": [],
+        "labels": [],
+        "ailing": [],
+        "breakers": [],
+        "standing": None,
+        "credential_ends": None,
+        "may_hold_replicas": folder.peer_folder(entry.name).may_hold_replicas(),
+        "hosting_limit": folder.peer_folder(entry.name).hosting_limit() or None,
+        "forbidden_skills": {},
+        "release": None,
+        "agents_digest": None,
+        "mesh_version": None,
+    }
+
+
+def _print_peers(rows: list[dict[str, Any]]) -> None:
+    shown = [_for_people(row) | {"code": row["agents_digest"]} for row in rows]
+    columns = ["name", "id", "address", "pid", "state", "alive", "leads", "replicas", "lag"]
+    print_table(shown, [*columns, "copies", "release", "code", "skills"])
+    if why := rows[0]["copies_why"]:
+        print(f"a partition has too few copies: {why}; see `mesh partitions`")
+    for row in rows:
+        if row["labels"]:
+            print(f"{row['name']}: labels {' '.join(row['labels'])}")
+        if row["may_hold_replicas"] is False:
+            print(f"{row['name']}: may not hold replicas")
+        if row["hosting_limit"]:
+            print(f"{row['name']}: {limit_words(row['hosting_limit'])}")
+        for line in forbidden_lines(row):
+            print(line)
+        if row["standing"] and row["standing"]["state"] in STANDINGS:
+            print(f"{row['name']}: {STANDINGS[row['standing']['state']]}")
+        ends = row["credential_ends"]
+        if ends is not None and ends < time.time():
+            print(
+                f"{row['name']}: its credential has expired, so other peers ignore it; run `mesh "
+                "doctor`"
+            )
+        for ails in row["ailing"] or []:
+            print(f"{row['name']}: agent {ails['agent']} cannot work: {ails['reason']}")
+
+
+def _without_process(folder: Any, name: str) -> str:
+    return "revoked" if folder.peer_folder(name).revoked.exists() else "down"
+
+
+def _for_people(row: dict[str, Any]) -> dict[str, Any]:
+    sick = row["sick"] or []
+    skills = [f"{name} (sick)" if name in sick else name for name in row["skills"] or []]
+    return {**row, "id": str(row["id"])[:ID_SHOWN], "skills": " ".join(skills)}
+
+
+def kill(peer: PeerArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
+    """Kill a peer immediately (SIGKILL), to simulate a crash."""
+    _send(peer, signal.SIGKILL, "killed", at, as_json)
+
+
+def pause(peer: PeerArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
+    """Freeze a peer's process (SIGSTOP) until `mesh resume`."""
+    _send(peer, signal.SIGSTOP, "paused", at, as_json)
+
+
+def resume(peer: PeerArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
+    """Resume a paused peer (SIGCONT)."""
+    _send(peer, signal.SIGCONT, "resumed", at, as_json)
+
+
+def _send(peer: str, number: signal.Signals, done: str, at: Path | None, as_json: bool) -> None:
+    from mesh.runtime.process import launcher
+    from protocols.errors import ConfigurationError
+
+    folder = open_folder(at)
+    folder.peer(peer)
+    try:
+        pid = launcher.send_signal(folder, peer, number)
+    except ConfigurationError as error:
+        fail(str(error), FAILED)
+    if as_json:
+        print_json({"name": peer, "pid": pid, "signal": number.name})
+    else:
+        print(f"{done} {peer} (pid {pid})")

@@ -1,0 +1,1 @@
+"""The commands for shared data: the blackboard, blobs, actors, topics and decisions."""

@@ -1,0 +1,573 @@
+"""The commands for the blackboard: board put, get, delete, ls, watch and the rest."""
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any, NoReturn
+
+import typer
+
+from mesh.cli.inputs.arguments import STDIN, value_given, vector_given
+from mesh.cli.terminal.options import DirOption, JsonOption, duration_option, finite
+from mesh.cli.terminal.output import (
+    FAILED,
+    TIMED_OUT,
+    USAGE,
+    fail,
+    json_text,
+    print_json,
+    print_line,
+    print_table,
+    print_value,
+    say,
+)
+from mesh.cli.terminal.target import connect
+
+if TYPE_CHECKING:
+    from mesh.local.errors import Refused
+    from mesh.local.generated.board import Board
+    from mesh.local.requests.board_requests import Entry, Written
+
+
+QUERY_USAGE_KINDS = ("InvalidSql", "InvalidInput", "BadVector", "NoEmbedder", "BadKey")
+USAGE_KINDS = ("BadKey", "BadValue", "BadCursor", "InvalidInput", "NoEmbedder")
+
+MADE_BY = {
+    "counter": "increment", "set": "add", "map": "set", "log": "append", "pheromone": "deposit",
+}  # fmt: skip
+"""Types that `put` does not make, and the verb that does."""
+
+KeyArgument = Annotated[
+    str,
+    typer.Argument(
+        metavar="KEY",
+        help="The key, as space/name. A name without a slash is in the space `default`.",
+    ),
+]
+ValueArgument = Annotated[
+    str,
+    typer.Argument(
+        metavar="VALUE", help="The value, as text, or as JSON with --parse. Pass - to read stdin."
+    ),
+]
+ParseOption = Annotated[bool, typer.Option("--parse", help="Parse VALUE as JSON.")]
+TtlOption = Annotated[
+    float | None,
+    duration_option("--ttl", "The time to live. After this long, the value expires.", least=0.001),
+]
+
+
+def put(
+    key: KeyArgument,
+    value: ValueArgument,
+    parse: ParseOption = False,
+    type_: Annotated[
+        str,
+        typer.Option(
+            "--type",
+            help="The type of the entry: register, or multivalue, which shows all concurrent "
+            "writes.",
+        ),
+    ] = "",
+    ttl: TtlOption = None,
+    embedding: Annotated[
+        str,
+        typer.Option(
+            "--embedding",
+            metavar="JSON",
+            help="The value's embedding for `mesh board search`, as a list of numbers.",
+        ),
+    ] = "",
+    embed: Annotated[
+        bool,
+        typer.Option(
+            "--embed", help="Compute the embedding of VALUE with the function in $MESH_EMBEDDER."
+        ),
+    ] = False,
+    durable: Annotated[
+        bool,
+        typer.Option(
+            "--durable",
+            help="Wait until the write is synced to disk, so that it survives a power cut.",
+        ),
+    ] = False,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Set the value of a key.
+
+    If another peer is alive, the command waits for the value to be stored on a second disk.
+    """
+    given = value_given(value, parse)
+    vector = vector_given(embedding, "--embedding") if embedding else None
+    if type_ not in ("", "register", "multivalue"):
+        made = ", ".join(f"{name} by {how}" for name, how in MADE_BY.items())
+        fail(
+            f"put creates a register or a multivalue, not {type_!r}; other types have their own "
+            f"commands: {made}",
+            USAGE,
+        )
+
+    if embed and not isinstance(given, str):
+        fail("only text can be embedded, and VALUE is not a string: leave out --parse", USAGE)
+
+    def write(board: "Board") -> "Written":
+        from mesh.local.requests.embedding import embedder_of
+
+        made = embedder_of(None)(given) if embed else vector
+        return board.put(key, given, type=type_, ttl=ttl, embedding=made, durable=durable)
+
+    _write(at, as_json, write)
+
+
+def get(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
+    """Print the value of a key.
+
+    Exits with status 1 if the key does not exist.
+    """
+    entry = _asked(at, lambda board: board.entry(key))
+    if as_json:
+        if entry is not None:
+            print_json(_line(entry))
+        else:
+            print_json({"key": _whole(key), "type": None, "value": None})
+    elif entry is not None:
+        print_value(entry.value)
+        if entry.conflicts:
+            others = "another value was" if entry.conflicts == 1 else "others were"
+            say(f"{others} written concurrently; the next put resolves the conflict")
+    if entry is None:
+        if not as_json:
+            meant = "/".join(part.strip() for part in key.split("/") if part.strip())
+            other = f"; {_whole(meant)} is another key" if meant not in ("", key) else ""
+            say(f"mesh: there is no entry at {_whole(key)}{other}")
+        raise SystemExit(FAILED)
+
+
+def delete(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
+    """Delete a key of any type."""
+    _write(at, as_json, lambda board: board.delete(key))
+
+
+def ls(
+    prefix: Annotated[
+        str,
+        typer.Argument(metavar="[PREFIX]", help="Include only keys that start with this prefix."),
+    ] = "",
+    limit: Annotated[
+        int | None, typer.Option("--limit", min=1, help="List at most this many entries.")
+    ] = None,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """List entries, sorted by key."""
+    for entry in _asked(at, lambda board: list(board.ls(prefix, limit=limit))):
+        if as_json:
+            print_json(_line(entry))
+        else:
+            print_line(f"{entry.key}  {entry.type}  {json_text(entry.value)}")
+
+
+def export(
+    prefix: Annotated[
+        str,
+        typer.Argument(metavar="[PREFIX]", help="Include only keys that start with this prefix."),
+    ] = "",
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Print complete entries, including embeddings, as JSON Lines for `mesh board import`."""
+    from mesh.cli.data.board_files import exported
+
+    def show(board: "Board") -> None:
+        for entry in board.export(prefix):
+            print_json(exported(entry))
+
+    _asked(at, show)
+
+
+def import_entries(
+    file: Annotated[
+        Path,
+        typer.Argument(
+            metavar="FILE", help="A file written by `mesh board export`. Pass - to read stdin."
+        ),
+    ] = Path(STDIN),
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Import entries that `mesh board export` printed, from this mesh or another.
+
+    Each line replaces the entry at its key. A line needs `key` and `value`, and may have `type`,
+    `ttl` or `expires`, `embedding` and `half_life`. All lines are checked before any is written.
+    """
+    from mesh.cli.data.board_files import checked_entries
+    from mesh.cli.inputs.input_files import BadInput
+
+    try:
+        with checked_entries(file) as entries:
+            written = _asked(at, lambda board: board.restore(entries))
+    except BadInput as error:
+        fail(f"{error}\nnothing was written", USAGE)
+    if as_json:
+        print_json({"written": written})
+    else:
+        say(f"{written} entries")
+
+
+def copy(
+    key: KeyArgument,
+    to: Annotated[str, typer.Argument(metavar="TO", help="The destination key.")],
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Copy an entry to another key, including its embedding and expiry time.
+
+    Exits with status 1 if the source key does not exist.
+    """
+    _write(at, as_json, lambda board: board.copy(key, to))
+
+
+def watch(
+    prefix: Annotated[
+        str,
+        typer.Argument(metavar="[PREFIX]", help="Include only keys that start with this prefix."),
+    ] = "",
+    since: Annotated[
+        str | None,
+        typer.Option(
+            "--since",
+            metavar="CURSOR",
+            help="Resume after the change with this cursor. Pass '' to print all existing entries "
+            "first.",
+        ),
+    ] = None,
+    count: Annotated[
+        int | None, typer.Option("--count", min=1, help="Exit after this many changes.")
+    ] = None,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Print changes as they happen, until you press Ctrl-C.
+
+    With --json, each change includes a cursor. Pass it to --since to resume from there, on any
+    peer.
+    """
+    from mesh.client import Refused
+
+    with connect(at) as client:
+        try:
+            for number, change in enumerate(client.board.watch(prefix, since=since), start=1):
+                if as_json:
+                    told = {"key": change.key, "type": None, "value": None}
+                    told |= {} if change.entry is None else _line(change.entry)
+                    print_json(told | {"cursor": change.cursor, "reset": change.is_reset})
+                elif change.entry is None:
+                    print_line(f"{change.key}  deleted")
+                else:
+                    shown = json_text(change.entry.value)
+                    print_line(f"{change.key}  {change.entry.type}  {shown}")
+                if number == count:
+                    return
+        except KeyboardInterrupt:
+            return
+        except Refused as error:
+            _fail(error)
+
+
+def increment(
+    key: KeyArgument,
+    by: Annotated[
+        int, typer.Argument(metavar="[BY]", help="The amount to add. It may be negative.")
+    ] = 1,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Increment a counter, or decrement it with a negative number."""
+    _write(at, as_json, lambda board: board.increment(key, by))
+
+
+def add(
+    key: KeyArgument,
+    value: ValueArgument,
+    parse: ParseOption = False,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Add an element to a set."""
+    given = value_given(value, parse)
+    _write(at, as_json, lambda board: board.add(key, given))
+
+
+def remove(
+    key: KeyArgument,
+    value: ValueArgument,
+    parse: ParseOption = False,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Remove an element from a set."""
+    given = value_given(value, parse)
+    _write(at, as_json, lambda board: board.remove(key, given))
+
+
+def set_field(
+    key: KeyArgument,
+    field: Annotated[str, typer.Argument(metavar="FIELD")],
+    value: ValueArgument,
+    parse: ParseOption = False,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Set a field of a map."""
+    given = value_given(value, parse)
+    _write(at, as_json, lambda board: board.set(key, field, given))
+
+
+def unset(
+    key: KeyArgument,
+    field: Annotated[str, typer.Argument(metavar="FIELD")],
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Remove a field of a map."""
+    _write(at, as_json, lambda board: board.unset(key, field))
+
+
+def append(
+    key: KeyArgument,
+    value: ValueArgument,
+    parse: ParseOption = False,
+    ttl: TtlOption = None,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Append an item to a log."""
+    given = value_given(value, parse)
+    _write(at, as_json, lambda board: board.append(key, given, ttl=ttl))
+
+
+def deposit(
+    key: KeyArgument,
+    amount: Annotated[
+        float, typer.Argument(metavar="[AMOUNT]", callback=finite, min=0.000001)
+    ] = 1.0,
+    half_life: Annotated[
+        float | None,
+        duration_option(
+            "--half-life", "The time after which half of the amount has decayed.", least=0.001
+        ),
+    ] = None,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Add to a pheromone, an amount that decays over time."""
+    _write(at, as_json, lambda board: board.deposit(key, amount, half_life=half_life))
+
+
+def sense(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
+    """Print what is left of all deposits at a pheromone, or 0 if there are none."""
+    left = _asked(at, lambda board: board.sense(key))
+    if as_json:
+        print_json({"key": _whole(key), "type": "pheromone", "value": left})
+    else:
+        print(f"{left:g}")
+
+
+def _asked(at: Any, ask: "Callable[[Board], Any]") -> Any:
+    from mesh.client import Refused
+
+    with connect(at) as client:
+        try:
+            return ask(client.board)
+        except Refused as error:
+            _fail(error)
+        except ValueError as error:
+            fail(str(error), USAGE)
+
+
+def _write(at: Any, as_json: bool, write: "Callable[[Board], Written]") -> None:
+    written: Written = _asked(at, write)
+    if as_json:
+        print_json({"replicated": written.replicated})
+    elif not written.replicated:
+        say("on one disk only: no other peer has stored it yet")
+
+
+def _fail(error: "Refused") -> NoReturn:
+    fail(error.message, USAGE if error.kind in USAGE_KINDS else FAILED)
+
+
+def _whole(key: str) -> str:
+    from mesh.local.requests.board_requests import full_prefix
+
+    return full_prefix(key)
+
+
+def _line(entry: "Entry") -> dict[str, Any]:
+    import msgspec
+
+    line: dict[str, Any] = msgspec.to_builtins(entry)
+    return line
+
+
+def sql(
+    statement: Annotated[
+        str, typer.Argument(metavar="SQL", help="A single read-only SQL statement.")
+    ],
+    param: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--param",
+            metavar="NAME=TEXT",
+            help="The value of the placeholder :NAME. Write NAME:=JSON for a number. Can be "
+            "repeated.",
+        ),
+    ] = None,
+    limit: Annotated[
+        int, typer.Option("--limit", min=1, max=100_000, help="Return at most this many rows.")
+    ] = 10_000,
+    seconds: Annotated[
+        float,
+        duration_option("--seconds", "The time limit for the query.", least=0.01, most=20),
+    ] = 5.0,
+    everywhere: Annotated[
+        bool,
+        typer.Option(
+            "--everywhere", help="Include the rows of all peers in the tables tasks and attempts."
+        ),
+    ] = False,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Run a read-only SQL query on entries, tasks, attempts, awards and events.
+
+    Exits with status 2 if the statement is not a valid read-only query, and 4 if it timed out.
+    """
+    from mesh.cli.inputs.arguments import parse_inputs
+    from mesh.client import Refused
+    from mesh.local.requests.partition_status import unheard
+
+    params = parse_inputs(param or [])
+    with connect(at) as client:
+        try:
+            answer = client.board.sql(
+                statement, params, limit=limit, seconds=seconds, everywhere=everywhere
+            )
+        except Refused as error:
+            _fail_query(error)
+    rows = list(answer)
+    if as_json:
+        for row in rows:
+            print_json(row)
+    elif answer.columns:
+        print_table(rows, list(dict.fromkeys(answer.columns)))
+    if answer.is_cut:
+        say(f"cut at {limit} rows; --limit allows more")
+    for name in unheard({"silent": answer.silent, "unavailable": answer.unavailable}):
+        say(f"mesh: {name} did not answer: tasks that are stored there are left out")
+    if answer.left:
+        say(f"mesh: {answer.left} older tasks are left out")
+
+
+def search(
+    wanted: Annotated[
+        str,
+        typer.Argument(
+            metavar="TEXT",
+            help="The text to search for, or an embedding as a JSON list of numbers.",
+        ),
+    ],
+    count: Annotated[
+        int, typer.Option("-k", "--count", min=1, max=200, help="The number of results.")
+    ] = 10,
+    prefix: Annotated[
+        str, typer.Option("--prefix", help="Search only keys that start with this prefix.")
+    ] = "",
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Find the entries with the most similar embeddings, by cosine similarity.
+
+    To search by text, set $MESH_EMBEDDER to a function that turns text into a vector, written as
+    package.module:function.
+    """
+    from mesh.client import Refused
+
+    is_vector = wanted.lstrip().startswith("[")
+    meant = vector_given(wanted, "TEXT") if is_vector else wanted
+    with connect(at) as client:
+        try:
+            found = client.board.search(meant, count, prefix)
+        except Refused as error:
+            _fail_query(error)
+    rows = [
+        {"key": each.key, "score": each.score, "type": each.type, "value": each.value}
+        for each in found
+    ]
+    if as_json:
+        for row in rows:
+            print_json(row)
+    else:
+        print_table(rows, ["score", "key", "value"])
+
+
+def events(
+    kind: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--kind",
+            help="Show only events with this name or in this group, such as `tasks`. Can be "
+            "repeated.",
+        ),
+    ] = None,
+    task: Annotated[
+        str, typer.Option("--task", help="Show only events that mention this task.")
+    ] = "",
+    since: Annotated[
+        str,
+        typer.Option(
+            "--since",
+            metavar="CURSOR",
+            help="Resume after this cursor. By default, all stored events are shown.",
+        ),
+    ] = "",
+    follow: Annotated[
+        bool,
+        typer.Option("-f", "--follow", help="Keep printing new events until you press Ctrl-C."),
+    ] = False,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Print one peer's events in order, each with its cursor.
+
+    If events after the given cursor are no longer stored, a log.gap event reports that.
+    """
+    from mesh.client import Refused
+
+    with connect(at) as client:
+        try:
+            for event in client.board.events(*(kind or ()), task=task, since=since, follow=follow):
+                _show_event(event, as_json)
+        except Refused as error:
+            _fail_query(error)
+        except KeyboardInterrupt:
+            # Asked to end, it has done what it was there for.
+            return
+
+
+def _show_event(event: dict[str, Any], as_json: bool) -> None:
+    from mesh.local.values.json_values import json_bytes
+
+    if as_json:
+        print_json(event)
+        return
+    hidden = ("event", "cursor", "time", "peer")
+    rest = {name: value for name, value in event.items() if name not in hidden}
+    text = json_bytes(rest).decode() if rest else ""
+    print_line(f"{event['cursor']}  {event['event']}  {text}".rstrip())
+
+
+def _fail_query(error: Any) -> NoReturn:
+    if error.kind == "TimedOut":
+        fail(error.message, TIMED_OUT)
+    fail(error.message, USAGE if error.kind in QUERY_USAGE_KINDS else FAILED)

@@ -1,0 +1,119 @@
+"""The lines that `mesh board export` writes and `mesh board import` reads."""
+
+import difflib
+import math
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Annotated, Any
+
+import msgspec
+
+from mesh.cli.inputs.csv_inputs import Columns
+from mesh.cli.inputs.input_files import InputFile
+from mesh.local.errors import Refused
+from mesh.local.ipc.codec import LENGTH_BYTES
+from mesh.local.parsing.durations import seconds_of
+from mesh.local.requests.board_requests import Entry, restoring
+from mesh.runtime.local_server.data.board import check_write
+from protocols.errors import Refused as RefusedByPeer
+
+NOT_FINITE = "not_finite"
+"""Lists the paths at which a line's value has NaN or an infinity, which JSON writes as text."""
+NUMBERS = ("expires", "half_life", "updated", "conflicts")
+SETTINGS = ("type", "ttl", "expires", "embedding", "half_life")
+ALIKE = 0.8
+SHAPES: dict[str, Any] = {
+    "multivalue": Annotated[list[Any], msgspec.Meta(min_length=1)],
+    "counter": int,
+    "set": list[Any],
+    "map": dict[str, Any],
+    "log": list[Any],
+    "pheromone": float,
+}
+Steps = list[str | int]
+
+
+def exported(entry: Entry) -> dict[str, Any]:
+    """Returns the line for an entry."""
+    line: dict[str, Any] = msgspec.to_builtins(entry)
+    paths = list(_not_finite(line["value"], []))
+    return line | {NOT_FINITE: paths} if paths else line
+
+
+def _not_finite(value: Any, path: Steps) -> Iterator[Steps]:
+    if isinstance(value, float) and not math.isfinite(value):
+        yield path
+    elif isinstance(value, dict):
+        for key, each in value.items():
+            yield from _not_finite(each, [*path, str(key)])
+    elif isinstance(value, list):
+        for index, each in enumerate(value):
+            yield from _not_finite(each, [*path, index])
+
+
+@contextmanager
+def checked_entries(path: Path) -> Iterator[Iterator[Entry]]:
+    """Checks a whole file or pipe, and only then gives its entries, from a temporary file.
+
+    Raises:
+        BadInput: A line is not an entry that an empty blackboard would accept.
+    """
+    kinds = {name: {"type": "number"} for name in NUMBERS}
+    kinds |= {"type": {}, "ttl": {}, "embedding": {"type": "array"}}
+    lines = InputFile(path, Columns({"properties": kinds}))
+    with tempfile.TemporaryFile() as spool:
+        for line in lines.read():
+            try:
+                data = msgspec.msgpack.encode(_entry(line))
+            except (Refused, RefusedByPeer) as error:
+                raise lines.bad_line(f"not a valid entry: {error.message}") from None
+            except (msgspec.MsgspecError, ValueError, OverflowError, RecursionError) as error:
+                raise lines.bad_line(f"not a valid entry: {error}") from None
+            spool.write(len(data).to_bytes(LENGTH_BYTES) + data)
+        spool.seek(0)
+        sizes = iter(lambda: int.from_bytes(spool.read(LENGTH_BYTES)), 0)
+        yield (msgspec.msgpack.decode(spool.read(size), type=Entry) for size in sizes)
+
+
+def _entry(line: dict[str, Any]) -> Entry:
+    for name in sorted(line.keys() - {*Entry.__struct_fields__, *SETTINGS}):
+        absent = [each for each in SETTINGS if each not in line]
+        if near := difflib.get_close_matches(name.lower(), absent, 1, ALIKE):
+            raise ValueError(f"is {name!r} meant to be {near[0]!r}?")
+    for path in msgspec.convert(line.get(NOT_FINITE, []), list[Steps]):
+        _restore_number(line, path)
+    now = time.time()
+    if line.get("ttl") is not None:
+        line["expires"] = now + _ttl(line)
+    entry = msgspec.convert({"type": "register", **line}, Entry)
+    try:
+        msgspec.convert(entry.value, SHAPES.get(entry.type, Any))
+    except msgspec.ValidationError as error:
+        raise ValueError(f"the value of a {entry.type}: {error}") from None
+    check_write([edits.edits for edits, _ in restoring([entry])], round(now * 1000))
+    return entry
+
+
+def _ttl(line: dict[str, Any]) -> float:
+    if line.get("expires") is not None:
+        raise ValueError("it has both `ttl` and `expires`: leave one out")
+    if line.get("type") == "pheromone":
+        raise ValueError("a pheromone has no `ttl`: give it a `half_life`")
+    if not (seconds := seconds_of(str(line["ttl"]))) > 0:
+        raise ValueError("`ttl` must be above zero: leave it out for an entry that stays")
+    return seconds
+
+
+def _restore_number(line: dict[str, Any], path: Steps) -> None:
+    holder: Any = line
+    steps: Steps = ["value", *path]
+    try:
+        for step in steps[:-1]:
+            holder = holder[step]
+        if holder[steps[-1]] in ("NaN", "Infinity", "-Infinity"):
+            holder[steps[-1]] = float(holder[steps[-1]])
+    except (LookupError, TypeError):
+        raise ValueError(f"`{NOT_FINITE}` names {path}, which the value does not have") from None

@@ -1,0 +1,271 @@
+"""The commands for decisions: decide, and verify, which needs no peer and no network."""
+
+import shlex
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from mesh.cli.inputs.arguments import json_given, parse_inputs
+from mesh.cli.tasks.call_and_submit import InputsArgument, SkillArgument
+from mesh.cli.tasks.why import apart, file_of, reason_of
+from mesh.cli.terminal.interrupts import on_interrupt
+from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
+from mesh.cli.terminal.output import FAILED, TIMED_OUT, USAGE, fail, print_json, print_value, say
+
+if TYPE_CHECKING:
+    from mesh.local.deciding import Decision
+
+GOES_ON = (
+    "the electors continue the ballot without this command: `mesh tasks` lists the local tasks "
+    "that are computing answers, and `mesh cancel TASK` stops one"
+)
+EARLIER_RULES = {
+    "text": "which took answers such as 10² and 102, or 5! and 5, for the same",
+    "number": "which rounded numbers to millionths",
+}
+"""What to know of certificates whose answers were compared by these."""
+
+CloseOption = Annotated[
+    float | None,
+    duration_option(
+        "--close", "How long voters have to answer. Defaults to one minute.", least=0.001
+    ),
+]
+DeadlineOption = Annotated[
+    float | None,
+    duration_option("--deadline", "Give up on the decision after this long.", least=0.001),
+]
+
+
+def decide(
+    skill: SkillArgument,
+    inputs: InputsArgument = None,
+    voters: Annotated[
+        int | None,
+        typer.Option("--voters", min=1, help="The number of electors that vote. Defaults to all."),
+    ] = None,
+    rule: Annotated[
+        str,
+        typer.Option(
+            "--rule",
+            help="The voting rule: majority, supermajority:2/3, unanimous or median. Add :vetoes "
+            "to a supermajority to resist dishonest vetoes rather than fake approvals.",
+        ),
+    ] = "majority",
+    distinct: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--distinct",
+            help="Require the electors to differ in this label. For example, `model` requires "
+            "different model:… labels. Can be repeated.",
+        ),
+    ] = None,
+    option: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--option",
+            help="An allowed answer. Can be repeated. By default, any answer is allowed.",
+        ),
+    ] = None,
+    parse: Annotated[bool, typer.Option("--parse", help="Parse each --option as JSON.")] = False,
+    compare: Annotated[
+        str,
+        typer.Option(
+            "--compare",
+            help="How to compare answers: text (the default), which ignores differences such as "
+            "case and extra spaces, or exact.",
+        ),
+    ] = "",
+    close: CloseOption = None,
+    deadline: DeadlineOption = None,
+    certificate: Annotated[
+        Path | None,
+        typer.Option(
+            "--certificate",
+            metavar="FILE",
+            help="Save a copy of the decision's certificate to this file.",
+        ),
+    ] = None,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Have the electors run a skill independently and vote, with Byzantine fault tolerance.
+
+    Exits with status 1 if the result is undecided or the ballot ended without a decision, and 4 if
+    no answer came in time.
+    """
+    from mesh.client import Client, Refused
+    from mesh.local.ipc.discovery import find_folder
+
+    values, options = parse_inputs(inputs or []), _options(option or [], parse)
+    home = find_folder(folder)
+    with Client(dir=home, restart_timeout=deadline) as client:
+        try:
+            with on_interrupt(lambda: GOES_ON):
+                decision = client.decide(
+                    skill, values, voters=voters, rule=rule, distinct=distinct or "peer",
+                    options=options, compare=compare, close=close, deadline=deadline,
+                )  # fmt: skip
+        except Refused as error:
+            if as_json:
+                print_json(_refusal(error.kind, error.message))
+            usage = error.kind in ("InvalidBallot", "InvalidInput")
+            fail(error.message, USAGE if usage else FAILED)
+        except TimeoutError as error:
+            fail(f"timed out waiting for the decision: {error}", TIMED_OUT)
+    path = _save(decision, file_of(home, decision.ballot), certificate)
+    reasons = _reasons(home, decision)
+    if as_json:
+        print_json(_line(decision, path, reasons))
+    else:
+        _tell(decision, path, reasons)
+    if decision.status == "undecided":
+        raise SystemExit(FAILED)
+
+
+def verify(
+    file: Annotated[Path, typer.Argument(metavar="FILE", help="A decision's certificate.")],
+    mesh: Annotated[
+        Path | None,
+        typer.Option(
+            "--mesh",
+            metavar="ROOT",
+            help="The mesh's root.pub file, or its folder. Defaults to the mesh folder (see "
+            "--dir).",
+        ),
+    ] = None,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Verify a decision's certificate offline, using only the mesh's public root key.
+
+    Exits with status 1, and prints the reason, if the certificate is not valid.
+    """
+    from mesh.local.parsing.texts import read_at_most
+    from mesh.runtime.local_server.views.certificates import read_decision
+    from protocols.identity import text_id
+    from protocols.voting.certificate import CertificateRefused
+
+    try:
+        with file.open("rb") as opened:
+            data = read_at_most(opened)
+    except OSError as error:
+        fail(f"{file}: {error.strerror}", USAGE)
+    except ValueError as error:
+        fail(f"{file} is not a valid certificate: {error}", USAGE)
+    root = _root(mesh, folder)
+    try:
+        found = read_decision(data, root, text_id)
+    except CertificateRefused as error:
+        found = {"valid": False, "outcome": None, "reason": str(error)}
+    if as_json:
+        print_json(found)
+    elif found["valid"]:
+        print_value(found["outcome"])
+        say(_verdict(found))
+        for pair in found["look_alikes"]:
+            say(apart(pair))
+        if found["compared"] in EARLIER_RULES:
+            say(f"made by an earlier version, {EARLIER_RULES[found['compared']]}")
+    else:
+        say(f"mesh: {file} failed verification: {found['reason']}")
+    if not found["valid"]:
+        raise SystemExit(FAILED)
+
+
+def _save(decision: "Decision", kept: Path, wanted: Path | None) -> Path:
+    """Keeps the certificate in the mesh folder, for `mesh why`, and a copy where it is wanted."""
+    path = decision.save(kept)
+    if wanted is None:
+        return path
+    try:
+        return decision.save(wanted)
+    except OSError as error:
+        say(f"mesh: {wanted} cannot be written: {error.strerror}; the certificate is in {path}")
+        return path
+
+
+def _options(texts: list[str], parse: bool) -> list[Any]:
+    return [json_given(text, "--option") for text in texts] if parse else list(texts)
+
+
+def _root(given: Path | None, folder: Path | None) -> bytes:
+    from mesh.local.ipc.discovery import find_folder
+    from mesh.storage.keys import load_key
+
+    place = find_folder(folder) if given is None else given
+    file = place / "root.pub" if place.is_dir() else place
+    if given is not None and not file.is_file():
+        fail(f"there is no {file}: give --mesh the root.pub of the mesh that decided", USAGE)
+    return load_key(file, "root-public")
+
+
+def _verdict(found: dict[str, Any]) -> str:
+    lies = found["tolerates"]
+    voters = f"{found['voters']} voters{' of a panel' if found['panel'] else ''}"
+    return (
+        f"{found['status']} under {found['rule']}: margin {found['margin']} (a margin above "
+        f"{found['needed']} is safe against {lies} {'liar' if lies == 1 else 'liars'}); "
+        f"{len(found['votes'])} of {voters} answered, {len(found['signers'])} electors signed"
+    )
+
+
+def _reasons(home: Path, decision: "Decision") -> dict[str, str]:
+    """Why voters on this machine abstained, by their ids: each knows its own, and nobody else's."""
+    from mesh.local.ipc.discovery import read_mesh
+
+    abstained = {vote.id for vote in decision.votes if vote.abstains}
+    local = read_mesh(home).peers if abstained else []
+    told = {
+        entry.id: reason_of(home, decision.ballot, entry.name)
+        for entry in local
+        if entry.id in abstained
+    }
+    return {voter: reason for voter, reason in told.items() if reason}
+
+
+def _line(decision: "Decision", path: Path, reasons: dict[str, str]) -> dict[str, Any]:
+    import msgspec
+
+    line: dict[str, Any] = msgspec.to_builtins(msgspec.structs.replace(decision, certificate=b""))
+    for vote in line["votes"]:
+        vote["reason"] = reasons.get(vote["id"])
+    return {**line, "certificate": str(path), "error": None}
+
+
+def _refusal(kind: str, message: str) -> dict[str, Any]:
+    return {
+        "outcome": None,
+        "status": "undecided",
+        "margin": 0,
+        "votes": [],
+        "certificate": None,
+        "error": {"kind": kind, "message": message},
+    }
+
+
+def _tell(decision: "Decision", path: Path, reasons: dict[str, str]) -> None:
+    print_value(decision.outcome if decision.status != "undecided" else "undecided")
+    say(f"{decision.status}: margin {decision.margin}, needed above {decision.needed}")
+    for vote in decision.votes:
+        said = f"{vote.answer}" if not decision.look_alikes else repr(vote.answer)
+        said = said if not vote.contradicts else "signed two conflicting answers"
+        sure = f", {vote.confidence:.0%} sure" if vote.confidence is not None else ""
+        if vote.abstains:
+            why = reasons.get(vote.id, "only its own peer's log says why")
+            said = f"abstains: {why}"
+        say(f"  {vote.peer}: {said}{sure}")
+    for peer in decision.missing:
+        say(f"  {peer}: not heard")
+    for pair in decision.look_alikes:
+        say(apart({"answers": pair.answers, "difference": pair.difference}))
+    if decision.votes and all(vote.abstains for vote in decision.votes):
+        say(
+            "no voter gave a valid answer: run `mesh call` with the same input to see what the "
+            "skill returns"
+        )
+    if not decision.tolerates:
+        say("with fewer than four voters, a single dishonest voter can change the outcome")
+    say(f"certificate: {path}; `mesh verify {shlex.quote(str(path))}` checks it anywhere")
+    say(f"to see how the voters reached their answers: mesh why {decision.ballot}")

@@ -1,0 +1,167 @@
+"""The commands that publish events, and that list and administer topics."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from datetime import UTC, datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from mesh.cli.inputs.arguments import parse_inputs
+from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
+from mesh.cli.terminal.output import (
+    USAGE,
+    fail,
+    fail_refused,
+    line_of,
+    print_json,
+    print_table,
+    say,
+    say_if_slow,
+)
+from mesh.cli.terminal.target import connect
+
+if TYPE_CHECKING:
+    from mesh.client import Client
+    from mesh.local.ipc.discovery import PeerEntry
+
+READY_S = 20.0
+COLUMNS = ["topic", "subscription", "lag", "in_flight", "done", "failed", "missed", "events"]
+TopicArgument = Annotated[str, typer.Argument(metavar="TOPIC", help="The topic's name.")]
+
+
+def publish(
+    topic: TopicArgument,
+    fields: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="[FIELD]...", help="The event's data: key=text or key:=json."),
+    ] = None,
+    key: Annotated[
+        str, typer.Option("--key", help="Events with the same key are handled in order.")
+    ] = "",
+    event_id: Annotated[
+        str, typer.Option("--id", help="An idempotency key: each id is published once.")
+    ] = "",
+    patience: Annotated[
+        float | None,
+        duration_option("--patience", "How long to keep trying in an outage. Defaults to 20s."),
+    ] = None,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Append an event to a topic, and print its id once it is stored."""
+    data = parse_inputs(fields or [])
+    with (
+        client_of(folder, patience) as client,
+        say_if_slow("waiting for the leader of the topic's partition"),
+    ):
+        told = client.options(patience=patience or 20).publish(topic, data, key=key, id=event_id)
+    _print(told, told["id"], as_json)
+
+
+def ls(
+    topic: Annotated[str, typer.Argument(metavar="[TOPIC]", help="List only this topic.")] = "",
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """List the subscriptions with their lag: the number of events that they have yet to handle.
+
+    If a partition did not answer, the exit status is 4.
+    """
+    with client_of(folder) as client:
+        rows = client.topics(topic)
+    if topic and not rows and not rows.unanswered:
+        fail_refused("UnknownTopic", f"there is no topic {topic!r}; `mesh topics` lists them")
+    if as_json:
+        for row in rows:
+            print_json(row)
+    else:
+        print_table(rows, COLUMNS)
+        for row in rows:
+            for remark in _remarks(row):
+                say(line_of(f"{row['subscription']} on {row['topic']} {remark}"))
+    if rows.unanswered:
+        silent = ", ".join(rows.unanswered)
+        fail_refused("Unavailable", f"some topics may be missing, because {silent} did not answer")
+
+
+def _remarks(row: dict[str, Any]) -> Iterator[str]:
+    if row["stalled"]:
+        yield f"is stalled: {row['stalled']}"
+    if missed := row["missed_range"]:
+        since, until = (
+            datetime.fromtimestamp(missed[each] // 1000, UTC).isoformat()
+            for each in ("since_ms", "until_ms")
+        )
+        yield (
+            f"fell behind the retention, and missed {missed['count']} of the events from offset "
+            f"{missed['first']} ({since}) to {missed['last']} ({until})"
+        )
+
+
+def retain(
+    topic: TopicArgument,
+    age: Annotated[
+        float | None, duration_option("--age", "Delete events that are older, such as 30d.")
+    ] = None,
+    size: Annotated[
+        str | None,
+        typer.Option("--size", help="Delete the oldest events beyond this size, such as 500MB."),
+    ] = None,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Set a topic's retention. It also deletes events that a subscription has not got yet."""
+    from mesh.cli.tasks import why
+    from mesh.web.wording import exact_duration
+
+    with client_of(folder) as client:
+        told = client.set_retention(topic, age=age, size=size)
+    duration = exact_duration(round(told["retention_seconds"] * 1000))
+    kept = f"{duration}, up to {why.size(told['retention_bytes'])}"
+    _print(told, f"{topic} keeps its events for {kept}", as_json)
+
+
+def rm(
+    topic: TopicArgument,
+    name: Annotated[str, typer.Argument(metavar="SUBSCRIPTION", help="The subscription's name.")],
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Remove a subscription that no running agent declares, and forget how far it had got."""
+    with client_of(folder) as client:
+        told = client.unsubscribe(topic, name)
+    _print(told, f"removed {name} from {topic}; its lag was {told['lag']}", as_json)
+
+
+def await_subscriptions(peer: "PeerEntry") -> bool:
+    """Wait until a peer's subscriptions are stored. If one is not, say so and return False."""
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+
+    try:
+        problem = ask(Path(peer.socket), "topics.ready", timeout_s=READY_S)["problem"]
+    except QuestionRefused:
+        return True  # It runs a release without topics.
+    except NoAnswer as error:
+        problem = str(error)
+    if problem:
+        say(f"{peer.name} could not confirm its subscriptions, so check `mesh topics`: {problem}")
+    return not problem
+
+
+@contextmanager
+def client_of(folder: Path | None, limit_s: float | None = None) -> Iterator["Client"]:
+    """Connect to the mesh, and report a `ValueError` as a mistake in the command line."""
+    with connect(folder, limit_s) as client:
+        try:
+            yield client
+        except ValueError as error:
+            fail(str(error), USAGE)
+
+
+def _print(row: dict[str, Any], text: str, as_json: bool) -> None:
+    if as_json:
+        print_json(row)
+    else:
+        print(line_of(text))

@@ -1,0 +1,75 @@
+"""The commands that show the remote workers, and the work that waits for them."""
+
+from typing import Annotated, Any
+
+import typer
+
+from mesh.cli.data.topics import client_of
+from mesh.cli.terminal.options import DirOption, JsonOption
+from mesh.cli.terminal.output import (
+    TIMED_OUT,
+    USAGE,
+    fail,
+    fail_refused,
+    print_json,
+    print_table,
+    say,
+)
+
+WORKER_COLUMNS = ["name", "peer", "state", "running", "slots", "skills", "labels"]
+BACKLOG_COLUMNS = ["skill", "backlog", "queued", "running", "oldest_seconds", "wait_for_workers"]
+
+
+def workers(folder: DirOption = None, as_json: JsonOption = False) -> None:
+    """List the remote workers of the whole mesh, with their peers, slots, skills and labels.
+
+    If a peer did not answer, the exit status is 4.
+    """
+    with client_of(folder) as client:
+        answer = client.ask("workers")
+    rows = answer["workers"]
+    if not as_json:
+        rows = [row | {key: " ".join(row[key]) for key in ("skills", "labels")} for row in rows]
+    _print(rows, WORKER_COLUMNS + (["why"] if any(row["why"] for row in rows) else []), as_json)
+    _require_all("peers", answer["missing"])
+    if not rows and not as_json:
+        say("no worker is attached; `mesh invite --workers` makes a token for `mesh worker`")
+
+
+def backlog(
+    skill: Annotated[str, typer.Argument(metavar="[SKILL]", help="Show only this skill.")] = "",
+    forget: Annotated[
+        bool,
+        typer.Option("--forget", help="Refuse new calls of this skill while it has no worker."),
+    ] = False,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Show each skill's queued and running tasks in the whole mesh, and the age of the oldest.
+
+    If a partition did not answer, the exit status is 4.
+    """
+    if forget and not skill:
+        fail("--forget needs the name of a skill", USAGE)
+    with client_of(folder) as client:
+        answer = client.ask("backlog.forget" if forget else "backlog", {"skill": skill})
+    rows = [answer] if forget else answer["skills"]
+    missing = answer.get("missing", [])
+    _print([row | {"complete": not missing} for row in rows], BACKLOG_COLUMNS, as_json)
+    _require_all("partitions", missing)
+    if skill and not rows:
+        fail_refused("UnknownSkill", f"there is no skill {skill!r}; `mesh backlog` lists them")
+
+
+def _print(rows: list[dict[str, Any]], columns: list[str], as_json: bool) -> None:
+    if as_json:
+        for row in rows:
+            print_json(row)
+    elif rows:
+        print_table(rows, columns)
+
+
+def _require_all(what: str, missing: list[Any]) -> None:
+    if missing:
+        names = ", ".join(map(str, missing))
+        fail(f"these {what} did not answer: {names}; try `mesh doctor`", TIMED_OUT)

@@ -1,0 +1,114 @@
+"""The ui command, which serves the web interface."""
+
+import json
+import os
+import subprocess
+import sys
+import threading
+from collections.abc import Iterator
+from contextlib import aclosing, contextmanager
+from importlib.util import find_spec
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from mesh.cli.doctor.doctor import examine
+from mesh.cli.observe.metrics import LOOPBACK
+from mesh.cli.servers.listening import announce, leave_signals_to_server, listening, token_in
+from mesh.cli.tasks.why import DECISIONS
+from mesh.cli.terminal.local_peers import open_folder
+from mesh.cli.terminal.options import DirOption, JsonOption
+from mesh.cli.terminal.output import USAGE, fail, say
+
+PORT = 7470
+VARIABLE = "MESH_UI_TOKEN"
+
+
+def ui(
+    port: Annotated[
+        int,
+        typer.Option(
+            "--port", min=0, max=65535, help="The port to listen on. 0 picks a free port."
+        ),
+    ] = PORT,
+    host: Annotated[str, typer.Option("--host", help="The address to listen on.")] = LOOPBACK,
+    no_open: Annotated[bool, typer.Option("--no-open", help="Do not open a browser.")] = False,
+    at: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Serve a web interface for runs, questions, peers, decisions and the blackboard.
+
+    On any address other than loopback, viewers need a token. It is taken from $MESH_UI_TOKEN, or
+    else generated and printed. If that variable is set, the token is required on loopback too.
+
+    Tokens from `mesh token create` are accepted too. Their holders see and do only what the token
+    allows.
+    """
+    need_ui()
+    import asyncio
+    import secrets
+
+    import msgspec
+
+    from mesh.serving import is_loopback, serve
+
+    folder = open_folder(at, guess=True)
+    given = token_in(VARIABLE)
+    listener = listening(host or LOOPBACK, port)
+    drawn = "" if given or is_loopback(listener) else secrets.token_urlsafe()
+    if not is_loopback(listener):
+        say(f"mesh: {host} is open to other hosts without TLS: the token can be overheard")
+
+    from mesh.web.app import application  # slow, so what cannot work is told before
+    from mesh.web.callers import Callers
+    from mesh.web.guard import Guard
+
+    def serving(url: str) -> None:
+        announce(f"{url}/", drawn, as_json)
+        if not (no_open or as_json or drawn):
+            _open(url)
+
+    app = application(
+        folder, folder.path / DECISIONS, lambda: msgspec.to_builtins(list(examine(folder.path)))
+    )
+
+    async def serve_page() -> None:
+        async with aclosing(Callers(folder.path)) as callers:
+            await serve(Guard(app, given or drawn, callers), listener, serving, websockets=True)
+
+    leave_signals_to_server()
+    asyncio.run(serve_page())
+
+
+def need_ui() -> None:
+    """Ends the verb where the page cannot be served."""
+    if find_spec("nicegui") is None:
+        fail("the web UI needs the extra `ui`: pip install 'stigmesh[ui]'", USAGE)
+
+
+@contextmanager
+def page_beside(folder: Path) -> Iterator[str]:
+    """Has another process serve the page of a mesh meanwhile, and opens it; gives its URL."""
+    words = ["ui", "--port", "0", "--dir", str(folder), "--json"]
+    command = [sys.executable, "-P", "-m", "mesh.cli", *words]
+    with subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE) as server:
+        try:
+            assert server.stdout is not None, "it is a pipe"
+            line = server.stdout.readline()
+            if not line:
+                fail("the web UI could not be served, for the reason above")
+            url: str = json.loads(line)["url"]
+            _open(url)
+            yield url
+        finally:
+            server.terminate()
+
+
+def _open(url: str) -> None:
+    """For a person at a desktop: without one, a browser would take the terminal."""
+    import webbrowser
+
+    has_desktop = sys.platform == "darwin" or {"DISPLAY", "WAYLAND_DISPLAY"} & set(os.environ)
+    if has_desktop and sys.stderr.isatty():
+        threading.Thread(target=webbrowser.open, args=(url,), daemon=True).start()

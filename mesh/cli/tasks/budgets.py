@@ -1,0 +1,75 @@
+"""The options that set a budget, and the command that shows a principal's spending."""
+
+from typing import Annotated, Any
+
+import typer
+
+from mesh.cli.terminal.options import DirOption, JsonOption
+from mesh.cli.terminal.output import print_json, print_table
+from mesh.cli.terminal.target import connect
+
+BudgetOption = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--budget",
+        metavar="UNIT=N",
+        help="Limit the spending of tokens, usd, calls or seconds, as in tokens=20000. Add "
+        "`--budget ask` to ask a person for more when it runs out. Can be repeated.",
+    ),
+]
+PrincipalOption = Annotated[
+    str | None,
+    typer.Option(
+        "--principal",
+        metavar="NAME",
+        help="The user or account to charge. All tasks of one principal share the --budget.",
+    ),
+]
+
+
+def budget_given(words: list[str] | None) -> dict[str, Any] | None:
+    """What ``--budget`` says, as the option of a client."""
+    from mesh.local.amounts import budget_of
+
+    if not words:
+        return None
+    given: dict[str, Any] = {}
+    for word in words:
+        unit, _, number = word.partition("=")
+        try:
+            given[unit] = word == "ask" or float(number)
+        except ValueError:
+            text = f"{word!r}: write a unit and a number, such as tokens=20000 or usd=1.5"
+            raise typer.BadParameter(text, param_hint="--budget") from None
+    try:
+        budget_of(given)
+    except (TypeError, ValueError) as error:
+        raise typer.BadParameter(str(error), param_hint="--budget") from None
+    return given
+
+
+def budget(
+    principal: Annotated[
+        str, typer.Argument(metavar="PRINCIPAL", help="The name that was given to --principal.")
+    ],
+    reset: Annotated[
+        bool, typer.Option("--reset", help="Reset the spent and reserved amounts to zero.")
+    ] = False,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Show how much of its budget a principal has spent.
+
+    To see what a single run has spent, use `mesh task`.
+    """
+    with connect(folder) as client:
+        told = client.budget(principal, reset=reset)
+    if as_json:
+        print_json(told)
+        return
+    rows = [
+        {"unit": u, "spent": n, "reserved": told["reserved"][u]} for u, n in told["spent"].items()
+    ]
+    print_table(rows, ["unit", "spent", "reserved"])
+    if reset:
+        print("these are the amounts before the reset; spending now starts again from zero")

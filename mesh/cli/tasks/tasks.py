@@ -1,0 +1,417 @@
+"""The commands for existing tasks: task, cancel, why, redrive."""
+
+import time
+from collections.abc import Callable
+from pathlib import Path
+from typing import TYPE_CHECKING, Annotated, Any
+
+import typer
+
+from mesh.cli.tasks.bounds import bounds_lines, target_lines
+from mesh.cli.tasks.call_and_submit import say_failure, say_incomplete
+from mesh.cli.tasks.why import (
+    ballot_lines,
+    ballot_of,
+    ballot_story,
+    disks,
+    progress,
+    spending_lines,
+    spent,
+    task_lines,
+)
+from mesh.cli.terminal.interrupts import on_interrupt, one_goes_on
+from mesh.cli.terminal.local_peers import (
+    UNSETTLED,
+    ids_under_key,
+    say_silent,
+    told_everywhere,
+    unfinished_tasks,
+)
+from mesh.cli.terminal.options import DirOption, JsonOption, duration_option
+from mesh.cli.terminal.output import (
+    FAILED,
+    TIMED_OUT,
+    USAGE,
+    Progress,
+    fail,
+    fail_refused,
+    line_of,
+    print_json,
+    print_value,
+    say,
+)
+from mesh.cli.terminal.target import connect, is_remote
+
+if TYPE_CHECKING:
+    from mesh.client import Client
+
+FAILURES = ("failed", "dead", "cancelled", "expired")
+"""States of a task that has ended without a result."""
+STATES = (*UNSETTLED, "done", *FAILURES)
+FIRST_PAUSE_S = 0.05
+LONGEST_PAUSE_S = 1.0
+"""`task --wait` asks again after pauses that grow from the one to the other."""
+TaskArgument = Annotated[str, typer.Argument(metavar="TASK", help="The task's id.")]
+
+
+def task(
+    task_id: TaskArgument,
+    wait: Annotated[bool, typer.Option("--wait", help="Wait until the task has ended.")] = False,
+    timeout: Annotated[
+        float | None,
+        duration_option(
+            "--timeout", "With --wait, give up after this long. By default there is no limit."
+        ),
+    ] = None,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Show a task's state, or its result if it is done.
+
+    Exits with status 1 if the task ended without a result, and 4 if --timeout ran out.
+    """
+    if timeout is not None and not wait:
+        raise typer.BadParameter("--timeout can only be used with --wait")
+    until = None if timeout is None else time.monotonic() + timeout
+    with connect(folder, timeout) as client:
+        if wait:
+            with on_interrupt(lambda: one_goes_on(task_id, folder)):
+                row = _ended(client, task_id, until)
+        else:
+            row = client.task(task_id)
+    if as_json:
+        print_json(row)
+    elif row["state"] == "done":
+        print_value(row["result"])
+        if row["incomplete"]:
+            say_incomplete(row)
+    elif row["error"]:
+        say_failure(row)
+    else:
+        where = f" at {row['peer']}" if row.get("peer") else ""
+        print(line_of(f"{row['state']}, attempt {row['attempts']}{where}{progress(row)}"))
+        partition = row.get("partition")
+        place = "its local store" if partition is None else f"partition {partition}"
+        print(line_of(f"kept by {row['custodian']}, on {disks(row.get('copies', 1))}, in {place}"))
+        if row.get("waits_for"):
+            print(line_of(f"waits for {row['waits_for']}"))
+    for line in [] if as_json else bounds_lines(row):
+        say(line_of(line))  # a pipe gets the result alone
+    if row["state"] in FAILURES:
+        raise SystemExit(FAILED)
+    if wait and row["state"] != "done":
+        fail(f"task {task_id} has not ended within {timeout:g} s and goes on", TIMED_OUT)
+
+
+def _ended(client: "Client", task_id: str, until: float | None) -> dict[str, Any]:
+    """A task once it has ended, or as it is when the time is up. It waits through a failover."""
+    from mesh.client import Refused
+
+    pause = FIRST_PAUSE_S
+    while True:
+        try:
+            row = client.task(task_id)
+        except Refused as error:
+            if error.kind != "Unavailable" or (until is not None and until <= time.monotonic()):
+                raise
+            row = None
+        left = LONGEST_PAUSE_S if until is None else until - time.monotonic()
+        if row is not None and (row["state"] in ("done", *FAILURES) or left <= 0):
+            return row
+        time.sleep(max(0, min(pause, left)))
+        pause = min(1.5 * pause, LONGEST_PAUSE_S)
+
+
+def cancel(
+    task_ids: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="[TASK]...", help="The ids of the tasks to cancel."),
+    ] = None,
+    key: Annotated[
+        str, typer.Option("--key", help="Cancel all unfinished tasks with this idempotency key.")
+    ] = "",
+    actor: Annotated[
+        tuple[str, str] | None,
+        typer.Option(
+            "--actor",
+            metavar="TYPE KEY",
+            help="Cancel this actor's unfinished turns, or only the one with --key.",
+        ),
+    ] = None,
+    force: Annotated[
+        bool,
+        typer.Option(
+            "--force", help="End workflows immediately, without running their undo steps."
+        ),
+    ] = False,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Cancel tasks, whichever peer they run on.
+
+    The tasks of one `mesh map` share a key, each with its own number added, so --key cancels all of
+    them. A workflow with undo steps ends once they have run; this command does not wait for that.
+
+    Exits with status 1 if a task is unknown or had already ended, and 4 if a partition that may
+    have some of the tasks is unavailable.
+    """
+    from mesh.client import Refused
+    from mesh.client.generated.calls import COMPENSATING
+    from mesh.local.requests.partition_status import named
+
+    if bool(task_ids) == bool(key or actor):
+        fail("give the ids of tasks, or --key or --actor", USAGE)
+    wanted, unlisted = (task_ids, []) if task_ids else _unfinished_under(key, actor, folder)
+    if not (wanted or unlisted):
+        which = f"with the key {key!r}" if key else "of this actor"
+        fail(f"there is no unfinished task {which}")
+    faults = []
+    undoing = []
+    unavailable = []
+    with (
+        connect(folder) as client,
+        on_interrupt(lambda: "interrupted: run this again to cancel the remaining tasks"),
+        Progress("tasks", len(wanted)) as shown,
+    ):
+        for task_id in wanted:
+            if len(wanted) > 1:
+                shown.advance()
+            try:
+                state = client.cancel(task_id, force=force)
+            except Refused as error:
+                if error.kind != "Unavailable" or len(wanted) == 1:
+                    raise
+                # The other tasks may be in partitions that have a leader.
+                unavailable.append(f"task {task_id}: {error.message}")
+                continue
+            if not state:
+                faults.append(
+                    f"no peer that can be reached knows a task {task_id!r}: "
+                    "`mesh tasks` shows whole ids"
+                )
+                continue
+            if as_json:
+                shown.clear()
+                print_json(client.task(task_id))
+            if state == COMPENSATING:
+                undoing.append(task_id)
+            elif state != "cancelled":
+                faults.append(f"task {task_id} was {state} already: nothing to cancel")
+    stopped = len(wanted) - len(faults) - len(undoing) - len(unavailable)
+    if stopped and not as_json:
+        print("cancelled" if len(wanted) == 1 else f"{stopped} cancelled")
+    for task_id in undoing:
+        (say if as_json else print)(
+            f"task {task_id} ends once its undo steps have run: `mesh task {task_id} --wait` "
+            f"waits for that, and `mesh cancel {task_id} --force` skips them"
+        )
+    if unlisted:
+        which = "with this key" if key else "of this actor"
+        unavailable.append(f"{named(unlisted)} may have more tasks {which}: run this again")
+    if unavailable:
+        fail_refused("Unavailable", "\n".join(faults + unavailable if task_ids else unavailable))
+    if faults and task_ids:
+        fail("\n".join(faults))
+
+
+def _unfinished_under(
+    key: str, actor: tuple[str, str] | None, folder: Path | None
+) -> tuple[list[str], list[int]]:
+    """Return the matching unfinished tasks, and the partitions that could not be searched."""
+    listing = unfinished_tasks(folder, actor)
+    namesakes: list[dict[str, Any]] = []
+    ids: list[str] = []
+    with Progress("unfinished tasks searched") as shown:
+        for page in listing.pages():
+            ids += ids_under_key(page, key) if key else [row["task"] for row in page]
+            namesakes += [row for row in page if row["key"] == key]
+            shown.advance(count=len(page))
+    if len(namesakes) > 1 and any(row.get("actor") for row in namesakes):
+        fail(
+            f"nothing was cancelled: each actor has keys of its own, and {len(namesakes)} tasks "
+            f"have the key {key!r}. Add --actor TYPE KEY, or give an id from `mesh tasks --key`",
+            USAGE,
+        )
+    return ids, sorted(listing.unavailable)
+
+
+def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = False) -> None:
+    """Show a task's history: auctions, bids, attempts, failures, result, and where its time went.
+
+    Given a ballot's id, show the outcome of the vote, and how each voter on this machine reached
+    its answer.
+    """
+    from mesh.client import Client
+    from mesh.local.ipc.discovery import find_folder
+    from protocols.tasks.skills import target_of
+
+    if is_remote():
+        with connect(folder) as client:
+            story = client.why(task_id)
+        _print_story(story, task_lines, as_json)
+        return
+    home = find_folder(folder)
+    if ballot := ballot_of(home, task_id):
+        _why_ballot(home, ballot, as_json)
+        return
+    with Client(dir=home) as client:
+        story = client.why(task_id)
+        if story["custodian"] != client.home:
+            story = _from_leader(home, story)
+        name, _, version = story["skill"].partition("@")
+        skill = client.ask("skill", {"skill": name, "version": version})
+    story["lots"] = _lots(home, story)
+    story["target_ms"] = target_of(skill["input_schema"]) or None
+    story.update(spent(home, story))
+    if story.get("strategy") == "board":
+        story["claims"] = _claims(home, story)
+    _print_story(story, _lines_with_costs, as_json)
+
+
+def _lines_with_costs(story: dict[str, Any]) -> list[str]:
+    targets = [f"  {line}" for line in target_lines(story)]
+    return [*task_lines(story), *spending_lines(story), *targets]
+
+
+def _print_story(
+    story: dict[str, Any], lines_of: Callable[[dict[str, Any]], list[str]], as_json: bool
+) -> None:
+    if as_json:
+        print_json(story)
+        return
+    for line in lines_of(story):
+        print(line_of(line))
+
+
+def _why_ballot(folder: Path, ballot: str, as_json: bool) -> None:
+    story = ballot_story(folder, ballot)
+    if not story["voters"]:
+        fail(
+            f"no peer of this folder has voted in a ballot {ballot}, and no certificate for it is "
+            "stored here: it may be too old, or its voters may run on other hosts"
+        )
+    _print_story(story, ballot_lines, as_json)
+
+
+def _claims(folder: Path, story: dict[str, Any]) -> list[dict[str, Any]]:
+    """Who claimed its work; of before its leader was started again, by the events."""
+    from mesh.telemetry.finding import claims
+
+    known = {each["lot"]: each for each in story["claims"]}
+    lots = [attempt["lot"] for attempt in story["history"] if attempt["lot"]]
+    known |= {
+        each["lot"]: each for each in claims(folder, (lot for lot in lots if lot not in known))
+    }
+    return [known[lot] for lot in dict.fromkeys(lots) if lot in known]
+
+
+def _from_leader(folder: Path, story: dict[str, Any]) -> dict[str, Any]:
+    """The story as its leader tells it, where that is a local peer: it alone knows the lots."""
+    from mesh.local.ipc.discovery import sockets
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+
+    local = dict(sockets(folder))
+    address = local.get(story["custodian"])
+    if address is None:
+        return story
+    try:
+        told: dict[str, Any] = ask(address, "why", {"task": story["task"]})
+    except (NoAnswer, QuestionRefused):
+        return story
+    return told
+
+
+def _lots(folder: Path, story: dict[str, Any]) -> list[dict[str, Any]]:
+    """The lots of its attempts, including those that an earlier leader in this folder opened."""
+    from mesh.local.ipc.discovery import read_mesh
+    from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+    from protocols.auction.messages import lot_prefix
+    from protocols.identity import peer_of_text
+
+    known = {each["lot"]: each for each in story["lots"]}
+    lots = dict.fromkeys(attempt["lot"] for attempt in story["history"] if attempt["lot"])
+    for peer in read_mesh(folder).peers:
+        prefix = lot_prefix(peer_of_text(peer.id))
+        if any(lot not in known and lot.startswith(prefix) for lot in lots):
+            try:
+                told = ask(Path(peer.socket), "why", {"task": story["task"]})
+            except (NoAnswer, QuestionRefused):
+                continue
+            known |= {each["lot"]: each for each in told["lots"]}
+    return [known[lot] for lot in lots if lot in known]
+
+
+def age(accepted: float | None) -> str:
+    """How long ago something was, in its greatest unit."""
+    if accepted is None:
+        return ""
+    seconds = max(0, time.time() - accepted)
+    for size, unit in ((86400, "d"), (3600, "h"), (60, "m")):
+        if seconds >= size:
+            return f"{seconds / size:.0f} {unit}"
+    return f"{seconds:.0f} s"
+
+
+def redrive(
+    task_ids: Annotated[
+        list[str] | None,
+        typer.Argument(metavar="[TASK]...", help="The ids of dead letters or failed workflows."),
+    ] = None,
+    skill: Annotated[
+        str | None, typer.Option("--skill", help="Redrive all dead letters of this skill.")
+    ] = None,
+    every: Annotated[bool, typer.Option("--all", help="Redrive all dead letters.")] = False,
+    failed: Annotated[
+        bool, typer.Option("--failed", help="With --skill or --all, also redrive failed workflows.")
+    ] = False,
+    raise_budget: Annotated[
+        bool, typer.Option("--raise-budget", help="Let each task spend its full budget once more.")
+    ] = False,
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Run dead letters (tasks that used up their retries) and failed workflows again.
+
+    `mesh tasks --state dead` and `mesh workflows --state failed` list them. They keep their ids,
+    and their attempt counts are reset. A workflow repeats only the step whose failure ended it.
+
+    Exits with status 1, and prints the reason, if a task was not redriven.
+    """
+    from mesh.local.requests.redrives import after_lost_answer, with_nonce
+
+    if bool(task_ids) + bool(skill) + every != 1:
+        fail("give the ids of tasks, or --skill, or --all", USAGE)
+    wanted = {"tasks": task_ids or [], "skill": skill or "", "all": every}
+    wanted |= {"failed": failed, "raise_budget": raise_budget}
+    if not is_remote():
+        wanted = with_nonce(wanted)  # Several local peers may be asked in turn.
+    answers = told_everywhere(folder, "redrive", wanted, after_lost_answer)
+    redriven = [task for answer in answers for task in answer["redriven"]]
+    refused: dict[str, dict[str, Any]] = {}
+    for refusal in (one for answer in answers for one in answer["refused"]):
+        task = refusal["task"]
+        if task not in redriven and (task not in refused or refused[task]["reason"] == UNKNOWN):
+            refused[task] = refusal
+    has_more = any(answer.get("more") for answer in answers)
+    unavailable = sorted({each for answer in answers for each in answer.get("unavailable", ())})
+    if as_json:
+        told = {"redriven": redriven, "refused": list(refused.values()), "more": has_more}
+        print_json(told | {"unavailable": unavailable})
+    else:
+        for task in redriven:
+            print(task)
+        say(f"{len(redriven)} redriven")
+    for task, refusal in refused.items():
+        verdict = "" if refusal.get("outcome_unknown") else " is not redriven"
+        say(f"mesh: task {task}{verdict}: {refusal['reason']}")
+    say_silent(answers, "its dead letters may or may not have been redriven")
+    if has_more:
+        say("mesh: there are more tasks than one command redrives; run it again")
+    if refused or has_more:
+        raise SystemExit(FAILED)
+    if unavailable and not task_ids:
+        raise SystemExit(TIMED_OUT)
+
+
+UNKNOWN = "not known here"
+"""What a peer says of a task that it does not have."""

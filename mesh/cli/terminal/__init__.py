@@ -1,0 +1,1 @@
+"""What all commands share: options, output, interrupts and the way to their mesh."""

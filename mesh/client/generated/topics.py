@@ -1,0 +1,235 @@
+# Made of mesh/client/async_topics.py by `make unasync`: change that one.
+"""The client's methods for topics, for synchronous code."""
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Mapping, Sequence
+from datetime import timedelta
+from typing import Any
+
+from mesh.client.core import OUTCOME_UNKNOWN, Awaited, ClientCore, Question
+from mesh.client.generated.waiting import Carrier
+from mesh.limits import DRAWN_MARK
+from mesh.local.errors import NoPeer, RateLimited, Refused
+from mesh.local.ipc.codec import encode_arguments
+from mesh.local.messages import Ask, LocalMessage
+from mesh.local.options import Options
+from mesh.local.parsing.durations import retention_ms_of
+from mesh.local.parsing.sizes import bytes_of
+from mesh.local.requests.partition_status import unheard
+from mesh.local.requests.task_search import MeshList
+from mesh.local.requests.topics import PASSING, batches_of, checked_name, event_of, receipts_of
+
+PATIENCE_S, PAUSE_S = 60.0, 0.1
+"""How long a publisher keeps trying by default, and how long it waits between two tries."""
+
+
+class TopicCalls(ABC):
+    """The methods of `Client` that publish events and administer topics."""
+
+    _core: ClientCore
+    _transport: Carrier
+    _options: Options
+
+    @abstractmethod
+    def _request(self, message: LocalMessage, *, is_repeatable: bool = True) -> Any: ...
+
+    def publish(
+        self,
+        topic: str,
+        data: Mapping[str, Any] | None = None,
+        *,
+        key: str | int = "",
+        id: str | int = "",
+    ) -> dict[str, Any]:
+        """Appends an event to a topic, and returns once the topic's partition has committed it.
+
+        During an outage this keeps trying for a minute, or for the option ``patience``.
+
+        Args:
+            topic: The topic's name. A topic is created by its first use.
+            data: The event's fields, which become the inputs of its subscribers.
+            key: Events with the same key are handled one at a time, in order.
+            id: An idempotency key. Publishing the same event under the same id again changes
+                nothing. The default is the option ``key``, or else a generated id.
+
+        Returns:
+            A dict with the ``topic``, and the event's ``id`` and ``offset``.
+
+        Raises:
+            Refused: Nothing was published, for example because the id belongs to a different event
+                (``KeyConflict``). Only if the kind is ``OutcomeUnknown`` may it have been published
+                anyway. The message then names the id under which a retry is safe.
+        """
+        event = event_of(data, key, id)
+        event["id"] = event["id"] or self._options.key or self._new_event_id()
+        advice = f"with the id {event['id']!r}"
+        return (self._publish(checked_name("topic", topic), [event], advice))[0]
+
+    def publish_many(
+        self,
+        topic: str,
+        events: Iterable[Mapping[str, Any]],
+        *,
+        keys: Iterable[str | int] | None = None,
+        ids: Iterable[str | int] | None = None,
+    ) -> list[dict[str, Any]]:
+        """Appends several events in order, which is much faster than calling `publish` for each.
+
+        They are sent in batches of up to 1000 events and 4 MiB. Each batch is published whole or
+        not at all. With ids, repeating the whole call is always safe. With a token that has a rate,
+        the batches are made to fit, and each waits for up to a minute or the option ``patience``.
+
+        Args:
+            topic: The topic's name.
+            events: The data of each event.
+            keys: A key for each event.
+            ids: An id for each event. Without them, the option ``key`` gives the events the ids
+                ``key/0``, ``key/1`` and so on.
+
+        Returns:
+            For each event, what `publish` returns.
+
+        Raises:
+            Refused: As for `publish`. Its ``index`` is the number of events that earlier batches
+                have published.
+        """
+        topic, data = checked_name("topic", topic), list(events)
+        labels = [[""] * len(data) if each is None else list(each) for each in (keys, ids)]
+        if any(len(each) != len(data) for each in labels):
+            raise ValueError(f"keys and ids must have one item for each of the {len(data)} events")
+        made = list(map(event_of, data, *labels))
+        prefix = self._options.key or self._new_event_id()
+        advice = "with the same ids"
+        for index, event in enumerate(made):
+            if not event["id"]:
+                event["id"], advice = f"{prefix}/{index}", f"with options(key={prefix!r})"
+        receipts: list[dict[str, Any]] = []
+        try:
+            for batch in batches_of(made):
+                self._publish_at_rate(topic, batch, advice, receipts)
+        except Refused as refused:
+            refused.index = len(receipts)
+            if receipts:
+                refused.add_note(
+                    f"The first {len(receipts)} events were published. Repeating the whole call "
+                    f"is safe {advice}."
+                )
+            raise
+        return receipts
+
+    def topics(self, topic: str = "") -> MeshList:
+        """Lists the subscriptions of one topic or of all, as ``mesh topics`` does.
+
+        Returns:
+            A list with a dict for each subscription, which has its ``topic``, its name as
+            ``subscription``, and its ``lag``: the number of events that it has yet to handle. A
+            topic without subscriptions has one dict, whose ``subscription`` is None. The list's
+            `unanswered` names the partitions whose topics are missing.
+        """
+        wanted = {"topic": checked_name("topic", topic) if topic else None}
+        told = self._request(_ask("topics", wanted))
+        return MeshList(told["topics"], unheard(told))
+
+    def set_retention(
+        self,
+        topic: str,
+        *,
+        age: float | str | timedelta | None = None,
+        size: int | str | None = None,
+    ) -> dict[str, Any]:
+        """Limits the age and the total size of the events that a topic keeps.
+
+        Events beyond a limit are deleted, even if a subscription has not received them yet.
+
+        Args:
+            topic: The topic's name.
+            age: Seconds, a `timedelta`, or a text such as ``"30d"``. A new topic has seven days.
+            size: Bytes, or a text such as ``"500MB"``. A new topic has 1 GB.
+
+        Returns:
+            A dict that describes the topic, with ``retention_seconds`` and ``retention_bytes``.
+
+        Raises:
+            ValueError: Neither limit was given, or one is not valid.
+        """
+        wanted = {} if age is None else {"retention_ms": retention_ms_of(age)}
+        wanted |= {} if size is None else {"retention_bytes": bytes_of(size)}
+        if not (wanted and all(wanted.values())):
+            raise ValueError("a retention needs an age or a size above zero, such as 30d or 500MB")
+        ask = _ask("topics.retain", {"topic": checked_name("topic", topic), **wanted})
+        return dict(self._request(ask, is_repeatable=False))
+
+    def unsubscribe(self, topic: str, name: str) -> dict[str, Any]:
+        """Removes a topic's subscription and its read position. Running deliveries continue.
+
+        Returns:
+            The subscription as `topics` listed it.
+
+        Raises:
+            Refused: ``UnknownSubscription``, or ``InUse`` while a hosted skill declares it.
+        """
+        topic, name = checked_name("topic", topic), checked_name("subscription", name)
+        ask = _ask("topics.unsubscribe", {"topic": topic, "subscription": name})
+        return dict(self._request(ask, is_repeatable=False))
+
+    def _new_event_id(self) -> str:
+        return self._transport.usable().core.new_key().partition(DRAWN_MARK)[0]
+
+    def _publish_at_rate(
+        self,
+        topic: str,
+        events: Sequence[dict[str, Any]],
+        advice: str,
+        receipts: list[dict[str, Any]],
+    ) -> None:
+        """Publishes events in batches that the token's rate allows, and adds their receipts."""
+        size, waited = len(events), 0.0
+        while events:
+            try:
+                receipts += self._publish(topic, events[:size], advice)
+                events, waited = events[size:], 0.0
+            except RateLimited as limited:
+                pause = limited.retry_after
+                if pause is not None and waited + pause <= self._publishing_patience():
+                    waited += pause
+                    self._transport.wait(Awaited(Question(None), lambda: False), pause)
+                elif size > 1:
+                    size //= 2
+                else:
+                    raise
+
+    def _publishing_patience(self) -> float:
+        return self._options.patience or self._options.deadline or PATIENCE_S
+
+    def _publish(
+        self, topic: str, events: Sequence[dict[str, Any]], advice: str
+    ) -> list[dict[str, Any]]:
+        """Publishes one batch. The retries are made here, to know if any try is unconfirmed."""
+        options, clock = self._options, self._core.clock
+        wanted = {"topic": topic, "events": events, "traceparent": options.traceparent}
+        ask, is_in_doubt = _ask("publish", wanted), False
+        until = clock() + self._publishing_patience()
+        while True:
+            try:
+                return receipts_of(topic, events, self._request(ask, is_repeatable=False))
+            except Refused as refused:
+                is_in_doubt |= refused.kind == OUTCOME_UNKNOWN
+                if refused.kind not in PASSING or clock() >= until:
+                    if not is_in_doubt or refused.kind == "KeyConflict":
+                        raise
+                    raise _unconfirmed(topic, refused.message, advice) from None
+            except (TimeoutError, NoPeer) as error:
+                raise _unconfirmed(topic, str(error), advice) from error
+            self._transport.wait(Awaited(Question(ask), lambda: False), PAUSE_S)
+
+
+def _ask(verb: str, arguments: Mapping[str, Any]) -> Ask:
+    return Ask(request=0, verb=verb, arguments=encode_arguments(arguments))
+
+
+def _unconfirmed(topic: str, why: str, advice: str) -> Refused:
+    text = (
+        f"it is not known whether publishing to {topic!r} has succeeded; repeating it is safe "
+        f"{advice} (the last try: {why})"
+    )
+    return Refused(OUTCOME_UNKNOWN, text, outcome_unknown=True)

@@ -1,0 +1,1 @@
+"""What a graph's run records in its workflow's history."""

@@ -1,0 +1,211 @@
+"""Gives each answer to the very interrupt that it was given for.
+
+LangGraph hands a node its answers in the order of its calls of `interrupt`, and that order changes
+when tools run side by side or a loop goes over a set. In a durable run an interrupt is instead
+identified by its node, its tool call, its value and how many equal ones came before it. Answers
+never enter a checkpoint as LangGraph's resume values, so one that does not fit can be replaced.
+"""
+
+import hashlib
+import json
+from contextvars import ContextVar
+from itertools import count
+from typing import Any
+
+from langgraph.errors import GraphInterrupt
+from langgraph.types import Interrupt
+
+from mesh.agent import Refused, current_context
+from mesh.agent.context.steps import journal_of
+from mesh.agent.failures.error_text import shortened
+from mesh.agent.workflow.model_requests import UNRECORDED, repeated_request
+from mesh.integrations.durable import units
+from mesh.integrations.durable.answers import current_answers
+from mesh.integrations.durable.descriptions import fingerprint
+from mesh.integrations.langgraph import patches
+from mesh.integrations.langgraph.history.current_node import (
+    TOOL_CALL,
+    Nodes,
+    name_of_node,
+    position,
+)
+from mesh.integrations.langgraph.questions import Expected, InvalidAnswer
+from mesh.patching import Function
+
+INVALID_ANSWERS_LIMIT = 10
+"""How many answers to one interrupt may be invalid before the run fails."""
+UNUSED_ANSWERS_LIMIT = 4
+"""In how many legs a node or tool call may leave answers unused, by asking something else."""
+SHOWN_LIMIT = 300
+"""Characters of an interrupt's value that an error quotes."""
+
+
+class Interrupts:
+    """Matches the interrupts of one durable graph run with people's answers.
+
+    Attributes:
+        nodes: The nodes of the current leg, which is the part of the run up to the next interrupts.
+        separate: The ids of the interrupts of separate graphs that the run's nodes have invoked.
+    """
+
+    def __init__(self, nodes: Nodes) -> None:
+        self.nodes = nodes
+        self.separate: set[str] = set()
+        self._answered: dict[str, tuple[Interrupt[Any], Any]] = {}
+        self._askers: dict[str, str] = {}
+        """Which node or tool call raised an interrupt, by the interrupt's id."""
+        self._legs: dict[str, int] = {}
+        """Which leg an interrupt has ended, by its id."""
+        self._leg_numbers = count()
+        self._remarks: dict[str, str] = {}
+        self._used: set[str] = set()
+        self._from_caller: set[str] = set()
+
+    def check_answerable(self, raised: dict[str, Interrupt[Any]]) -> None:
+        """Checks the interrupts that have ended a leg.
+
+        Raises:
+            Refused: one has been passed on from a separate graph, which no answer would reach.
+        """
+        for id, each in raised.items():
+            if id in self.separate:
+                raise units.refusal(
+                    "NotDurable",
+                    f"no answer can reach the interrupt {shortened(repr(each.value), SHOWN_LIMIT)}"
+                    ", because its graph runs on a thread of its own: invoke that graph without a "
+                    "`thread_id`, or ask with `interrupt()` in the calling node and give the "
+                    "graph `Command(resume=answer)`",
+                )
+
+    def notes_on(self, raised: dict[str, Interrupt[Any]]) -> dict[str, Any]:
+        """Returns the bookkeeping that is recorded with the interrupts that ended a leg."""
+        return {
+            "askers": {id: self._askers[id] for id in raised if id in self._askers},
+            "remarks": {id: self._remarks[id] for id in raised if id in self._remarks},
+            "used": sorted(self._used),
+        }
+
+    def take_notes(self, raised: dict[str, Interrupt[Any]], notes: dict[str, Any]) -> None:
+        """Restores the bookkeeping that `notes_on` returned, in this attempt or an earlier one.
+
+        Raises:
+            Refused: a node keeps asking something else than what was answered.
+        """
+        self._askers.update(notes.get("askers", {}))
+        for id in notes.get("used", ()):
+            self._askers.pop(id, None)
+        self._used.clear()
+        self._legs.update(dict.fromkeys(raised, next(self._leg_numbers)))
+        for id, asker in notes.get("askers", {}).items():
+            unused = [each for each in self._answered if self._askers.get(each) == asker]
+            if len({self._legs[each] for each in unused}) >= UNUSED_ANSWERS_LIMIT:
+                before, now = (
+                    shortened(repr(each.value), SHOWN_LIMIT)
+                    for each in (self._answered[unused[-1]][0], raised[id])
+                )
+                raise units.refusal(
+                    "ChangingQuestion",
+                    f"a node asks something else each time it runs: {before} was answered, and "
+                    f"now it asks {now}: compute what changes, such as a time, in an earlier node"
+                    "; a subgraph that asks needs checkpoints, and the same `thread_id` each time",
+                )
+
+    def add(self, interrupt: Interrupt[Any], answer: Any) -> None:
+        """Stores a person's answer to an interrupt."""
+        self._answered[interrupt.id] = (interrupt, answer)
+
+    def add_from_caller(self, interrupt: Interrupt[Any], answer: Any) -> None:
+        """Stores an answer of ``Command(resume=…)``. Only the caller can replace it."""
+        self.add(interrupt, answer)
+        self._from_caller.add(interrupt.id)
+
+    def answer_to(self, value: Any, response_schema: Any) -> Any:
+        """Implements LangGraph's `interrupt` in a durable run: returns the interrupt's answer.
+
+        Raises:
+            GraphInterrupt: The interrupt has no valid answer yet.
+            Refused: Too many of its answers were invalid.
+        """
+        node, call = position()
+        expected, answers = Expected(value, response_schema), current_answers()
+        name = json.dumps([node, call, asked := fingerprint(value)])
+        name, remark = f"{name}/{self.nodes.count(name)}", ""
+        ids = [_id(f"{name}/{number}") for number in range(INVALID_ANSWERS_LIMIT)]
+        if ids[0] not in self._answered and (earlier := self._answered_by_order(node, asked)):
+            ids.insert(0, earlier)
+        for id in ids:
+            if id not in self._answered:
+                self._check_requests(node)
+                self._askers[id] = _id("/".join(self.nodes.lasting_position()))
+                if remark:
+                    self._remarks[id] = remark
+                raise GraphInterrupt([Interrupt(value, id, response_schema=expected.schema)])
+            self._used.add(id)
+            try:
+                if id in answers.rejected:
+                    raise InvalidAnswer(answers.rejected[id])
+                answer = expected.read(self._answered[id][1])
+            except InvalidAnswer as error:
+                remark = f"The previous answer could not be used: {error}"
+                continue
+            answers.settle(lane := self.nodes.lane())
+            if expected.schema is None and id not in self._from_caller:
+                answers.add(lane, id, is_of_person=True)
+            return answer
+        raise Refused("InvalidAnswer", f"an interrupt got {len(ids)} invalid answers. {remark}")
+
+    def _check_requests(self, node: str) -> None:
+        """Checks the model requests of the code that will run again after an interrupt."""
+        lanes, journal = UNRECORDED.get(), journal_of(current_context())
+        if not lanes or journal is None:
+            return
+        for (other, its_call), lane in tuple(self.nodes.lanes.items()):
+            is_around = f"{node}|".startswith(f"{other}|") and its_call in ("", TOOL_CALL.get()[1])
+            if is_around and lane in lanes:
+                who = f"the node {name_of_node(other)}"
+                journal.refuse_or_warn(repeated_request(who, "an interrupt"))
+
+    def _answered_by_order(self, node: str, asked: str) -> str | None:
+        """Finds an answer in a stored run whose interrupts have LangGraph's own, numbered ids."""
+        equal = []
+        for number in count():
+            id = Interrupt.from_ns(None, f"{node}|{number}" if number else node).id
+            if id not in self._answered:
+                break
+            if fingerprint(self._answered[id][0].value) == asked:
+                equal.append(id)
+        taken = self.nodes.count(asked)
+        return equal[taken - 1] if taken <= len(equal) else None
+
+
+INTERRUPTS: ContextVar[Interrupts | None] = ContextVar("mesh_interrupts", default=None)
+"""The interrupts of the durable graph run that the current code belongs to."""
+
+
+def running_interrupts() -> Interrupts | None:
+    """The interrupts of the run, if the current node belongs to a durable graph."""
+    interrupts = INTERRUPTS.get()
+    return interrupts if interrupts is not None and interrupts.nodes.is_current() else None
+
+
+def wrap_interrupt() -> None:
+    """Routes LangGraph's `interrupt` through this module; to be called once."""
+    patches.redirect_interrupt(_interrupt)
+
+
+def _interrupt(original: Function) -> Function:
+    def interrupt(value: Any, response_schema: Any) -> Any:
+        if (interrupts := running_interrupts()) is not None:
+            return interrupts.answer_to(value, response_schema)
+        try:
+            return original(value, response_schema=response_schema)
+        except GraphInterrupt as raised:
+            if (around := INTERRUPTS.get()) is not None:
+                around.separate.update(each.id for each in raised.args[0])
+            raise
+
+    return interrupt
+
+
+def _id(name: str) -> str:
+    return hashlib.blake2b(name.encode(errors="surrogatepass"), digest_size=16).hexdigest()

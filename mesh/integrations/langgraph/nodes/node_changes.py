@@ -1,0 +1,58 @@
+"""Makes each node and each call of a `@task` a unit whose changes of the context are recorded."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+from mesh.integrations.langgraph import patches
+from mesh.integrations.langgraph.digests import GENERATED_SETTINGS
+from mesh.integrations.langgraph.history.current_node import RUN
+from mesh.integrations.langgraph.history.log import LOG, Log
+from mesh.patching import Function
+
+
+def contexts_of(context: Any, config: Any) -> dict[str, Any]:
+    """Returns the objects that a graph's nodes share besides its state, by their names."""
+    settings = (config or {}).get("configurable", {})
+    own = (key for key in settings if not key.startswith(GENERATED_SETTINGS))
+    return {"context": context} | {f"configurable[{key!r}]": settings[key] for key in own}
+
+
+def skip_finished_nodes(log: Log, loop: Any) -> None:
+    """Restores the changes of the nodes that a graph or subgraph resumes after."""
+    namespace = loop.config["configurable"].get("checkpoint_ns", "")
+    log.watch.skip(lambda name: log.is_finished(name) and name.rpartition("|")[0] == namespace)
+
+
+def wrap_node_runs() -> None:
+    """Wraps the functions that execute a node with its retries. Call this once."""
+    patches.NODE_RUN.apply(_run)
+    patches.NODE_ARUN.apply(_arun)
+
+
+@contextmanager
+def _as_unit(task: Any) -> Iterator[None]:
+    log, settings = LOG.get(), task.config["configurable"]
+    if log is None or RUN not in settings:
+        yield
+        return
+    name = settings["checkpoint_ns"]
+    context = getattr(settings.get(patches.CONFIG_KEY_RUNTIME), "context", None)
+    with log.watch.unit(name, f"the node {task.name}"), log.watch.guarding(name, context):
+        yield
+
+
+def _run(original: Function) -> Function:
+    def run(task: Any, *given: Any, **named: Any) -> Any:
+        with _as_unit(task):
+            return original(task, *given, **named)
+
+    return run
+
+
+def _arun(original: Function) -> Function:
+    async def run(task: Any, *given: Any, **named: Any) -> Any:
+        with _as_unit(task):
+            return await original(task, *given, **named)
+
+    return run

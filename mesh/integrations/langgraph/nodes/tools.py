@@ -1,0 +1,126 @@
+"""Makes each call of a `ToolNode` a unit of its own.
+
+To LangGraph a `ToolNode` is one node: when one tool interrupts, all of them run again, also those
+that were approved and have finished. In a durable run the node waits for all its calls and raises
+their interrupts together, and the output of a finished call is recorded. LangGraph has no hook for
+this, so three internal methods of the class are wrapped.
+"""
+
+import hashlib
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from functools import partial
+from typing import Any
+
+from langgraph.errors import GraphInterrupt
+from langgraph.prebuilt import ToolNode
+
+from mesh.agent import Refused
+from mesh.integrations.durable import units
+from mesh.integrations.durable.answers import current_answers
+from mesh.integrations.durable.descriptions import fingerprint
+from mesh.integrations.langgraph import patches
+from mesh.integrations.langgraph.history.current_node import (
+    LASTING_CALL,
+    TOOL_CALL,
+    Nodes,
+    position,
+)
+from mesh.integrations.langgraph.history.log import Log, current_log
+from mesh.integrations.langgraph.nodes.interrupts import running_interrupts
+
+Method = Callable[..., Any]
+
+
+def wrap_tool_node() -> None:
+    """Wraps three methods of LangGraph's `ToolNode` to record each tool call. Call this once."""
+    patches.TOOL_RUN.apply(_run_one)
+    patches.TOOL_ARUN.apply(_arun_one)
+    patches.TOOL_OUTPUTS.apply(_combine_tool_outputs)
+
+
+class _Call:
+    """One call of a tool in a durable run."""
+
+    def __init__(self, nodes: Nodes, log: Log, call: dict[str, Any]) -> None:
+        self._nodes, self._log = nodes, log
+        self._label = call["name"]
+        self._node, outer = position()
+        name = fingerprint([outer, call["id"], call["name"], call["args"]])
+        numbered = f"{self._node}/{name}/{nodes.count(name)}"
+        self.id = hashlib.blake2b(numbered.encode(), digest_size=12).hexdigest()
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """The tool runs within this block."""
+        current_answers().settle(self._nodes.lane())
+        if not self._log.has_shared_lanes:
+            self._nodes.open_lane(self._node, self.id)
+        reset = TOOL_CALL.set((self._node, self.id))
+        reset_lasting = LASTING_CALL.set(self._nodes.lasting_position()[1])
+        try:
+            with self._log.watch.unit(self.id, self._label):
+                yield
+        except Exception as error:
+            current_answers().blame(self._nodes.lane(), error)
+            raise
+        finally:
+            LASTING_CALL.reset(reset_lasting)
+            TOOL_CALL.reset(reset)
+
+    async def keep(self, output: Any) -> None:
+        if not self._log.has_shared_lanes:
+            # A call whose output cannot be recorded runs again with its node.
+            with suppress(Refused, TypeError):
+                check = partial(self._log.left_over.check, self._node, self.id)
+                await self._log.append("tool", self.id, output, check=check)
+
+
+def _run_one(original: Method) -> Method:
+    def run(node: ToolNode, call: Any, input_type: Any, tool_runtime: Any) -> Any:
+        if (interrupts := running_interrupts()) is None:
+            return original(node, call, input_type, tool_runtime)
+        own = _Call(interrupts.nodes, log := current_log(), call)
+        if own.id in log.outputs:
+            return log.output_of(own.id)
+        try:
+            with own.running():
+                output = original(node, call, input_type, tool_runtime)
+        except GraphInterrupt as interrupt:
+            return interrupt
+        # Not awaited, for a coroutine that invokes the node holds up the loop. The log keeps its
+        # order, so the output is recorded before the node's end.
+        log.start(own.keep(output))
+        return output
+
+    return run
+
+
+def _arun_one(original: Method) -> Method:
+    async def run(node: ToolNode, call: Any, input_type: Any, tool_runtime: Any) -> Any:
+        if (interrupts := running_interrupts()) is None:
+            return await original(node, call, input_type, tool_runtime)
+        own = _Call(interrupts.nodes, log := current_log(), call)
+        if own.id in log.outputs:
+            return log.output_of(own.id)
+        try:
+            with own.running():
+                output = await original(node, call, input_type, tool_runtime)
+        except GraphInterrupt as interrupt:
+            return interrupt
+        if units.in_workflow():
+            await own.keep(output)
+        else:
+            log.start(own.keep(output))
+        return output
+
+    return run
+
+
+def _combine_tool_outputs(original: Method) -> Method:
+    def combine(node: ToolNode, outputs: list[Any], *given: Any, **named: Any) -> Any:
+        if raised := [each for each in outputs if isinstance(each, GraphInterrupt)]:
+            raise GraphInterrupt([interrupt for each in raised for interrupt in each.args[0]])
+        return original(node, outputs, *given, **named)
+
+    return combine

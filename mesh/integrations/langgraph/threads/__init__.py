@@ -1,0 +1,1 @@
+"""Stores LangGraph's threads and their checkpoints."""

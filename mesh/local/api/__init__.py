@@ -1,0 +1,1 @@
+"""The APIs that clients and handlers share, for coroutines."""

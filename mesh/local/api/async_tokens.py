@@ -1,0 +1,159 @@
+"""Creates, lists and revokes access tokens, for coroutines."""
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from datetime import timedelta
+from typing import Any
+
+import msgspec
+
+from mesh.local.amounts import budget_of
+from mesh.local.errors import Refused
+from mesh.local.grants import ANY, DEFAULT_LIFETIME, LIFETIME_LIMIT_S, Grant, NewToken
+from mesh.local.parsing.durations import seconds_of
+from mesh.local.requests.board_requests import BoardAsked
+from mesh.local.requests.partition_status import unheard
+from mesh.local.requests.task_search import MeshList
+
+IDS_PER_REQUEST = 200
+
+
+class AsyncTokens:
+    """Creates, lists and revokes access tokens. A client that uses a token may not do this."""
+
+    def __init__(self, ask: Callable[[BoardAsked], Awaitable[Any]]) -> None:
+        """Takes the function that sends a request to the peer."""
+        self._ask = ask
+
+    async def create(
+        self,
+        name: str,
+        *,
+        skills: Iterable[str] = (ANY,),
+        topics: Iterable[str] = (),
+        actors: Iterable[str] = (),
+        roles: Iterable[str] = (),
+        principal: str | None = None,
+        person: str | None = None,
+        budget: Mapping[str, Any] | None = None,
+        rate: str | None = None,
+        expires: float | str | timedelta = DEFAULT_LIFETIME,
+        read_only: bool = False,
+        all_runs: bool = False,
+    ) -> NewToken:
+        """Creates a token, which works at every peer as soon as this returns.
+
+        Args:
+            name: What the token is for. Tokens that share a name can be revoked together.
+            skills: The skills that it may call: names, or prefixes followed by ``*``.
+            topics: The topics to which it may publish, in the same way.
+            actors: The actors that it may address, as ``TYPE:KEY``. By default these are the ones
+                whose key is the principal, or starts with ``PRINCIPAL/``.
+            roles: The roles whose questions it may answer.
+            principal: Who owns its runs and is charged for them. The default is `name`.
+            person: The name under which its actions are recorded. The default is `name`.
+            budget: The principal's spending limits, such as ``{"usd": 5}``.
+            rate: The limit on its requests in the whole mesh, such as ``"60/min"``.
+            expires: How long it is valid: seconds, a `timedelta`, or a text such as ``"8h"``.
+            read_only: Whether it may only read.
+            all_runs: Whether it can see and control the runs of every principal.
+
+        Returns:
+            The secret text as `token`, which cannot be shown again, and its `grant`.
+
+        Raises:
+            ValueError: An argument is not valid.
+            Refused: ``NoIssuer`` if the client's peer is not an issuer, ``TooLarge``, or
+                ``Unavailable``.
+        """
+        if "" in (principal, person):
+            # Falling back to the name would let users with a missing id share their runs.
+            raise ValueError("a token's principal and person must not be empty")
+        if isinstance(expires, timedelta):
+            expires = expires.total_seconds()
+        seconds = seconds_of(str(expires))
+        if not 0 < seconds <= LIFETIME_LIMIT_S:
+            raise ValueError(f"a token must expire in the next ten years, not after {expires}")
+        limits, asks = (None, False) if budget is None else budget_of(budget)
+        grant = Grant(
+            name=name, principal=name if principal is None else principal,
+            person=name if person is None else person, skills=_names(skills), topics=_names(topics),
+            actors=_names(actors), roles=_names(roles), budget=limits, budget_asks=asks, rate=rate,
+            read_only=read_only, all_runs=all_runs,
+        )  # fmt: skip
+        grant.check()
+        wanted = {"grant": msgspec.to_builtins(grant), "expires_s": seconds}
+        return msgspec.convert(await self._request("token-create", wanted), NewToken)
+
+    async def list(self, which: str | None = None) -> MeshList:
+        """Lists all tokens, or those with an id or a name, by name and then by age.
+
+        Returns:
+            A dict for each token, with the fields of its grant, its ``state``, when it was
+            ``created`` and its ``issuer``. The list's `unanswered` names the partitions whose
+            tokens are missing.
+        """
+        found, cursors = MeshList(), [""]
+        while cursors:
+            page = await self._request("token-list", {"which": which, "after": cursors.pop()})
+            found += page["tokens"]
+            found.unanswered += unheard(page)
+            cursors += page["more"]
+        found.sort(key=lambda row: (row["name"], row["created"], row["id"]))
+        return found
+
+    async def revoke(self, which: str) -> MeshList:
+        """Revokes a token by its id or its text, or all tokens with a given name.
+
+        Runs that were started with them continue.
+
+        Repeating this is safe. If it raises, some of the tokens may have been revoked.
+
+        Returns:
+            The tokens as `list` returns them but without ``revoked_by``, once this is committed.
+
+        Raises:
+            Refused: ``UnknownToken``, ``Unavailable`` or ``OutcomeUnknown``.
+        """
+        if not which:
+            raise ValueError("give the id, the text or the name of the token to revoke")
+        return await self._change("token-revoke", await self._existing(which))
+
+    async def resume(self, which: str | None = None) -> MeshList:
+        """Reactivates tokens that a recovery or restore has suspended: all, or by id or name.
+
+        The recovery may have lost recent revocations, so repeat those first.
+
+        Returns:
+            The tokens that were suspended, as `list` returns them.
+
+        Raises:
+            Refused: As for `revoke`.
+        """
+        found = await self._existing(which)
+        suspended = (row for row in found if row["state"] == "suspended")
+        return await self._change("token-resume", MeshList(suspended, found.unanswered))
+
+    async def _existing(self, which: str | None) -> MeshList:
+        found = await self.list(which)
+        if which is not None and not found:
+            # What was given is not quoted, because it may be a mistyped secret.
+            text = "no token has this id or name; it may have expired. `mesh token ls` lists them"
+            raise Refused("UnknownToken", text)
+        return found
+
+    async def _change(self, verb: str, rows: MeshList) -> MeshList:
+        for at in range(0, len(rows), IDS_PER_REQUEST):
+            batch = rows[at : at + IDS_PER_REQUEST]
+            states = await self._request(verb, {"ids": [row["id"] for row in batch]})
+            for row in batch:
+                row["state"] = states[row["id"]]
+                del row["revoked_by"]  # It was read before the change.
+        return rows
+
+    async def _request(self, verb: str, arguments: dict[str, Any]) -> Any:
+        return await self._ask(BoardAsked(verb, arguments, dict))
+
+
+def _names(given: Iterable[str]) -> tuple[str, ...]:
+    """Takes a single text as one name. Its letters would include the pattern for everything."""
+    return (given,) if isinstance(given, str) else tuple(given)

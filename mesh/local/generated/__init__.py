@@ -1,0 +1,1 @@
+"""The blocking versions of `mesh.local.api`, written by `make unasync`. Do not edit them."""

@@ -1,0 +1,358 @@
+# Made of mesh/local/api/async_board.py by `make unasync`: change that one.
+"""The blackboard API, for synchronous code.
+
+This module is independent of how requests are transported. Every peer has a full replica of the
+blackboard, so a read contacts no other peer.
+
+Keys have the form ``space/name``, and a key without a slash is in the space ``default``. Values are
+JSON data, or anything that can be converted to it, such as dataclasses, structs and dates.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any, Generic, TypeVar
+
+from mesh.local.errors import Refused
+from mesh.local.generated.strong import StrongBoard
+from mesh.local.requests.board_requests import (
+    EVENTS_WAIT_MS,
+    PAGE,
+    ROWS,
+    SECONDS,
+    Answer,
+    BoardAsked,
+    Change,
+    Edits,
+    Entry,
+    Found,
+    Parameters,
+    Written,
+    changes_asked,
+    changes_of,
+    checked,
+    entry_asked,
+    events_asked,
+    events_of,
+    full_prefix,
+    mark_asked,
+    page_asked,
+    restoring,
+    search_asked,
+    sql_asked,
+    typed,
+)
+from mesh.local.requests.embedding import Embedder, Vector, vector_of
+
+T = TypeVar("T")
+
+
+class Board:
+    """The blackboard, a key-value store that all peers share, for synchronous code.
+
+    Every peer has a full replica, and the replicas are eventually consistent. A key holds a
+    register (a single value), a multivalue, a counter, a set, a map, a log or a pheromone (a number
+    that decays over time). When a write returns, it is on the peer's disk, and also on another
+    peer's if one is alive.
+    """
+
+    def __init__(self, ask: Callable[[BoardAsked], Any]) -> None:
+        """Takes the function that sends a request and returns its reply."""
+        self._ask = ask
+
+    @property
+    def strong(self) -> StrongBoard:
+        """A separate, strongly consistent store with compare-and-set, transactions and leases.
+
+        A quorum of the voting peers commits each call before it returns.
+        """
+        return StrongBoard(self._ask)
+
+    # Reading.
+
+    def get(self, key: str, default: Any = None) -> Any:
+        """Returns the plain value of a key, or `default` if the key is absent."""
+        entry: Entry | None = self._ask(entry_asked(key))
+        return default if entry is None else entry.value
+
+    def entry(self, key: str) -> Entry | None:
+        """Returns a key's value with its metadata as an `Entry`, or None if the key is absent."""
+        found: Entry | None = self._ask(entry_asked(key))
+        return found
+
+    def ls(self, prefix: str = "", *, limit: int | None = None) -> Iterator[Entry]:
+        """Yields the entries whose keys start with `prefix`, in key order.
+
+        As with keys, a prefix without a slash is in the space ``default``. "" matches all keys.
+        Entries are read page by page, so concurrent changes may or may not be seen.
+        """
+        after, left = "", limit
+        while left is None or left > 0:
+            size = PAGE if left is None else min(PAGE, left)
+            page, is_more = self._ask(page_asked(prefix, after, size))
+            yield from page
+            if not is_more:
+                return
+            after = page[-1].key
+            left = None if left is None else left - len(page)
+
+    def export(self, prefix: str = "") -> Iterator[Entry]:
+        """Yields the entries whose keys start with `prefix`, in a form that `restore` can write.
+
+        Unlike those from `ls`, the entries include their embedding vectors.
+        """
+        after, is_more = "", True
+        while is_more:
+            page, is_more = self._ask(page_asked(prefix, after, PAGE, embeddings=True))
+            for entry in page:
+                after = entry.key
+                yield entry
+
+    def sense(self, key: str) -> float:
+        """Returns the current strength of a pheromone, or 0.0 if the key is absent.
+
+        A pheromone is a number that `deposit` adds to and that decays over time.
+
+        Raises:
+            Refused: The key is not a pheromone (``WrongType``).
+        """
+        return float(self._ask(mark_asked(key)))
+
+    def watch(self, prefix: str = "", *, since: str | None = None) -> Iterator[Change]:
+        """Yields changes to the keys that start with `prefix` as they happen, indefinitely.
+
+        A key that changed several times between two polls is reported once, with its latest value.
+
+        Args:
+            prefix: The key prefix, or "" for all keys.
+            since: The cursor of an earlier change to resume after, which may come from any peer. ""
+                yields all existing entries first. By default only new changes are yielded.
+        """
+        while True:
+            answer = self._ask(changes_asked(prefix, since))
+            yield from changes_of(answer)
+            since = answer["cursor"]
+
+    def sql(
+        self,
+        sql: str,
+        params: Parameters = (),
+        *,
+        limit: int = ROWS,
+        seconds: float = SECONDS,
+        everywhere: bool = False,
+    ) -> Answer:
+        """Runs a read-only SQL query on the blackboard and on the mesh's records of its work.
+
+        The query can use the views ``entries``, ``tasks``, ``attempts``, ``awards`` and ``events``.
+
+        Args:
+            sql: One read-only statement.
+            params: The values for ``?`` placeholders, or a dict for ``:name`` placeholders, so that
+                nothing needs quoting. Lists and objects are bound as JSON text, for ``json_each``.
+            limit: The maximum number of rows to return, up to 100,000.
+            seconds: The timeout, up to 20 seconds. It includes the time spent waiting for others.
+            everywhere: If true, the views `tasks` and `attempts` cover the newest 10,000 tasks of
+                all peers, and name each task's leader in ``custodian``. Otherwise they cover only
+                the home peer's work.
+
+        Raises:
+            Refused: The kind is ``InvalidSql``, ``TimedOut``, ``TooLarge`` or ``Busy``.
+        """
+        answer: Answer = self._ask(sql_asked(sql, params, limit, seconds, everywhere))
+        return answer
+
+    def search(
+        self,
+        wanted: Vector | str,
+        k: int = 10,
+        prefix: str = "",
+        *,
+        embed: Embedder | None = None,
+    ) -> list[Found]:
+        """Returns the entries whose embeddings have the highest cosine similarity, best first.
+
+        Args:
+            wanted: A query vector, or text that the embedder turns into one.
+            k: The number of entries to return, up to 200.
+            prefix: Restricts the search to keys with this prefix.
+            embed: A function from text to a vector. The default is named by ``MESH_EMBEDDER``.
+
+        Raises:
+            Refused: ``NoEmbedder``, ``BadVector``, or ``NotInstalled`` if the peer lacks numpy.
+        """
+        vector = vector_of(wanted, embed)
+        found: list[Found] = self._ask(search_asked(vector, k, prefix))
+        return found
+
+    def events(
+        self,
+        *kinds: str,
+        task: str = "",
+        since: str | None = None,
+        follow: bool = True,
+    ) -> Iterator[dict[str, Any]]:
+        """Yields the events that the connected peer has logged, in order. Each has a `cursor`.
+
+        Args:
+            *kinds: The names of events or of groups, such as ``tasks``. The default is all events.
+            task: Yields only the events that name this task.
+            since: The cursor of an earlier event to resume after. "" starts at the oldest retained
+                event. By default only new events are yielded.
+            follow: Whether to keep waiting for new events indefinitely.
+
+        Yields:
+            Events as the manual's reference describes them. ``log.gap`` means that the events
+            after the cursor are no longer retained.
+        """
+        while True:
+            wait_ms = EVENTS_WAIT_MS if follow else 0
+            answer = self._ask(events_asked(kinds, task, since, wait_ms))
+            yield from events_of(answer)
+            if not follow and not answer["more"]:
+                return
+            since = answer["cursor"]
+
+    # Writing.
+
+    def write(self, edits: Edits, *, durable: bool = False) -> Written:
+        """Applies several edits atomically: ``board.write(Edits().put(…).add(…))``.
+
+        With `durable`, this peer and the peer that takes the second copy both sync the edits to
+        disk before this returns, so that they survive a power cut.
+        """
+        written: Written = self._ask(edits.asked(durable))
+        return written
+
+    def put(
+        self,
+        key: str,
+        value: Any,
+        *,
+        type: str = "",
+        ttl: float | None = None,
+        embedding: Vector | None = None,
+        durable: bool = False,
+    ) -> Written:
+        """Sets the value of a key.
+
+        By default the key is a register: of several concurrent writes, the last one wins. With
+        ``type="multivalue"``, all concurrently written values are kept.
+
+        Args:
+            key: The key to set.
+            value: A value that can be converted to JSON, of at most 48 KiB.
+            type: The key's type. "" keeps the existing type, or creates a register.
+            ttl: The number of seconds after which the key expires and reads as absent.
+            embedding: The vector that `search` compares.
+            durable: Whether the write must also survive a power cut.
+
+        Raises:
+            Refused: The kind is ``WrongType``, ``TooLarge``, ``OverQuota``, ``NotAllowed``,
+                ``SchemaMismatch`` or ``BadKey``.
+        """
+        edits = Edits().put(key, value, type=type, ttl=ttl, embedding=embedding)
+        return self.write(edits, durable=durable)
+
+    def put_many(self, values: Mapping[str, Any], *, ttl: float | None = None) -> Written:
+        """Sets the values of up to 4,096 keys atomically, each as `put` would."""
+        edits = Edits()
+        for key, value in values.items():
+            edits.put(key, value, ttl=ttl)
+        return self.write(edits)
+
+    def delete(self, key: str) -> Written:
+        """Deletes a key of any type. Concurrent writes by others survive the deletion."""
+        return self.write(Edits().delete(key))
+
+    def increment(self, key: str, by: int = 1) -> Written:
+        """Adds `by`, which may be negative, to the counter at `key`."""
+        return self.write(Edits().increment(key, by))
+
+    def add(self, key: str, element: Any) -> Written:
+        """Adds an element to the set at `key`."""
+        return self.write(Edits().add(key, element))
+
+    def remove(self, key: str, element: Any) -> Written:
+        """Removes an element from the set at `key`. A concurrent add of the same element wins."""
+        return self.write(Edits().remove(key, element))
+
+    def set(self, key: str, field: str, value: Any) -> Written:
+        """Sets one field of the map (a dict) at `key`."""
+        return self.write(Edits().set(key, field, value))
+
+    def unset(self, key: str, field: str) -> Written:
+        """Removes one field from the map (a dict) at `key`."""
+        return self.write(Edits().unset(key, field))
+
+    def append(self, key: str, item: Any, *, ttl: float | None = None) -> Written:
+        """Appends an item to the log (an append-only list) at `key`."""
+        return self.write(Edits().append(key, item, ttl=ttl))
+
+    def deposit(self, key: str, amount: float = 1.0, *, half_life: float | None = None) -> Written:
+        """Adds `amount` to the pheromone at `key`, a number that halves every `half_life` seconds.
+
+        Use it for scores that should fade unless they are reinforced, and read it with `sense`. The
+        default half-life is that of the key's last deposit, or else ten minutes.
+        """
+        return self.write(Edits().deposit(key, amount, half_life=half_life))
+
+    def restore(self, entries: Iterable[Entry]) -> int:
+        """Writes entries from `export` or `entry`, and returns how many it wrote.
+
+        The entries may come from another mesh. Each key is replaced by its entry; see
+        `Edits.restore`. A large batch is split into several consecutive requests.
+        """
+        written = 0
+        for edits, count in restoring(entries):
+            self.write(edits)
+            written += count
+        return written
+
+    def copy(self, key: str, to: str) -> Written:
+        """Copies the entry at `key` to the key `to`, with its type, embedding and expiry time.
+
+        Raises:
+            Refused: There is no entry at `key` (``Absent``).
+        """
+        entry = self.entry(key)
+        if entry is None:
+            raise Refused("Absent", f"there is no entry at {full_prefix(key)}")
+        return self.write(Edits().restore(entry, to))
+
+    def prefix(self, prefix: str, schema: type[T] | None = None) -> "BoardPrefix[T]":
+        """Returns a typed view of the entries below a prefix: ``board.prefix("runs", Run)``."""
+        return BoardPrefix(self, prefix, schema)
+
+
+class BoardPrefix(Generic[T]):
+    """A view of the blackboard entries below one key prefix, whose values have the same type."""
+
+    def __init__(self, board: Board, prefix: str, schema: type[T] | None) -> None:
+        self._board = board
+        self._prefix = prefix.rstrip("/") + "/"
+        self._schema = schema
+
+    def put(self, name: str, value: T, *, ttl: float | None = None) -> Written:
+        """Sets the value of the key that consists of this view's prefix and `name`.
+
+        Raises:
+            TypeError: The value does not match the view's type.
+        """
+        return self._board.put(self._prefix + name, checked(value, self._schema), ttl=ttl)
+
+    def get(self, name: str) -> T | None:
+        """Returns the value of the entry with this name, or None if it is absent.
+
+        Raises:
+            msgspec.ValidationError: The stored value does not match the view's type.
+        """
+        entry = self._board.entry(self._prefix + name)
+        return None if entry is None else typed(entry, self._schema)
+
+    def delete(self, name: str) -> Written:
+        """Deletes the key that consists of this view's prefix and `name`."""
+        return self._board.delete(self._prefix + name)
+
+    def ls(self) -> Iterator[tuple[str, T]]:
+        """Yields a ``(name, value)`` pair for each entry, in order of name."""
+        for entry in self._board.ls(self._prefix):
+            yield entry.key[len(self._prefix) :], typed(entry, self._schema)

@@ -1,0 +1,139 @@
+"""Values as they travel: made plain in the style that their destination needs, and encoded."""
+
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from mesh.limits import UNDECODABLE, NotAValue, check_value
+from mesh.local.errors import Refused, TaskFailed
+from mesh.local.ipc.codec import encode_value
+from mesh.local.messages import INPUT_LIMIT, SettledTask
+from mesh.local.options import ReadValue
+from mesh.local.values.conversion import GIVEN
+from mesh.local.values.plain import Style, plain_of
+from mesh.local.values.repairs import holds_zones, without_zones
+
+SHOWN = Style(secrets="mask")
+"""For what people read: logs, and what a question is about."""
+SHARED = Style(secrets="refuse")
+"""For what both programs and people read without a schema, such as the blackboard."""
+KEPT = Style(secrets="reveal")
+"""For what only a workflow itself reads again: the values of its steps, and its state."""
+_PLACED = Style(secrets="mask", check_scalar=encode_value)
+
+_decode = msgspec.msgpack.Decoder().decode
+_encode_sorted = msgspec.msgpack.Encoder(order="deterministic").encode
+
+
+def encode_plain(value: Any, style: Style = SHOWN) -> msgspec.Raw:
+    """Any value, made plain and encoded.
+
+    Raises:
+        Refused, TypeError: as of `encode_value`, with the place.
+    """
+    return encode_made(plain_of(value, style))
+
+
+def encode_made(plain: Any) -> msgspec.Raw:
+    """A value that `made_plain` made, encoded.
+
+    Raises:
+        Refused, TypeError: as of `encode_value`, with the place.
+    """
+    try:
+        return encode_value(plain)
+    except (Refused, TypeError):
+        # Once more and piece by piece, which finds the place; an enum may hide what it stands for.
+        return encode_value(plain_of(plain, _PLACED))
+
+
+def made_plain(value: Any, style: Style = SHOWN) -> Any:
+    """Any value as what JSON can say.
+
+    Raises:
+        TypeError: it holds something that cannot travel.
+    """
+    return plain_of(value, style)
+
+
+def encode_inputs(inputs: Mapping[str, Any]) -> msgspec.Raw:
+    """The keyword inputs of one task.
+
+    Raises:
+        Refused: TooLarge, InvalidInput.
+        TypeError: they hold something that cannot travel.
+    """
+    raw = encode_made(plain_of(inputs, GIVEN))
+    size = memoryview(raw).nbytes
+    if size > INPUT_LIMIT:
+        raise Refused(
+            "TooLarge",
+            f"an input of {size} bytes is over the limit of {INPUT_LIMIT} bytes: store it as a "
+            "blob, and pass the reference",
+        )
+    try:
+        check_value(raw)
+    except NotAValue as error:
+        raise Refused("InvalidInput", str(error)) from None
+    return raw
+
+
+def canonical(plain: Any) -> bytes:
+    """Encode a plain value so that the order of its dicts' keys makes no difference.
+
+    Args:
+        plain: a value from `made_plain` or `decode_value`.
+
+    Raises:
+        Refused, TypeError: as of `encode_made`.
+    """
+    try:
+        return _encode_sorted(plain)
+    except (TypeError, ValueError, OverflowError, RecursionError):
+        # This raises the error that names the place, or turns keys into text so that they sort.
+        return _encode_sorted(_decode(encode_plain(plain)))
+
+
+def decode_value(raw: msgspec.Raw) -> Any:
+    """The plain value behind encoded bytes."""
+    return _decode(raw)
+
+
+def decode_answer(raw: msgspec.Raw, kind: Any = Any) -> Any:
+    """The value of a peer's answer.
+
+    Raises:
+        Refused: OutcomeUnknown: it does not decode.
+    """
+    try:
+        return msgspec.msgpack.decode(raw, type=kind)
+    except UNDECODABLE as error:
+        text = f"the peer's answer does not decode ({error}): try another peer, or `mesh doctor`"
+        raise Refused("OutcomeUnknown", text) from None
+
+
+def value_of_done(end: SettledTask, read: ReadValue | None) -> Any:
+    """The value of a task that is done, as `read` makes it where there is one.
+
+    Raises:
+        TaskFailed: InvalidOutput: it does not decode, or `read` does not take it.
+    """
+    try:
+        value = decode_value(end.value)
+    except UNDECODABLE as error:
+        text = f"the result is not valid MessagePack ({error}): check the worker that returned it"
+        raise TaskFailed(end.task, end.state, "InvalidOutput", text, end.attempts) from None
+    if read is None:
+        return without_zones(value, Any) if holds_zones(end.value) else value
+    try:
+        return read(value)
+    except msgspec.ValidationError as error:
+        raise TaskFailed(
+            end.task,
+            end.state,
+            "InvalidOutput",
+            f"the result does not match the return type of the local function: {error}. Do the "
+            "peers run another version of it?",
+            end.attempts,
+        ) from None

@@ -1,0 +1,1 @@
+"""Reads durations, sizes and files as people write them."""

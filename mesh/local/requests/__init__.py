@@ -1,0 +1,1 @@
+"""Builds the requests of clients and handlers, and reads their answers."""

@@ -1,0 +1,511 @@
+"""The blackboard's data types, and the requests that it sends to a peer. This does no I/O.
+
+Users call `board` and `async_board`, which both send these requests.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Any, TypeVar
+
+import msgspec
+
+from mesh.local.errors import Refused
+from mesh.local.ipc.value_encoding import SHARED, encode_plain, made_plain
+from mesh.local.options import SECONDS_LIMIT, milliseconds
+from mesh.local.requests.embedding import Vector, packed, unpacked
+from mesh.local.values.conversion import converter_of
+from mesh.local.values.differences import Changed, Comparison
+from mesh.local.values.repairs import without_zones
+
+T = TypeVar("T")
+
+PAGE = 1000
+"""Entries asked for at once."""
+BATCH_EDITS, BATCH_BYTES = 1000, 1024 * 1024
+"""About what one request has when many entries are written."""
+WAIT_S = 10.0
+"""How long a peer is asked to wait for changes, before it is asked again."""
+MICRO = 1_000_000
+EVENTS_WAIT_MS = 10_000
+EVENTS_PAGE = 500
+ROWS = 10_000
+SECONDS = 5.0
+DEPOSIT_MOST = 9_007_199_254
+"""What the blackboard takes at once, in whole units."""
+_TYPED = msgspec.structs.replace(SHARED, has_zones=True)
+
+
+class Entry(msgspec.Struct, frozen=True, kw_only=True):
+    """One key of the blackboard (the shared key-value store), with its value and metadata.
+
+    Attributes:
+        key: The full key, in the form ``space/name``.
+        type: The key's data type: register, multivalue, counter, set, map, log or pheromone.
+        value: The key's value, as plain data.
+        writer: The name of the peer that wrote to the key last.
+        updated: The time of that write by the writer's clock, in seconds since 1970.
+        expires: The time at which the key expires, in seconds since 1970, or None if it never does.
+        conflicts: The number of other values that were written to a register concurrently.
+        embedding: The vector that `search` compares. It is None if the key has none, and always in
+            entries from `ls` and `watch`.
+        half_life: For a pheromone, the half-life of its last deposit in seconds.
+    """
+
+    key: str
+    type: str
+    value: Any
+    writer: str = ""
+    updated: float = 0
+    expires: float | None = None
+    conflicts: int = 0
+    embedding: list[float] | None = None
+    half_life: float | None = None
+
+
+class Change(msgspec.Struct, frozen=True, kw_only=True):
+    """A change to one blackboard key, as `board.watch` yields it.
+
+    Attributes:
+        key: The full key, in the form ``space/name``.
+        entry: The key's current entry, or None if the key is now absent.
+        cursor: The position from which to resume watching after this change, at any peer:
+            ``watch(since=change.cursor)``.
+        is_reset: Whether this change is part of a full snapshot, which is sent if the watch's
+            cursor is too old. Keys that the snapshot does not include no longer exist.
+    """
+
+    key: str
+    entry: Entry | None
+    cursor: str
+    is_reset: bool = False
+
+    @property
+    def value(self) -> Any:
+        """The key's new value, or None if the key is now absent."""
+        return None if self.entry is None else self.entry.value
+
+
+class Written(msgspec.Struct, frozen=True):
+    """The confirmation that a blackboard write is on the connected peer's disk.
+
+    Attributes:
+        replicated: Whether the write is also on another peer's disk.
+    """
+
+    replicated: bool
+
+
+class Answer(msgspec.Struct, frozen=True):
+    """The result of a SQL query with `board.sql`. Iterate over it to get each row as a dict.
+
+    A query with ``everywhere=True`` sees the 10,000 newest tasks of the whole mesh in the views
+    ``tasks`` and ``attempts``.
+
+    Attributes:
+        columns: The names of the columns.
+        rows: The rows, each as a list of values.
+        is_cut: Whether rows were left out because the query returned more than its `limit`.
+        silent: With `everywhere`, the names of the peers that did not answer.
+        left: With `everywhere`, the number of older tasks that were left out of those views.
+        unavailable: With `everywhere`, the partitions for which no leader answered.
+    """
+
+    columns: list[str]
+    rows: list[list[Any]]
+    is_cut: bool = False
+    silent: list[str] = []
+    left: int = 0
+    unavailable: list[int] = []
+
+    def __iter__(self) -> Iterator[dict[str, Any]]:
+        """Yields each row as a dict from column names to values."""
+        return (dict(zip(self.columns, row, strict=True)) for row in self.rows)
+
+    def __len__(self) -> int:
+        """Returns the number of rows."""
+        return len(self.rows)
+
+
+class Found(msgspec.Struct, frozen=True, kw_only=True):
+    """A blackboard entry that the similarity search `board.search` has found.
+
+    Attributes:
+        key: The entry's full key.
+        score: The cosine similarity between the entry's embedding and the query, from -1 to 1.
+        type: The entry's data type, as in `Entry`.
+        value: The entry's value.
+        writer: The name of the peer that wrote to the key last.
+    """
+
+    key: str
+    score: float
+    type: str
+    value: Any
+    writer: str = ""
+
+
+Parameters = Sequence[Any] | Mapping[str, Any]
+"""The parameters of a SQL query: a list for ``?`` placeholders, or a dict for ``:name``."""
+
+
+class BoardAsked(msgspec.Struct, frozen=True):
+    """One request to a peer, with the function that decodes its reply.
+
+    Attributes:
+        verb: The name of the local protocol's command.
+        arguments: The command's arguments, as plain data.
+        read: The function that converts the reply to the value that the caller gets.
+        is_repeatable: Whether the request may be retried if no reply arrives. A request that adds
+            to something may not, because it might add twice.
+    """
+
+    verb: str
+    arguments: dict[str, Any]
+    read: Callable[[Any], Any]
+    is_repeatable: bool = True
+
+
+# Requests.
+
+
+def _write(*edits: dict[str, Any], durable: bool = False, is_repeatable: bool = True) -> BoardAsked:
+    arguments = {"edits": list(edits), "durability": "disk" if durable else "process"}
+    return BoardAsked("board.write", arguments, lambda answer: Written(**answer), is_repeatable)
+
+
+def _edit(key: str, action: str, value: Any = msgspec.UNSET, **more: Any) -> dict[str, Any]:
+    edit = {"key": key, "action": action} | {name: each for name, each in more.items() if each}
+    if value is not msgspec.UNSET:
+        edit["value"] = made_plain(value, SHARED)
+    return edit
+
+
+def _put(
+    key: str, value: Any, type: str, ttl: float | None, embedding: Vector | None
+) -> dict[str, Any]:
+    vector = b"" if embedding is None else packed(embedding)
+    if embedding is not None and not vector:
+        raise ValueError("an embedding must have 1 to 4096 numbers, but this one is empty")
+    return _edit(key, "put", value, type=type, ttl_ms=_ms(ttl), embedding=vector)
+
+
+def _ms(seconds: float | None) -> int:
+    if seconds is None:
+        return 0
+    if not 0 < seconds <= SECONDS_LIMIT:  # no number is neither
+        raise ValueError(
+            f"a time to live or a half-life must be above zero and at most {SECONDS_LIMIT} "
+            f"seconds, not {seconds}"
+        )
+    return milliseconds(seconds)
+
+
+def entry_of(told: Mapping[str, Any]) -> Entry:
+    """An entry as a peer tells it."""
+    expires_ms, half_life_ms = told.get("expires_ms", 0), told.get("half_life_ms", 0)
+    return Entry(
+        key=told["key"],
+        type=told["type"],
+        value=told["value"],
+        writer=told.get("writer", ""),
+        updated=told.get("updated_ms", 0) / 1000,
+        expires=expires_ms / 1000 if expires_ms else None,
+        conflicts=told.get("conflicts", 0),
+        embedding=unpacked(told["embedding"]) if "embedding" in told else None,
+        half_life=half_life_ms / 1000 if half_life_ms else None,
+    )
+
+
+def full_prefix(prefix: str) -> str:
+    """A prefix of whole keys: as with keys, one without a slash is of the space ``default``."""
+    return prefix if not prefix or "/" in prefix else f"default/{prefix}"
+
+
+def entry_asked(key: str) -> BoardAsked:
+    """What is at a key: an `Entry`, or None."""
+    return BoardAsked(
+        "board.get", {"key": key}, lambda answer: None if answer is None else entry_of(answer)
+    )
+
+
+def mark_asked(key: str) -> BoardAsked:
+    """What is left at a key of all deposits; 0.0 where nothing is."""
+
+    def left(answer: Any) -> float:
+        if answer is None:
+            return 0.0
+        entry = entry_of(answer)
+        if entry.type != "pheromone":
+            raise Refused(
+                "WrongType",
+                f"{entry.key} is a {entry.type}, but `sense` only reads pheromones: use `get`",
+            )
+        return float(entry.value)
+
+    return BoardAsked("board.get", {"key": key}, left)
+
+
+Page = tuple[list[Entry], bool]
+"""Some entries, and whether there are more."""
+
+
+def page_asked(prefix: str, after: str, limit: int, embeddings: bool = False) -> BoardAsked:
+    """A `Page` of a prefix in the order of keys, from after one on."""
+    arguments = {
+        "prefix": full_prefix(prefix), "after": after, "limit": limit,
+        "paged": True, "embeddings": embeddings,
+    }  # fmt: skip
+
+    def read(answer: Any) -> Page:
+        if isinstance(answer, list):  # of a peer that is older than this client
+            return [entry_of(each) for each in answer], len(answer) >= limit
+        return [entry_of(each) for each in answer["entries"]], answer["more"]
+
+    return BoardAsked("board.scan", arguments, read)
+
+
+def changes_asked(prefix: str, since: str | None) -> BoardAsked:
+    """What changed since a cursor; waits for it. See `changes_of`."""
+    arguments: dict[str, Any] = {
+        "prefix": full_prefix(prefix),
+        "limit": PAGE,
+        "wait_ms": milliseconds(WAIT_S),
+    }
+    if since is not None:
+        arguments["since"] = since
+    return BoardAsked("board.changes", arguments, lambda answer: answer)
+
+
+def changes_of(answer: Mapping[str, Any]) -> Iterator[Change]:
+    """The changes of an answer, each with a cursor from which it and those before are past."""
+    told, begun = answer["changes"], answer["begun"].rpartition(".")[0]
+    for left, each in zip(range(len(told))[::-1], told, strict=True):
+        entry = None if each["entry"] is None else entry_of(each["entry"])
+        cursor = f"{begun}.{each['position']}" if left else answer["cursor"]
+        yield Change(key=each["key"], entry=entry, cursor=cursor, is_reset=answer["reset"])
+
+
+def sql_asked(
+    sql: str, params: Parameters, limit: int, seconds: float, everywhere: bool
+) -> BoardAsked:
+    """A question in SQL.
+
+    Raises:
+        TypeError: the parameters are neither a list nor named.
+    """
+    if isinstance(params, str | bytes):
+        raise TypeError(f"parameters must be a list, as in board.sql(sql, [{params!r}])")
+    given = dict(params) if isinstance(params, Mapping) else list(params)
+
+    def read(answer: Any) -> Answer:
+        if everywhere and "silent" not in answer:
+            text = "this peer runs an older release that cannot query other peers; update it"
+            raise Refused("UnknownArgument", text)
+        missing = answer.get("silent", []), answer.get("left", 0), answer.get("unavailable", [])
+        return Answer(answer["columns"], answer["rows"], answer["cut"], *missing)
+
+    arguments: dict[str, Any] = {
+        "sql": sql, "params": made_plain(given), "limit": limit, "seconds": seconds,
+    }  # fmt: skip
+    if everywhere:
+        arguments["everywhere"] = True
+    return BoardAsked("board.sql", arguments, read)
+
+
+def search_asked(vector: Vector, count: int, prefix: str) -> BoardAsked:
+    """A search by a vector."""
+    arguments = {"vector": packed(vector), "count": count, "prefix": prefix}
+    return BoardAsked("board.search", arguments, lambda answer: [Found(**each) for each in answer])
+
+
+def events_asked(kinds: Iterable[str], task: str, since: str | None, wait_ms: int) -> BoardAsked:
+    """The events after a cursor; None asks from the end on."""
+    arguments = {
+        "cursor": since or "", "from_end": since is None, "kinds": list(kinds), "task": task,
+        "limit": EVENTS_PAGE, "wait_ms": wait_ms,
+    }  # fmt: skip
+    return BoardAsked("board.events", arguments, lambda answer: answer)
+
+
+def events_of(answer: Any) -> Iterator[dict[str, Any]]:
+    """The events of an answer; a gap before them is an event of its own."""
+    if answer["gap"]:
+        yield {"event": "log.gap", "cursor": ""}
+    yield from answer["events"]
+
+
+class Edits:
+    """A batch of edits to the blackboard (the shared key-value store), applied atomically.
+
+    Each method adds one edit and returns the batch, so that calls can be chained. Nothing is
+    written until you pass the batch to `Board.write`.
+    """
+
+    def __init__(self) -> None:
+        self.edits: list[dict[str, Any]] = []
+        self.is_repeatable = True
+
+    def _add(self, edit: dict[str, Any], *, is_repeatable: bool = True) -> "Edits":
+        self.edits.append(edit)
+        self.is_repeatable = self.is_repeatable and is_repeatable
+        return self
+
+    def put(
+        self,
+        key: str,
+        value: Any,
+        *,
+        type: str = "",
+        ttl: float | None = None,
+        embedding: Vector | None = None,
+    ) -> "Edits":
+        """Adds an edit that sets the value of a key. The arguments are those of `Board.put`.
+
+        The last of several concurrent writes wins, unless ``type="multivalue"`` keeps them all.
+        """
+        return self._add(_put(key, value, type, ttl, embedding))
+
+    def delete(self, key: str) -> "Edits":
+        """Adds an edit that deletes a key of any type."""
+        return self._add(_edit(key, "delete"))
+
+    def increment(self, key: str, by: int = 1) -> "Edits":
+        """Adds an edit that changes the counter at `key` by `by`, which may be negative."""
+        return self._add(_edit(key, "increment", by), is_repeatable=False)
+
+    def add(self, key: str, element: Any) -> "Edits":
+        """Adds an edit that puts an element into the set at `key`."""
+        return self._add(_edit(key, "add", element))
+
+    def remove(self, key: str, element: Any) -> "Edits":
+        """Adds an edit that removes an element from the set at `key`."""
+        return self._add(_edit(key, "remove", element))
+
+    def set(self, key: str, field: str, value: Any) -> "Edits":
+        """Adds an edit that sets one field of the map (a dict) at `key`."""
+        return self._add(_edit(key, "set", value, field=field))
+
+    def unset(self, key: str, field: str) -> "Edits":
+        """Adds an edit that removes one field from the map (a dict) at `key`."""
+        return self._add(_edit(key, "unset", field=field))
+
+    def append(self, key: str, item: Any, *, ttl: float | None = None) -> "Edits":
+        """Adds an edit that appends an item to the log (an append-only list) at `key`."""
+        edit = _edit(key, "append", item, ttl_ms=_ms(ttl))
+        return self._add(edit, is_repeatable=False)
+
+    def deposit(self, key: str, amount: float = 1.0, *, half_life: float | None = None) -> "Edits":
+        """Adds an edit that increases the pheromone at `key` by `amount`.
+
+        A pheromone is a number that decays over time: it halves every `half_life` seconds.
+        """
+        if not 0.5 < amount * MICRO <= DEPOSIT_MOST * MICRO:
+            raise ValueError(f"a deposit must be from 0.000001 to {DEPOSIT_MOST}, not {amount:g}")
+        edit = _edit(key, "deposit", round(amount * MICRO), half_life_ms=_ms(half_life))
+        return self._add(edit, is_repeatable=False)
+
+    def restore(self, entry: Entry, key: str = "") -> "Edits":
+        """Replaces a key with an entry, including its type, embedding, expiry time and half-life.
+
+        If a multivalue entry has several concurrent values, only the newest is restored.
+
+        Args:
+            entry: An entry from `Board.entry` or `Board.export`, possibly from another mesh.
+            key: The key to write. The default is the entry's own key.
+        """
+        key = key or entry.key
+        is_repeatable, first = self.is_repeatable, len(self.edits)
+        self.delete(key)
+        match entry.type:
+            case "register":
+                self.put(key, entry.value, embedding=entry.embedding)
+            case "multivalue":
+                self.put(key, entry.value[-1], type=entry.type, embedding=entry.embedding)
+            case "counter":
+                self.increment(key, entry.value)
+            case "set":
+                for element in entry.value:
+                    self.add(key, element)
+            case "map":
+                for field, value in entry.value.items():
+                    self.set(key, field, value)
+            case "log":
+                for item in entry.value:
+                    self.append(key, item)
+            case "pheromone":
+                self.deposit(key, min(entry.value, DEPOSIT_MOST), half_life=entry.half_life)
+            case _:
+                raise ValueError(f"{entry.key} has an unknown type: {entry.type!r}")
+        if entry.expires is not None and entry.type != "pheromone":
+            for edit in self.edits[first + 1 :]:
+                edit["expires_ms"] = round(entry.expires * 1000)
+        # It may be asked again: it begins by deleting what it may have made already.
+        self.is_repeatable = is_repeatable
+        return self
+
+    def asked(self, durable: bool) -> BoardAsked:
+        """Returns the write request for these edits. Used by `Board.write`."""
+        return _write(*self.edits, durable=durable, is_repeatable=self.is_repeatable)
+
+
+def restoring(entries: Iterable[Entry]) -> Iterator[tuple[Edits, int]]:
+    """Requests that write many entries, and how many each does; only large ones are split."""
+    edits, size, count = Edits(), 0, 0
+    for entry in entries:
+        edits.restore(entry)
+        count += 1
+        size += len(encode_plain(entry.value)) + 4 * len(entry.embedding or ())
+        if len(edits.edits) < BATCH_EDITS and size < BATCH_BYTES:
+            continue
+        for start in range(0, len(edits.edits), BATCH_EDITS):
+            part = Edits()
+            part.edits = edits.edits[start : start + BATCH_EDITS]
+            part.is_repeatable = start == 0
+            yield part, count
+            count = 0
+        edits, size = Edits(), 0
+    if edits.edits:
+        yield edits, count
+
+
+def checked(value: T, schema: type[T] | None) -> Any:
+    """What to write for a value, so that a reader of the type gets it unchanged.
+
+    Raises:
+        TypeError: it is not of the type, or would arrive changed.
+    """
+    if schema is None:
+        return value
+    plain = without_zones(made_plain(value, _TYPED), schema)
+    try:
+        Comparison().check(value, _converted(plain, schema))
+    except msgspec.ValidationError as error:
+        raise TypeError(f"not a {_name(schema)}: {error}") from None
+    except Changed as changed:
+        raise TypeError(changed.told()) from None
+    return plain
+
+
+def typed(entry: Entry, schema: type[T] | None) -> T:
+    """An entry's value as one of a type.
+
+    Raises:
+        msgspec.ValidationError: it is none.
+    """
+    if schema is None:
+        found: T = entry.value
+        return found
+    try:
+        return _converted(entry.value, schema)
+    except msgspec.ValidationError as error:
+        raise msgspec.ValidationError(
+            f"{entry.key} is not a valid {_name(schema)}: {error}"
+        ) from None
+
+
+def _converted(plain: Any, schema: type[T]) -> T:
+    value: T = converter_of(schema, refuses_subclasses=False)(plain)
+    return value
+
+
+def _name(schema: Any) -> str:
+    return str(getattr(schema, "__name__", schema))

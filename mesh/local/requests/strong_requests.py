@@ -1,0 +1,187 @@
+"""The data types and requests of the strongly consistent store. This does no I/O."""
+
+import os
+import platform
+import time
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+import msgspec
+
+from mesh.local.errors import Refused
+from mesh.local.ipc.value_encoding import SHARED, made_plain
+from mesh.local.options import milliseconds
+from mesh.local.requests.board_requests import BoardAsked
+
+TTL_S = 30.0
+TTL_MOST_S = 86_400
+
+
+class Transaction(msgspec.Struct, frozen=True, kw_only=True):
+    """The result of `board.strong.transaction`. It is true if the transaction was applied.
+
+    Attributes:
+        done: Whether all checks passed, so that the transaction was applied.
+        reason: Why it was not applied: ``changed`` if a checked key had another value, ``ended`` if
+            a required lease was no longer held, or ``full`` if the store has no room.
+        values: The values of the keys that were read, or of those whose checks failed. None means
+            that a key is absent.
+        version: The version number of the writes. Versions only grow, across all keys.
+    """
+
+    done: bool
+    reason: str = ""
+    values: dict[str, Any] = {}
+    version: int = 0
+
+    def __bool__(self) -> bool:
+        """Returns whether the transaction was applied."""
+        return self.done
+
+
+class Grant(msgspec.Struct, frozen=True, kw_only=True):
+    """A lease (a lock that expires) that the caller has acquired with `board.strong.lease`.
+
+    Attributes:
+        name: The name of the lease.
+        token: The fencing token, which grows with each new holder. Pass it to the resource that the
+            lease protects, which should reject a token lower than the highest that it has seen.
+        ends: The local `time.monotonic` value until which the holder may rely on the lease. It is
+            counted from before the request was sent, so it is never later than the time at which
+            somebody else can acquire the lease.
+    """
+
+    name: str
+    token: int
+    ends: float
+
+    @property
+    def is_held(self) -> bool:
+        """Whether the holder may still rely on the lease, judged by the local clock."""
+        return time.monotonic() < self.ends
+
+    @property
+    def left(self) -> float:
+        """The number of seconds for which the holder may still rely on the lease."""
+        return max(0.0, self.ends - time.monotonic())
+
+
+class Holding(msgspec.Struct, frozen=True, kw_only=True):
+    """The current holder of a lease (a lock that expires), as `board.strong.held` returns it.
+
+    Attributes:
+        name: The name of the lease.
+        holder: The label that the holder gave when it acquired the lease.
+        token: The lease's fencing token, with which its holder can renew or release it.
+        left: The number of seconds until the lease expires, unless it is renewed or released.
+        until: The time at which it expires, in seconds since 1970 by the voting peers' clocks.
+    """
+
+    name: str
+    holder: str
+    token: int
+    left: float
+    until: float
+
+
+def _asked(action: dict[str, Any], read: Callable[[Any], Any], is_read: bool = False) -> BoardAsked:
+    return BoardAsked("strong", {"actions": [action]}, lambda answer: read(answer[0]), is_read)
+
+
+def _transaction(told: Mapping[str, Any]) -> Transaction:
+    values = {key: value for key, value, _ in told["values"]}
+    return Transaction(
+        done=told["done"], reason=told["reason"], values=values, version=told["version"]
+    )
+
+
+def transaction_asked(
+    checks: Mapping[str, Any],
+    writes: Mapping[str, Any],
+    reads: Iterable[str],
+    held: Iterable[Grant],
+) -> BoardAsked:
+    """Checks and writes, all of it or nothing: a `Transaction`."""
+    action = {
+        "do": "transact",
+        "checks": _plain(checks),
+        "writes": _plain(writes),
+        "reads": list(reads),
+        "held": {grant.name: grant.token for grant in held},
+    }
+    return _asked(action, _transaction, is_read=not writes)
+
+
+def _plain(values: Mapping[str, Any]) -> dict[str, Any]:
+    return {key: made_plain(value, SHARED) for key, value in values.items()}
+
+
+def swap_asked(key: str, expected: Any, value: Any) -> BoardAsked:
+    """Writes a value where the key holds the expected one; whether it did."""
+    asked = transaction_asked({key: expected}, {key: value}, (), ())
+    return msgspec.structs.replace(asked, read=lambda answer: _has_room(answer[0])["done"])
+
+
+def value_asked(key: str, default: Any) -> BoardAsked:
+    """The value at a key; `default` where it is absent."""
+
+    def value(told: Mapping[str, Any]) -> Any:
+        found = _transaction(told).values[key]
+        return default if found is None else found
+
+    return _asked({"do": "transact", "reads": [key]}, value, is_read=True)
+
+
+def lease_asked(name: str, ttl: float, holder: str) -> BoardAsked:
+    """A lease, if nobody holds it: a `Grant`, or None."""
+    began = time.monotonic()
+    who = holder or f"process {os.getpid()} on {platform.node() or 'a host without a name'}"
+    action = {"do": "acquire", "name": name, "ttl_ms": _ttl(ttl), "holder": who}
+    return _asked(action, lambda told: _grant(name, told, began + ttl))
+
+
+def renewal_asked(grant: Grant, ttl: float) -> BoardAsked:
+    """The same lease for longer: a `Grant`, or None where it has ended."""
+    began = time.monotonic()
+    action = {"do": "renew", "name": grant.name, "token": grant.token, "ttl_ms": _ttl(ttl)}
+    return _asked(action, lambda told: _grant(grant.name, told, began + ttl))
+
+
+def release_asked(grant: Grant) -> BoardAsked:
+    """Gives a lease back; False where it had ended."""
+    action = {"do": "release", "name": grant.name, "token": grant.token}
+    return _asked(action, lambda told: bool(told["done"]), is_read=True)
+
+
+def holding_asked(name: str) -> BoardAsked:
+    """Who has a lease: a `Holding`, or None."""
+
+    def holding(told: Mapping[str, Any]) -> Holding | None:
+        lease = told.get("lease")
+        if lease is None:
+            return None
+        until = lease["ends_ms"] / 1_000
+        left = lease["left_ms"] / 1_000 if "left_ms" in lease else until - time.time()
+        return Holding(
+            name=name, holder=lease["holder"], token=lease["token"], left=left, until=until
+        )
+
+    # No lease has this token, so none is given back, and the one that is held is told.
+    return _asked({"do": "release", "name": name, "token": 0}, holding, is_read=True)
+
+
+def _grant(name: str, told: Mapping[str, Any], ends: float) -> Grant | None:
+    return Grant(name=name, token=told["version"], ends=ends) if _has_room(told)["done"] else None
+
+
+def _has_room(told: Mapping[str, Any]) -> Mapping[str, Any]:
+    """What was told; refused where it would be taken for another's lease or value."""
+    if told["reason"] == "full":
+        raise Refused("Full", "the strong board is full: delete what is not needed")
+    return told
+
+
+def _ttl(seconds: float) -> int:
+    if not 0 < seconds <= TTL_MOST_S:
+        raise ValueError(f"a lease's time to live must be above zero, and at most {TTL_MOST_S} s")
+    return max(1, milliseconds(seconds))

@@ -1,0 +1,1 @@
+"""Converts between Python's typed values and the plain ones that travel."""

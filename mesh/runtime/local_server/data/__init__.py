@@ -1,0 +1,1 @@
+"""Serves the requests about the blackboard, blobs, actors, topics, ballots and registers."""

@@ -1,0 +1,435 @@
+"""Ballots between this peer's core, its agents and its clients.
+
+A voter's answer is a task like any other: submitted to this peer itself, run by its own
+agents, once for each ballot however often the peer restarts (the ids of ballot and voter are
+the idempotency key). The answers of all voters are one trace, whose id is the beginning of the
+ballot's. A task's end, or its refusal, goes back to the core as this voter's answer. A
+client that decides waits here for the certificate, which is told as plain values.
+"""
+
+import math
+import time
+from collections import deque
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+import msgspec
+
+from mesh.core.peer import PeerCore
+from mesh.limits import DRAWN_MARK
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.views.certificates import described
+from mesh.runtime.local_server.views.core_views import Views
+from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
+from mesh.runtime.log import get_logger
+from mesh.storage.electorate import load_electorate
+from mesh.storage.folder import MeshFolder
+from protocols.errors import Refused
+from protocols.identity import text_id
+from protocols.machine import SECOND_NS
+from protocols.tasks.commands import SubmitTasks, TaskSpec
+from protocols.tasks.events import (
+    ChildrenAccepted,
+    ChildrenSettled,
+    Settled,
+    SubmissionRefused,
+    TasksAccepted,
+    TasksSettled,
+)
+from protocols.voting.ballot_history import REMEMBERED_LIMIT
+from protocols.voting.commands import (
+    AdoptElectorate,
+    AskVoter,
+    CastAnswer,
+    FollowElectorate,
+    OpenBallot,
+    ProposeElectorate,
+)
+from protocols.voting.electorate import BUNDLE_LIMIT
+from protocols.voting.events import AnswerCast, BallotDecided, BallotEnded
+from protocols.wire import encode
+
+VOTER_PRINCIPAL = "ballot"
+"""The principal of the tasks with which voters answer, and the first part of their keys."""
+PEER = "peer"
+"""No two voters are the same peer in any ballot."""
+STARTING_S = 0.05
+"""How often it is looked whether the agents are up."""
+RETURN_S = 60.0
+"""How long a ballot that has waited for its first host waits for the other electors."""
+ROOM_S = 30.0
+"""How long a ballot waits where too many are open."""
+REASONS_KEPT = 1_000
+"""Ballots of which it is remembered why this peer abstained; the oldest make room."""
+
+
+def shared_by(distinct: Iterable[str], voters: Iterable[tuple[str, Sequence[str]]]) -> str:
+    """Why voters are not as distinct as is asked; "" where they are.
+
+    Args:
+        distinct: what must differ: ``peer``, or what labels begin with, before a colon.
+        voters: the name and the labels of each who may vote.
+    """
+    voters = list(voters)
+    for kind in distinct:
+        if kind == PEER:
+            continue
+        first: dict[str, str] = {}
+        for name, labels in voters:
+            own = [label for label in labels if label.startswith(f"{kind}:")]
+            if not own:
+                return f"{name} has no label `{kind}:…` to distinguish it from other voters"
+            for label in own:
+                if label in first:
+                    return f"{first[label]} and {name} both have the label `{label}`"
+            first.update(dict.fromkeys(own, name))
+    return ""
+
+
+class Wanted(msgspec.Struct, forbid_unknown_fields=True):
+    """The arguments of the verb ``decide``; see docs/reference/local-protocol.md."""
+
+    skill: str
+    input: dict[str, Any] = {}
+    version: str = ""
+    rule: str = "majority"
+    compare: str = ""
+    options: tuple[Any, ...] = ()
+    voters: int = 0
+    distinct: tuple[str, ...] = ("peer",)
+    close_ms: int = 60_000
+    deadline_ms: int = 0
+    will_retry: bool = False
+
+
+class _Abstention(msgspec.Struct):
+    """Which ballot a reason is wanted of."""
+
+    ballot: bytes
+
+
+class _CertificatesWanted(msgspec.Struct):
+    """The arguments of the verb ``certificates``: the ballots that need not be told."""
+
+    known: frozenset[bytes] = frozenset()
+
+
+class _Waiting:
+    """A client that waits for a ballot."""
+
+    def __init__(self, done: Happening) -> None:
+        self.done = done
+        self.end: BallotDecided | BallotEnded | None = None
+
+
+class BallotService:
+    """Has voters' questions answered by this peer's agents, and clients' by ballots."""
+
+    hears = (
+        TasksAccepted, ChildrenAccepted, SubmissionRefused, TasksSettled, ChildrenSettled,
+        BallotDecided, BallotEnded, AnswerCast,
+    )  # fmt: skip
+
+    def __init__(
+        self, core: PeerCore, driver: CommandSink, views: Views, waits: Waits | None = None
+    ) -> None:
+        """Takes the core, the way to it, who knows names, and how to wait."""
+        self._waits = waits or TrioWaits()
+        self._me = core.peer
+        self._driver = driver
+        self._core = core
+        self._read = core.voting.read
+        self._input_fault = core.tasks.input_fault
+        self._views = views
+        self._log = get_logger("mesh.ballots")
+        self._number = 0
+        self._asked: dict[int, AskVoter] = {}
+        self._early: list[AskVoter] = []
+        self._hostless_at: dict[str, float] = {}
+        self._up = self._waits.event()
+        self._is_up = False
+        self._tasks: dict[str, bytes] = {}
+        self._waiting: dict[int, _Waiting] = {}
+        self._reasons: dict[bytes, str] = {}
+        self._decided: deque[tuple[bytes, float]] = deque(maxlen=REMEMBERED_LIMIT)
+
+    @property
+    def agents_are_up(self) -> bool:
+        """Whether this peer's agents have come up since its start, or failed."""
+        return self._is_up
+
+    def adopt(self, bundle: bytes) -> None:
+        """Tells the core who votes, where anything says so."""
+        if bundle:
+            try:
+                self._driver.submit(AdoptElectorate(bundle))
+                self._driver.submit(FollowElectorate(bundle))
+            except Refused as error:
+                self._log.warning("no-electorate", reason=error.message)
+
+    async def run(self, folder: MeshFolder, agents_are_up: Callable[[], bool]) -> None:
+        """Adopts the electorate; asks again what came while the agents were still starting."""
+        self.adopt(load_electorate(folder))
+        self.adopt(self._core.voting.bundle)  # the log may not have got as far before it ended
+        while not agents_are_up():
+            await self._waits.sleep(STARTING_S)
+        await self._waits.sleep(STARTING_S)  # for the core to hear of their skills
+        self.agents_came_up()
+
+    def agents_came_up(self) -> None:
+        """Asks them what was asked before."""
+        self._is_up = True
+        self._up.set()
+        early, self._early = self._early, []
+        for job in early:
+            self.execute(job)
+        self._driver.flush()
+
+    # From clients.
+
+    def verbs(self) -> dict[str, Callable[[Any], Any]]:
+        """What it answers."""
+        return {
+            "decide": self.decide,
+            "abstention": self.abstention,
+            "certificates": self.certificates,
+            "electorate": self.electorate,
+            "propose-electorate": self.propose_electorate,
+        }
+
+    async def decide(self, arguments: Any) -> dict[str, Any]:
+        """Answers the verb ``decide``.
+
+        Raises:
+            Refused: the ballot cannot be held, or came to no end.
+        """
+        try:
+            command = self._command(arguments)
+        except Refused as error:
+            if error.kind != "UnknownSkill" or self.agents_are_up:
+                raise
+            await self._up.wait()
+            command = self._command(arguments)
+        waiting = self._waiting[command.request] = _Waiting(self._waits.event())
+        try:
+            await self._open(command)
+            await waiting.done.wait()
+        finally:
+            del self._waiting[command.request]
+        end = waiting.end
+        if isinstance(end, BallotEnded):
+            raise Refused(
+                "NoDecision",
+                f"{end.reason}, so there is no decision; `mesh peers` shows who is alive",
+            )
+        assert end is not None, "done"
+        told = described(self._read(end.certificate), self._views.name_of)
+        return told | {"certificate": end.certificate}
+
+    async def _open(self, command: OpenBallot) -> None:
+        """Opens a ballot, as soon as there is room for it.
+
+        The driver flushes in its next turn, so a burst of ballots shares commits and frames.
+        """
+        until = self._waits.time() + ROOM_S
+        while True:
+            try:
+                self._driver.submit(command)
+            except Refused as error:
+                if error.retry_after_ns is None or self._waits.time() > until:
+                    raise
+                pause_ns = error.retry_after_ns
+            else:
+                return
+            await self._waits.sleep(pause_ns / SECOND_NS)
+
+    def abstention(self, arguments: Any) -> dict[str, Any]:
+        """Answers the verb ``abstention``: why this peer abstained from a ballot, if it did.
+
+        Raises:
+            Refused: `ballot` is none.
+        """
+        asked = checked(arguments, _Abstention)
+        return {"reason": self._reasons.get(asked.ballot)}
+
+    def certificates(self, arguments: Any) -> list[dict[str, Any]]:
+        """Answers the verb ``certificates``: what this elector remembers as decided.
+
+        Raises:
+            Refused: InvalidInput.
+        """
+        known = checked(arguments, _CertificatesWanted).known
+        times = dict(self._decided)
+        return [
+            {"ballot": ballot, "certificate": certificate, "decided": times.get(ballot, 0)}
+            for ballot, certificate in self._core.voting.certificates()
+            if ballot not in known
+        ]
+
+    def electorate(self, arguments: Any) -> dict[str, Any]:
+        """Answers the verb ``electorate``: who decides, as far as this peer knows.
+
+        Raises:
+            Refused: it does not know yet.
+        """
+        roll = self._core.voting.electorate
+        if roll is None:
+            raise Refused(
+                "NoElectorate", "this peer does not know yet who the electors are: try again"
+            )
+        return {
+            "epoch": roll.epoch,
+            "quorum": roll.quorum,
+            "tolerates": roll.tolerates,
+            "electors": [text_id(elector) for elector in roll.electors],
+            "log_height": self._core.log.height,
+            "log_head": self._core.log.head,
+        }
+
+    def propose_electorate(self, arguments: Any) -> dict[str, Any]:
+        """Answers the verb ``propose-electorate``: the electors are told, and may agree in time.
+
+        Raises:
+            Refused: see `ProposeElectorate`.
+        """
+        bundle = arguments.get("bundle") if isinstance(arguments, dict) else None
+        if not isinstance(bundle, bytes) or len(bundle) > BUNDLE_LIMIT:
+            raise Refused(
+                "InvalidInput", "`bundle` must be the list of electors, signed by the root key"
+            )
+        self._driver.submit(ProposeElectorate(bundle))
+        self._driver.flush()
+        return {}
+
+    def _check_hosts(self, name: str, version: str) -> None:
+        """Refuses a ballot on a skill without a host, and while its hosts are coming back.
+
+        The first elector to be back would otherwise decide alone.
+        """
+        now, roll = self._waits.time(), self._core.voting.electorate
+        hosts = self._core.tasks.hosts_of_known(name, version)
+        if hosts == []:
+            self._hostless_at[name] = now
+            raise Refused(
+                "NoHost", f"no live peer hosts {name} just now: try again, or check `mesh peers`"
+            )
+        are_all_back = hosts is None or roll is None or set(roll.electors) <= set(hosts)
+        if not are_all_back and now < self._hostless_at.get(name, -math.inf) + RETURN_S:
+            raise Refused(
+                "NoHost",
+                f"the skill {name} was unavailable, and is not back at all electors (voting "
+                "peers) yet: try again shortly",
+            )
+        self._hostless_at.pop(name, None)
+
+    def _command(self, arguments: Any) -> OpenBallot:
+        wanted = checked(arguments, Wanted)
+        shared = shared_by(wanted.distinct, self._views.labels_of_electors())
+        if shared:
+            raise Refused("InvalidBallot", shared)
+        name, _, version = wanted.skill.partition("@")
+        version = wanted.version or version or self._views.newest_version(name)
+        if wanted.will_retry:
+            self._check_hosts(name, version)
+        if not version:
+            raise Refused("UnknownSkill", f"no live peer hosts {name}; `mesh peers` shows skills")
+        question = encode(wanted.input)
+        # Else all voters would refuse it, and abstain.
+        fault = self._input_fault(name, version, msgspec.Raw(question))
+        if fault is not None:
+            raise Refused("InvalidInput", f"{name}: {fault}")
+        self._number -= 1
+        return OpenBallot(
+            self._number,
+            name,
+            version,
+            question,
+            rule=wanted.rule,
+            folding=wanted.compare or ("number" if wanted.rule == "median" else "text"),
+            options=wanted.options,
+            voters=wanted.voters,
+            close_ms=wanted.close_ms,
+            deadline_ms=wanted.deadline_ms or wanted.close_ms + max(30_000, wanted.close_ms // 2),
+        )
+
+    # From the core.
+
+    def execute(self, job: msgspec.Struct) -> bool:
+        """Has this peer's own agents answer; False where it is another job."""
+        if not isinstance(job, AskVoter):
+            return False
+        # Below zero: the service for tasks counts up from one.
+        self._number -= 1
+        number = self._number
+        self._asked[number] = job
+        hint = self._core.tasks.local_hint()
+        task = TaskSpec(
+            job.skill,
+            msgspec.Raw(job.question),
+            version=job.version,
+            # Its voter's own: the other voters' answers are tasks of other ids.
+            key=f"{VOTER_PRINCIPAL}/{job.ballot.hex()}/{text_id(self._me)}{DRAWN_MARK}{hint}",
+            strategy="direct",
+            to=self._me,
+            deadline_ms=job.timeout_ms,
+            traceparent=_traceparent(job.ballot),
+            principal=VOTER_PRINCIPAL,
+        )
+        try:
+            # Nobody else can answer in this voter's name, so it must not wait for a partition.
+            self._driver.submit(SubmitTasks(number, (task,), is_awaited=True, is_local=True))
+        except Refused as error:
+            self._no_answer(number, error.kind, error.message)
+        return True
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Takes an event of the core."""
+        match event:
+            case TasksAccepted() | ChildrenAccepted() if event.request in self._asked:
+                self._tasks[event.tasks[0]] = self._asked.pop(event.request).ballot
+            case SubmissionRefused() if event.request in self._asked:
+                self._no_answer(event.request, event.kind, event.message)
+            case TasksSettled() | ChildrenSettled(custodian=b"") if self._tasks:
+                for end in event.settled:
+                    self._settled(end)
+            case BallotDecided() | BallotEnded():
+                if isinstance(event, BallotDecided):
+                    self._decided.append((event.ballot, time.time()))
+                for request in event.requests:
+                    waiting = self._waiting.get(request)
+                    if waiting is not None:
+                        waiting.end = event
+                        waiting.done.set()
+            case AnswerCast() if event.reason:
+                self._reasons[event.ballot] = event.reason.partition("\n")[0]
+                if len(self._reasons) > REASONS_KEPT:
+                    del self._reasons[next(iter(self._reasons))]
+            case _:
+                pass
+
+    # Inside.
+
+    def _settled(self, end: Settled) -> None:
+        ballot = self._tasks.pop(end.task, None)
+        if ballot is None:
+            return
+        if end.state == "done":
+            self._driver.submit(CastAnswer(ballot, bytes(end.value), end.confidence))
+        else:
+            reason = f"{end.state}: {end.error_message}"[:256]
+            self._driver.submit(CastAnswer(ballot, b"", reason=reason))
+
+    def _no_answer(self, number: int, kind: str, reason: str) -> None:
+        job = self._asked.pop(number)
+        if kind == "UnknownSkill" and not self.agents_are_up:
+            # It may be hosted in a moment: abstaining is for good.
+            self._early.append(job)
+        else:
+            self._driver.submit(CastAnswer(job.ballot, b"", reason=reason[:256]))
+
+
+def _traceparent(ballot: bytes) -> str:
+    """The W3C trace context of all that voters do for a ballot; nothing is above it."""
+    trace = ballot.hex()[:32]
+    return f"00-{trace}-{trace[:16]}-01"

@@ -1,0 +1,339 @@
+"""The blackboard's part of the local protocol: reading, writing, following.
+
+Reading answers at once from this peer's replica. A write is answered when it is on the
+disk here, and on another peer's where one is alive. Who follows asks again and again, and
+a question waits for a change; so nothing piles up here for those that are slow.
+"""
+
+import base64
+import binascii
+import unicodedata
+from collections.abc import Callable
+from typing import Annotated, Any, Literal, Protocol
+
+import msgspec
+
+from mesh.local.requests.embedding import packed
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.data.strong import StrongService
+from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
+from protocols.blackboard.change_feed import POSITION_BYTES, Change, Prefix
+from protocols.blackboard.commands import Edit, Once, WriteBoard
+from protocols.blackboard.events import BoardWritten, EntriesChanged
+from protocols.blackboard.keys import DEFAULT_SPACE, PHEROMONE, full_key
+from protocols.blackboard.values.crdts import Entry
+from protocols.blackboard.values.replica import Replica
+from protocols.blackboard.writes.edits import make_ops
+from protocols.errors import Malformed, Refused
+from protocols.identity import PEER_ID_BYTES
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.wire import encode
+
+ENTRIES_LIMIT = 10_000
+"""Entries in one answer."""
+PAGE_BYTES = 8 * 1024 * 1024
+"""About what the entries of one page have at most, where whoever asks knows of pages."""
+WAIT_LIMIT_MS = 60_000
+MICRO = 1_000_000
+
+
+class Board(Protocol):
+    """What is asked of the blackboard."""
+
+    def read(self, key: str, wall_ms: int) -> Entry | None:
+        """What a key reads as."""
+
+    def scan(
+        self, prefix: str, wall_ms: int, after: str = "", limit: int = 1000, size: int = 0
+    ) -> list[Entry]:
+        """What keys under a prefix read as."""
+
+    def cursor(self) -> bytes:
+        """From here on."""
+
+    def changes(
+        self, prefix: Prefix, cursor: bytes, limit: int, wall_ms: int
+    ) -> tuple[list[Change], bytes, bool]:
+        """What changed since."""
+
+    def begun(self, cursor: bytes) -> bytes:
+        """A cursor from which those of single changes are made."""
+
+
+class Names(Protocol):
+    """Who knows peers by name."""
+
+    def name_of(self, peer: bytes) -> str:
+        """A peer's name."""
+
+
+class _Key(msgspec.Struct):
+    key: str
+
+
+class _Scan(msgspec.Struct):
+    """`paged`: the answer says whether there is more; `embeddings`: they are in it, too."""
+
+    prefix: str = ""
+    after: str = ""
+    limit: Annotated[int, msgspec.Meta(ge=1, le=ENTRIES_LIMIT)] = 1000
+    paged: bool = False
+    embeddings: bool = False
+
+
+class _Follow(msgspec.Struct):
+    prefix: str = ""
+    since: str | None = None
+    limit: Annotated[int, msgspec.Meta(ge=1, le=ENTRIES_LIMIT)] = 1000
+    wait_ms: Annotated[int, msgspec.Meta(ge=0, le=WAIT_LIMIT_MS)] = 0
+
+
+class _Wanted(msgspec.Struct, forbid_unknown_fields=True):
+    """One edit.
+
+    `value` is the plain value; in micro-units for a deposit. `expires_ms` is the wall time at
+    which it ends, instead of `ttl_ms`.
+    """
+
+    key: str
+    action: str
+    value: Any = msgspec.UNSET
+    field: str = ""
+    type: str = ""
+    ttl_ms: int = 0
+    expires_ms: int = 0
+    half_life_ms: int = 0
+    embedding: bytes | list[float] = b""
+
+
+class _Write(msgspec.Struct):
+    edits: list[_Wanted]
+    durability: Literal["process", "disk"] = "process"
+    once: Once | None = None
+
+
+class _Waiting:
+    """Somebody who waits for a write."""
+
+    def __init__(self, done: Happening) -> None:
+        self.done = done
+        self.is_replicated = False
+
+
+class BoardService:
+    """Answers what clients and handlers ask of the blackboard."""
+
+    hears = (BoardWritten, EntriesChanged, *StrongService.hears)
+
+    def __init__(
+        self,
+        board: Board,
+        driver: CommandSink,
+        now: Callable[[], Now],
+        names: Names,
+        waits: Waits | None = None,
+    ) -> None:
+        """Takes the blackboard, the way to write, a clock, who knows names, and how to wait."""
+        self._waits = waits or TrioWaits()
+        self._board = board
+        self._driver = driver
+        self._now = now
+        self._name_of = names.name_of
+        self._number = 0
+        self._waiting: dict[int, _Waiting] = {}
+        self._changed = self._waits.event()
+        self._strong = StrongService(driver, self._waits)
+
+    def verbs(self) -> dict[str, Callable[[Any], Any]]:
+        """The verbs of ``ask``, and what answers them."""
+        return {
+            "board.get": self.get,
+            "board.scan": self.scan,
+            "board.write": self.write,
+            "board.changes": self.changes,
+            "strong": self._strong.put_in_order,
+        }
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Takes an event of the core."""
+        if isinstance(event, BoardWritten):
+            waiting = self._waiting.get(event.request)
+            if waiting is not None:
+                waiting.is_replicated = event.replicated
+                waiting.done.set()
+        elif isinstance(event, EntriesChanged):
+            self._changed.set()
+            self._changed = self._waits.event()
+        else:
+            self._strong.notify(event)
+
+    def get(self, arguments: Any) -> dict[str, Any] | None:
+        """Answers ``board.get``."""
+        key = full_key(self._spelled(checked(arguments, _Key).key))
+        entry = self._board.read(key, self._wall_ms())
+        return None if entry is None else self.shown(entry, has_embedding=True)
+
+    def scan(self, arguments: Any) -> list[dict[str, Any]] | dict[str, Any]:
+        """Answers ``board.scan``."""
+        wanted = checked(arguments, _Scan)
+        wall_ms, size = self._wall_ms(), PAGE_BYTES if wanted.paged else 0
+        pages = [
+            self._board.scan(prefix, wall_ms, wanted.after, wanted.limit, size)
+            for prefix in spellings(wanted.prefix.lstrip("/"))
+        ]
+        found = sorted((entry for page in pages for entry in page), key=lambda entry: entry.key)
+        # After the last of a page that is full there may be more, before what another page has.
+        ends = [
+            page[-1].key
+            for page in pages
+            if len(page) >= wanted.limit or (size and sum(each.size for each in page) >= size)
+        ]
+        if ends:
+            found = [entry for entry in found if entry.key <= min(ends)]
+        is_more = bool(ends) or len(found) > wanted.limit
+        found = found[: wanted.limit]
+        shown = [self.shown(entry, wanted.embeddings) for entry in found]
+        return {"entries": shown, "more": is_more} if wanted.paged else shown
+
+    async def write(self, arguments: Any) -> dict[str, Any]:
+        """Answers ``board.write``, when it is stored."""
+        wanted = checked(arguments, _Write)
+        self._number += 1
+        number = self._number
+        wall_ms = self._wall_ms()
+        edits = tuple(_edit(each, self._spelled(each.key), wall_ms) for each in wanted.edits)
+        command = WriteBoard(number, edits, wanted.durability, wanted.once)
+        waiting = self._waiting[number] = _Waiting(self._waits.event())
+        try:
+            self._driver.submit(command)
+            await waiting.done.wait()
+        finally:
+            del self._waiting[number]
+        return {"replicated": waiting.is_replicated}
+
+    async def changes(self, arguments: Any) -> dict[str, Any]:
+        """Answers ``board.changes``, when there are some or the time is up."""
+        wanted = checked(arguments, _Follow)
+        prefix = spellings(wanted.prefix.lstrip("/"))
+        cursor = self._board.cursor() if wanted.since is None else _cursor(wanted.since)
+        ends = self._waits.time() + wanted.wait_ms / 1000
+        while True:
+            changed = self._changed
+            try:
+                begun = self._board.begun(cursor)
+                found, cursor, is_reset = self._board.changes(
+                    prefix, cursor, wanted.limit, self._wall_ms()
+                )
+            except Malformed as error:
+                raise Refused(
+                    "BadCursor", f"{error}: use a cursor that was returned with a change"
+                ) from None
+            left = ends - self._waits.time()
+            if found or is_reset or left <= 0:
+                break
+            await self._waits.at_most(changed, left)
+        return {
+            "changes": [self._change(each) for each in found],
+            "begun": _text(begun),
+            "cursor": _text(cursor),
+            "reset": is_reset,
+        }
+
+    def _spelled(self, text: str) -> str:
+        """A key as it is spelled on the blackboard, however its accents were typed.
+
+        Where something is there as it was typed, that is meant; else it is composed (NFC),
+        unless something stands at the same key decomposed.
+        """
+        if text.isascii():
+            return text
+        composed, *others = spellings(text)
+        wall_ms = self._wall_ms()
+        for each in dict.fromkeys((text, composed, *others)):
+            key = each if "/" in each else f"{DEFAULT_SPACE}/{each}"
+            if self._board.read(key, wall_ms) is not None:
+                return each
+        return composed
+
+    def shown(self, entry: Entry, has_embedding: bool = False) -> dict[str, Any]:
+        """An entry as plain values."""
+        value: Any = msgspec.Raw(entry.value)
+        if entry.type == PHEROMONE:
+            value = msgspec.msgpack.decode(entry.value) / MICRO
+        told = {
+            "key": entry.key,
+            "type": entry.type,
+            "value": value,
+            "writer": self._name_of(entry.writer),
+            "updated_ms": entry.stamp_ms,
+        }
+        if entry.expires_ms:
+            told["expires_ms"] = entry.expires_ms
+        if entry.conflicts:
+            told["conflicts"] = entry.conflicts
+        if entry.half_life_ms:
+            told["half_life_ms"] = entry.half_life_ms
+        if has_embedding and entry.embedding:
+            told["embedding"] = entry.embedding
+        return told
+
+    def _change(self, change: Change) -> dict[str, Any]:
+        entry = None if change.entry is None else self.shown(change.entry)
+        return {"key": change.key, "entry": entry, "position": change.position}
+
+    def _wall_ms(self) -> int:
+        return self._now().wall_ns // MILLISECOND_NS
+
+
+def spellings(text: str) -> tuple[str, ...]:
+    """A text composed (NFC), and decomposed where that differs: what macOS makes of accents."""
+    if text.isascii():
+        return (text,)
+    return tuple(dict.fromkeys(unicodedata.normalize(form, text) for form in ("NFC", "NFD")))
+
+
+def check_write(requests: list[list[dict[str, Any]]], wall_ms: int) -> None:
+    """Tries the edits of consecutive requests on an empty blackboard without policies.
+
+    Raises:
+        Refused: a peer would refuse them too.
+    """
+    replica, sequence = Replica(), 1
+    for request in requests:
+        wanted = msgspec.convert(request, list[_Wanted])
+        edits = tuple(_edit(each, each.key, wall_ms) for each in wanted)
+        for op, encoded in make_ops(replica, edits, bytes(PEER_ID_BYTES), 1, sequence, wall_ms):
+            replica.apply(op, encoded)
+            sequence += 1
+
+
+def _edit(wanted: _Wanted, key: str, wall_ms: int) -> Edit:
+    return Edit(
+        key,
+        wanted.action,
+        b"" if wanted.value is msgspec.UNSET else encode(wanted.value),
+        wanted.field,
+        wanted.type,
+        max(1, wanted.expires_ms - wall_ms) if wanted.expires_ms else wanted.ttl_ms,
+        wanted.half_life_ms,
+        wanted.embedding if isinstance(wanted.embedding, bytes) else packed(wanted.embedding),
+    )
+
+
+def _cursor(text: str) -> bytes:
+    """A cursor as it is shown: base64, and after a point the position that it ends with."""
+    seen, _, position = text.rpartition(".")
+    try:
+        decoded = base64.b64decode(seen, altchars=b"-_", validate=True)
+        return decoded + int(position).to_bytes(POSITION_BYTES) if text else b""
+    except (binascii.Error, ValueError, OverflowError):
+        raise Refused(
+            "BadCursor",
+            f"{text[:40]!r} is not a valid cursor: use one that was returned with a change",
+        ) from None
+
+
+def _text(cursor: bytes) -> str:
+    seen = base64.b64encode(cursor[:-POSITION_BYTES], altchars=b"-_").decode()
+    return f"{seen}.{int.from_bytes(cursor[-POSITION_BYTES:])}"

@@ -1,0 +1,147 @@
+"""The verbs ``budget`` and ``schedule.owner``, which read and change registers in the partitions.
+
+Earlier releases kept registers on the strong board, and their clients still look for them there.
+So a ``strong`` transaction that names one register and nothing else is answered here too.
+"""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Annotated, Any
+
+import msgspec
+
+from mesh.limits import BUDGETS_PREFIX, REGISTER_PREFIXES, SCHEDULES_PREFIX
+from mesh.local.amounts import balance_of
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.data.strong import transaction_in
+from mesh.runtime.local_server.pending import PendingRequests
+from mesh.runtime.local_server.waits import Waits
+from protocols.errors import Refused
+from protocols.tasks.commands import SwapRegister
+from protocols.tasks.events import RegisterSwapped
+from protocols.voting.ledger import Transact
+
+TRIES_LIMIT = 256
+"""How often a write is tried while others keep changing the register."""
+
+Name = Annotated[str, msgspec.Meta(max_length=256)]
+
+
+class _Budget(msgspec.Struct, forbid_unknown_fields=True):
+    """The arguments of ``budget``."""
+
+    principal: Name
+    reset: bool = False
+
+
+class _Owner(msgspec.Struct, forbid_unknown_fields=True):
+    """The arguments of ``schedule.owner``; the name is freed if one of `release` has it."""
+
+    name: Name
+    release: list[str] = []
+
+
+class RegisterService:
+    """Passes requests about registers to the leaders of their partitions.
+
+    A request is refused as ``NoQuorum`` if its partition has no leader and nothing has changed, and
+    as ``OutcomeUnknown`` if a change was sent and got no answer.
+    """
+
+    def __init__(self, driver: CommandSink, waits: Waits | None = None) -> None:
+        """Takes the way to the core, and how to wait."""
+        self._requests = PendingRequests[RegisterSwapped](driver, waits)
+
+    def verbs(self, others: dict[str, Callable[[Any], Any]]) -> dict[str, Callable[[Any], Any]]:
+        """Returns the verbs of other services with its own, which go in front of ``strong``."""
+        verbs = {**others, "budget": self.budget, "schedule.owner": self.schedule_owner}
+        if "strong" in others:
+            verbs["strong"] = partial(self._strong, others["strong"])
+        return verbs
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Takes an event of the core."""
+        if isinstance(event, RegisterSwapped):
+            self._requests.answer(event.request, event)
+
+    async def budget(self, arguments: Any) -> dict[str, Any]:
+        """Returns what a principal has spent and reserved, before it is reset."""
+        asked = checked(arguments, _Budget)
+        key = BUDGETS_PREFIX + asked.principal
+        value = await (self._write(key, None) if asked.reset else self._read(key))
+        return {"principal": asked.principal, **balance_of(_decoded(value))}
+
+    async def schedule_owner(self, arguments: Any) -> dict[str, Any]:
+        """Returns which task has the name of a schedule, before the name is freed."""
+        asked = checked(arguments, _Owner)
+        key = SCHEDULES_PREFIX + asked.name
+        value = await self._read(key)
+        owner = _decoded(value)
+        if not owner or not isinstance(owner, str):
+            return {"owner": None}
+        if owner.partition(" ")[0] in asked.release:
+            await self._swap(key, value, None)
+        return {"owner": owner}
+
+    async def _strong(self, board: Callable[[Any], Awaitable[Any]], arguments: Any) -> Any:
+        action = transaction_in(arguments)
+        key = None if action is None else _register_in(action)
+        if action is None or key is None:
+            return await board(arguments)
+        checks, writes = dict(action.checks), dict(action.writes)
+        reason = ""
+        if checks:
+            swapped = await self._swap(key, checks[key], writes.get(key, checks[key]))
+            reason = swapped.reason
+            value = swapped.value if reason else checks[key]
+        else:
+            value = await (self._write(key, writes[key]) if writes else self._read(key))
+        values = [[key, _decoded(value), 0]] if reason or action.reads else []
+        return [{"done": not reason, "reason": reason, "version": 0, "values": values}]
+
+    async def _read(self, key: str) -> bytes | None:
+        return (await self._swap(key, None, None)).value
+
+    async def _write(self, key: str, wanted: bytes | None) -> bytes | None:
+        """Sets a register whatever it holds, and returns what that was."""
+        value = await self._read(key)
+        for _ in range(TRIES_LIMIT):
+            swapped = await self._swap(key, value, wanted)
+            if not swapped.reason:
+                return value
+            value = swapped.value
+        raise Refused(
+            "Busy", f"could not update {key!r}, because other requests keep changing it: try again"
+        )
+
+    async def _swap(
+        self, key: str, expected: bytes | None, wanted: bytes | None
+    ) -> RegisterSwapped:
+        answer = await self._requests.ask(
+            lambda number: SwapRegister(number, key, expected, wanted)
+        )
+        advice = "`mesh partitions` shows the leaders"
+        if answer.reason == "unavailable":
+            raise Refused("NoQuorum", f"{answer.text}, and nothing has changed; {advice}")
+        if answer.reason == "unknown":
+            text = f"{answer.text}, and the change may still be made: read it back; {advice}"
+            raise Refused("OutcomeUnknown", text)
+        return answer
+
+
+def _register_in(action: Transact) -> str | None:
+    """The key of the register that a transaction names, if it names nothing else."""
+    keys = {*dict(action.checks), *dict(action.writes), *action.reads}
+    if len(keys) != 1 or action.held:
+        return None
+    (key,) = keys
+    return key if key.startswith(REGISTER_PREFIXES) else None
+
+
+def _decoded(value: bytes | None) -> Any:
+    """A register's value. One that cannot be read counts as nothing, as it does for peers."""
+    try:
+        return None if value is None else msgspec.msgpack.decode(value)
+    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
+        return None

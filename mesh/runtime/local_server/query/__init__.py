@@ -1,0 +1,1 @@
+"""Serves SQL, vector search and the stream of events."""

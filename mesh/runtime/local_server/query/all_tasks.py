@@ -1,0 +1,73 @@
+"""The tasks of all peers, as rows for questions in SQL: what their leaders tell of them."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.pending import PendingRequests
+from mesh.runtime.local_server.views.core_views import seconds
+from mesh.runtime.local_server.waits import Waits
+from protocols.tasks.commands import ListTasks
+from protocols.tasks.events import TasksListed, TaskView
+from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT
+
+FIRST_REQUEST = 1 << 40
+"""From here on, so that no other service takes these answers for its own."""
+Row = tuple[Any, ...]
+
+
+class AllTasks:
+    """Asks all peers for their tasks, with the attempts at them."""
+
+    hears = (TasksListed,)
+
+    def __init__(
+        self, driver: CommandSink, name_of: Callable[[bytes], str], waits: Waits | None = None
+    ) -> None:
+        """Takes the way to the core, who knows names, and how to wait."""
+        self._name_of = name_of
+        self._requests = PendingRequests[TasksListed](driver, waits, FIRST_REQUEST)
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Takes an event of the core."""
+        if isinstance(event, TasksListed):
+            self._requests.answer(event.request, event)
+
+    async def told(self) -> tuple[list[Row], list[Row], dict[str, Any]]:
+        """Rows of tasks and of attempts; and what is `silent`, `unavailable` or `left` out.
+
+        Raises:
+            Refused: Busy.
+        """
+        event = await self._requests.ask(
+            partial(ListTasks, limit=LISTED_EVERYWHERE_LIMIT, histories=True)
+        )
+        attempts = [row for view in event.views for row in self._attempts(view)]
+        missing = {"silent": [self._name_of(peer) for peer in event.silent], "left": event.left}
+        missing["unavailable"] = list(event.unavailable)
+        return [self._task(view) for view in event.views], attempts, missing
+
+    def _task(self, view: TaskView) -> Row:
+        has_ended = view.settled_wall_ns != 0
+        return (
+            view.task, view.skill, view.traceparent[3:35], view.parent or None,
+            seconds(view.accepted_wall_ns), seconds(view.settled_wall_ns), view.state,
+            view.attempts, view.error_kind or None, view.result_bytes if has_ended else None,
+            view.elapsed_us / 1000 if has_ended else None, self._name_of(view.custodian),
+        )  # fmt: skip
+
+    def _attempts(self, view: TaskView) -> list[Row]:
+        last = view.history[-1].attempt if view.history else 0
+        return [
+            (
+                view.task, each.attempt, self._name_of(each.peer), each.lot or None, view.skill,
+                seconds(each.started_wall_ns), seconds(each.ended_wall_ns), each.status,
+                each.message or None, int(each.attempt != last) if each.ended_wall_ns else None,
+                None, None, view.elapsed_us / 1000 if each.status == "ok" else None,
+                self._name_of(view.custodian),
+            )
+            for each in view.history
+        ]  # fmt: skip

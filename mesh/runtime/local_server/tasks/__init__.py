@@ -1,0 +1,1 @@
+"""Serves the requests about tasks and workflows."""

@@ -1,0 +1,1 @@
+"""Turns what a core knows into plain values for clients."""

@@ -1,0 +1,528 @@
+"""What a core knows, as plain values for clients: ids become text, instants seconds.
+
+These dictionaries are a public interface (`docs/reference/cli.md`): keys may be
+added, and none is ever renamed.
+"""
+
+import platform
+import re
+import time
+from collections.abc import Callable
+from functools import cached_property, lru_cache
+from typing import Any
+
+import msgspec
+
+from mesh.core.peer import PeerCore
+from mesh.local.amounts import by_unit
+from mesh.local.requests.partition_status import kept
+from mesh.runtime.installed import installed_version
+from mesh.runtime.local_server.views.partition_rows import rough_row
+from mesh.runtime.local_server.views.step_masks import decoded, masked, without_inputs
+from protocols.auction.events import LotCleared
+from protocols.credentials import decode_chain
+from protocols.errors import Malformed
+from protocols.gossip.messages import MemberRecord
+from protocols.identity import peer_of_text, text_id
+from protocols.machine import SECOND_NS
+from protocols.tasks.bounds import total
+from protocols.tasks.events import AttemptView, BreakerView, ClaimsDecided, StepView, TaskView
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.messages import NOTE, SLEEP, StepTold
+from protocols.tasks.skills import version_order
+from protocols.tasks.state.steps import is_undo
+
+FORKED = "signed two different blackboard writes with the same sequence number"
+CREDENTIALS_KEPT = 256
+NAMES_S = 0.1
+"""How long members' names are taken as they were: a list of tasks asks for thousands."""
+TOKEN_MARK = " (token "  # noqa: S105
+"""Stands between a person's name and the id of the token with which that person has acted."""
+BOOKKEEPING = "bookkeeping"
+ADDED_STEPS = {
+    (SLEEP, "r", "retry"): "retry",
+    (SLEEP, "limit", "time"): "timeout",
+    (NOTE, "t", "retry"): BOOKKEEPING,
+    (NOTE, "p", "parts"): BOOKKEEPING,
+    (NOTE, "turn", "turn"): BOOKKEEPING,
+}
+"""The roles of the steps that the mesh adds, by kind, mark in the place, and first word of the
+label. A key may end like such a mark, so the place alone does not tell."""
+_MARK = re.compile(r"#([a-z]+)\d+$")
+
+
+def seconds(wall_ns: int) -> float | None:
+    """Wall-clock nanoseconds as seconds since 1970; None for 0, which means unknown."""
+    return round(wall_ns / SECOND_NS, 6) if wall_ns else None
+
+
+@lru_cache(maxsize=CREDENTIALS_KEPT)
+def ends_of(credential: bytes) -> int | None:
+    """When a credential ends, or the issuer's that it rests on, in wall seconds."""
+    try:
+        _, issuer, peer = decode_chain(credential)
+    except Malformed:
+        return None
+    return min(issuer.not_after_s, peer.not_after_s)
+
+
+def software_fields(record: MemberRecord | None) -> dict[str, Any]:
+    """Return what a member runs. All values are None if its record is not known."""
+    software = None if record is None else record.software
+    return {
+        "release": software and software.release,
+        "agents_digest": software and (software.agents.hex() or None),
+        "mesh_version": software and software.active,
+        "supports": software and [software.oldest, software.newest],
+    }
+
+
+class _SkillWanted(msgspec.Struct):
+    skill: str
+    version: str = ""
+
+
+class Views:
+    """Answers questions about one peer from its core."""
+
+    def __init__(self, core: PeerCore, name: str, door: str, pid: int) -> None:
+        """Takes the core, which is only read, and what the core does not know of its process."""
+        self._core = core
+        self._name = name
+        self._door = door
+        self._pid = pid
+        self._names: dict[bytes, str] = {}
+        self._names_until = 0.0
+
+    @cached_property
+    def _version(self) -> str:
+        return installed_version()
+
+    def name_of(self, peer: bytes) -> str:
+        """A peer's short name where it is known, else its text id; "" for no peer."""
+        if not peer:
+            return ""
+        if peer == self._core.peer:
+            return self._name
+        if peer not in self._names or time.monotonic() > self._names_until:
+            gossip = self._core.gossip
+            # After a restart, a member that is still away is known only from the journal.
+            self._names = gossip.remembered_names()
+            self._names |= {member.peer: member.name for member in gossip.members()}
+            self._names_until = time.monotonic() + NAMES_S
+        return self._names.get(peer) or text_id(peer)
+
+    def status(self) -> dict[str, Any]:
+        """What this peer says of itself and of every member it knows."""
+        mine = self._core.hosted_skills()
+        members = self.members()
+        alive = sum(1 for member in members if member["state"] in ("alive", "suspect"))
+        myself = self._core.gossip.myself()
+        return {
+            "name": self._name,
+            "id": text_id(self._core.peer),
+            "address": self._door,
+            "pid": self._pid,
+            "state": "alive",
+            "alive": alive + 1,
+            "skills": mine,
+            "sick": self._core.sick_skills(),
+            "labels": list(self._core.labels),
+            "boot": self._core.boot,
+            "credential_ends": ends_of(myself.credential) if myself else None,
+            "may_hold_replicas": self._core.gossip.may_hold_replicas(self._core.peer),
+            "hosting_limit": self._core.gossip.hosting_limit(self._core.peer) or None,
+            "breakers": self.breakers(),
+            "members": members,
+            "work": self._work(),
+            "suspects": self.suspects(),
+            "standing": self.standing(),
+            "electorate": self._electorate(),
+            "shards": self.shards(),
+            "time": time.time(),
+            "python": platform.python_version(),
+            "version": self._version,
+            **software_fields(self._core.gossip.record_of(self._core.peer)),
+        }
+
+    def labels_of_electors(self) -> list[tuple[str, tuple[str, ...]]]:
+        """The names of those who decide, and what they say that they are fit for."""
+        roll = self._core.voting.electorate
+        labels = {member.peer: member.labels for member in self._core.gossip.members()}
+        labels[self._core.peer] = self._core.labels
+        electors = () if roll is None else roll.electors
+        return [(self.name_of(elector), labels.get(elector, ())) for elector in electors]
+
+    def _electorate(self) -> dict[str, Any] | None:
+        """Who decides, as far as this peer knows."""
+        roll = self._core.voting.electorate
+        if roll is None:
+            return None
+        return {"epoch": roll.epoch, "electors": [text_id(each) for each in roll.electors]}
+
+    def alive_peers(self) -> set[bytes]:
+        """This peer, and the members that it takes to be alive."""
+        members = self._core.gossip.members()
+        return {self._core.peer, *(it.peer for it in members if it.state in ("alive", "suspect"))}
+
+    def eligible_peers(self) -> set[bytes]:
+        """Return the live peers that may hold replicas."""
+        return {peer for peer in self.alive_peers() if self._core.gossip.may_hold_replicas(peer)}
+
+    def shards(self) -> list[dict[str, Any]]:
+        """How well the tasks of each member are replicated, this peer's own first.
+
+        Earlier releases kept one shard for each peer, and programs still read these rows. They are
+        derived from the routes, without asking the leaders.
+        """
+        partitions, alive = self._core.partitions, self.alive_peers()
+        routes = [partitions.route(partition) for partition in range(partitions.count)]
+        eligible = self.eligible_peers()
+        rows = [rough_row(route, eligible, self.name_of) for route in routes]
+        term = max((route.term for route in routes if route is not None), default=0)
+        told = kept(rows, is_away=True)
+        members = [each.peer for each in self._core.gossip.members() if each.state != "left"]
+        return [
+            {
+                "id": text_id(peer),
+                "name": self.name_of(peer),
+                "custodian": self.name_of(peer) if peer in alive else told["kept_by"],
+                "holders": told["holders"],
+                "copies": told["copies"] or 0,
+                "term": term,
+                "why": told["copies_why"],
+            }
+            for peer in (self._core.peer, *members)
+        ]
+
+    def _work(self) -> dict[str, Any]:
+        """How busy this peer is: the undecided tasks that it keeps, and the jobs that it runs."""
+        busy = self._core.tasks.occupancy
+        return {
+            "open": self._core.tasks.kept_undecided,
+            "queued": self._core.tasks.queued,
+            "slots": sum(each.slots for each in busy),
+            "running": sum(each.running for each in busy),
+            "waiting": sum(each.waiting for each in busy),
+        }
+
+    def suspects(self) -> list[dict[str, Any]]:
+        """Who signed against itself, by evidence that is kept here; `since` where it is known."""
+        found = [
+            (each.peer, each.offence, each.since_ns) for each in self._core.voting.suspects()
+        ] + [(writer, FORKED, 0) for writer in self._core.board.forked]
+        return [
+            {
+                "name": self.name_of(peer),
+                "id": text_id(peer),
+                "offence": offence,
+                "since": seconds(since),
+            }
+            for peer, offence, since in found
+        ]
+
+    def standing(self) -> dict[str, Any]:
+        """How far this peer may sign as an elector, as it may trust its own disk."""
+        ballots, log = self._core.voting, self._core.log
+        waits, is_old, silent = ballots.abstention
+        log_waits, log_is_old, bar = log.abstention
+        state = "restored" if is_old or log_is_old else "waits" if waits or log_waits else "signs"
+        left = bar if bar > log.height else 0
+        return {"state": state, "silent_ballots": silent, "silent_to_height": left}
+
+    def peers(self) -> list[dict[str, Any]]:
+        """This peer and every other member, as this peer sees them."""
+        mine = self.status()
+        members: list[dict[str, Any]] = mine.pop("members")
+        return [mine, *members]
+
+    def skills(self) -> list[dict[str, Any]]:
+        """Every skill that an alive member hosts, and by whom, and those that wait for workers."""
+        hosts: dict[str, list[str]] = {name: [self._name] for name in self._core.hosted_skills()}
+        for member in self.members():
+            if member["state"] in ("alive", "suspect"):
+                for name in member["skills"]:
+                    hosts.setdefault(name, []).append(member["name"])
+        hosted = {name.partition("@")[0] for name in hosts}
+        waiting = self._core.tasks.waiting_skills
+        hosts |= {f"{name}@{waiting[name]}": [] for name in waiting if name not in hosted}
+        return [{"skill": name, "peers": peers} for name, peers in sorted(hosts.items())]
+
+    def skill(self, arguments: Any) -> dict[str, Any]:
+        """What a skill takes, of a version or of the highest; the schema is null where unknown."""
+        wanted = msgspec.convert(arguments, _SkillWanted)
+        version = wanted.version or self.newest_version(wanted.skill)
+        schema = self._core.tasks.input_schema(wanted.skill, version)
+        spec = self._core.tasks.spec(wanted.skill, version)
+        return {
+            "skill": wanted.skill,
+            "version": version,
+            "input_schema": None if schema is None else msgspec.json.decode(schema),
+            "output_schema": spec and msgspec.json.decode(spec.output_schema or b"{}"),
+            "description": "" if spec is None else spec.description,
+            "timeout_ms": 0 if spec is None else spec.timeout_ms,
+        }
+
+    def newest_version(self, skill: str) -> str:
+        """The highest version of a skill that an alive member hosts; "" for none."""
+        hosted = [row["skill"].partition("@") for row in self.skills()]
+        versions = [version for name, _, version in hosted if name == skill]
+        return max(versions, key=version_order, default="")
+
+    def find_peer(self, text: str) -> bytes | None:
+        """The peer of this name or text id; None where nobody is known by it."""
+        if text == self._name:
+            return self._core.peer
+        # A host that was replaced under its name is listed twice, and the live one is meant.
+        for member in sorted(self._core.gossip.members(), key=lambda it: it.state != "alive"):
+            if text in (member.name, text_id(member.peer)):
+                return member.peer
+        return self._core.peer if text == text_id(self._core.peer) else None
+
+    def members(self) -> list[dict[str, Any]]:
+        """Every other member, by name."""
+        rows = [
+            {
+                "name": member.name,
+                "id": text_id(member.peer),
+                "address": member.door,
+                "state": member.state,
+                "incarnation": member.incarnation,
+                "skills": [f"{skill.name}@{skill.version}" for skill in member.skills],
+                "sick": [f"{skill.name}@{skill.version}" for skill in member.skills if skill.sick],
+                "labels": list(member.labels),
+                "load_ms": member.load,
+                "clock_ms": member.clock_ms,
+                "credential_ends": ends_of(member.credential),
+                "may_hold_replicas": self._core.gossip.may_hold_replicas(member.peer),
+                "hosting_limit": self._core.gossip.hosting_limit(member.peer) or None,
+                **software_fields(self._core.gossip.record_of(member.peer)),
+            }
+            for member in self._core.gossip.members()
+        ]
+        return sorted(rows, key=lambda row: str(row["name"]))
+
+    def task(self, view: TaskView) -> dict[str, Any]:
+        """A task as `mesh task` prints it."""
+        failed = view.error_kind or view.error_message
+        return {
+            "task": view.task,
+            "state": view.state,
+            "result": self._shown(view),
+            "error": {"kind": view.error_kind, "message": view.error_message} if failed else None,
+            "attempts": view.attempts,
+            "incomplete": view.incomplete,
+            "producer": self.name_of(view.producer) or None,
+            "skill": f"{view.skill}@{view.version}",
+            "custodian": self.name_of(view.custodian),
+            "partition": None if view.partition == LOCAL else view.partition,
+            "parent": view.parent or None,
+            "trace": view.traceparent or None,
+            "key": view.key or None,
+            "tags": dict(view.tags),
+            "strategy": view.strategy,
+            "progress": view.progress or None,
+            "confidence": view.confidence / 1_000_000 if view.confidence >= 0 else None,
+            "accepted": seconds(view.accepted_wall_ns),
+            "accepted_ns": view.accepted_wall_ns,
+            "settled": seconds(view.settled_wall_ns),
+            "redriven": seconds(view.redriven_wall_ns),
+            "redriven_by": self.person(view.redriven_by),
+            "reason": _reason(view) if view.state == "dead" else None,
+            "exclusive": _exclusive(view),
+            "waits_for": view.waits_for or None,
+            "peer": self._runs_at(view),
+            "workflow": view.is_workflow,
+            "steps": view.step_count,
+            "steps_bytes": view.step_bytes,
+            "copies": view.copies,
+            "cancelled_by": self.person(view.cancelled_by),
+            "accepted_by": self.name_of(view.accepted_by or view.custodian),
+            "submitted_by": self._submitter(view),
+            "principal": view.principal or None,
+            "budget": None if view.budget is None else by_unit(view.budget),
+            "spent": by_unit(total(view.spent_by.values())),
+            "spent_by": {skill: by_unit(spent) for skill, spent in view.spent_by.items()},
+            "undo_spent": by_unit(view.undo_spent),
+            "limited_ms": view.limited_ms,
+            "not_before": seconds(view.not_before_wall_ns),
+            "cached": view.is_cached,
+            "schedule": msgspec.to_builtins(view.schedule),
+            "warnings": list(view.warnings),
+            "ends_as": view.ends_as or None,
+            "holds_key": view.holds_key,
+            "undo_left": view.has_undo_left,
+            "unread": view.unread,
+            "mailbox_closed": view.is_mailbox_closed,
+            "actor": view.actor and {"type": view.actor[0], "key": view.actor[1]},
+            "stands_for": view.stands_for or None,
+            "inside": view.inside and {"type": view.inside[0], "key": view.inside[1]},
+            "called_by": view.called_by or None,
+            **({"inherits_sensitive": True} if view.sensitive else {}),
+        }
+
+    def _submitter(self, view: TaskView) -> str | None:
+        if not view.submitted_by:
+            return None
+        return self.person(f"{text_id(view.accepted_by or view.custodian)} {view.submitted_by}")
+
+    def _runs_at(self, view: TaskView) -> str | None:
+        """Where its current attempt is; None where none is out."""
+        last = view.history[-1] if view.history else None
+        return self.name_of(last.peer) if last is not None and view.state == "running" else None
+
+    def _shown(self, view: TaskView) -> Any:
+        """A result, what is sensitive in it masked: whoever submitted it is told it all."""
+        tasks = self._core.tasks
+        shown = masked(decoded(view.value), tasks.output_schema(view.skill, view.version))
+        schema = tasks.input_schema(view.skill, view.version) if view.input else None
+        return without_inputs(shown, view, schema)
+
+    def breakers(self, skill: str = "") -> list[dict[str, Any]]:
+        """This peer's circuit breakers for others, of a skill or of all that were in use lately."""
+        return [self._breaker(view) for view in self._core.tasks.breakers(skill)]
+
+    def _breaker(self, view: BreakerView) -> dict[str, Any]:
+        return {
+            "peer": self.name_of(view.peer),
+            "skill": f"{view.skill}@{view.version}",
+            "state": view.state,
+            "faults": view.faults,
+            "outcomes": view.outcomes,
+            "budget_left": view.budget_left,
+            "retry_s": round(view.retry_ns / SECOND_NS, 3),
+        }
+
+    def listed(self, view: TaskView) -> dict[str, Any]:
+        """A task as `mesh tasks` lists it: its result is for `mesh task` to show."""
+        row = self.task(view)
+        del row["result"]
+        return row
+
+    def why(self, view: TaskView) -> dict[str, Any]:
+        """A task's story: its attempts, and how their slots were won.
+
+        Only the peer that held the auctions knows its lots; all else the leader tells.
+        """
+        lots: dict[str, dict[str, Any]] = {}
+        for attempt in view.history:
+            story = self._core.auction.lot_story(attempt.lot) if attempt.lot else None
+            if story is not None:
+                lots[attempt.lot] = self._lot(story)
+        schema = self._core.tasks.input_schema(view.skill, view.version) if view.input else b"{}"
+        return {
+            **self.task(view),
+            "input": without_inputs(masked(decoded(msgspec.Raw(view.input)), schema), view),
+            "requires": list(view.requires),
+            "history": [self._attempt(attempt) for attempt in view.history],
+            "lots": list(lots.values()),
+            "claims": [self._decision(decided) for decided in view.claims],
+            "children": list(view.children),
+            "journal": [self._step(step) for step in view.steps if role_of(step) != BOOKKEEPING],
+            "breakers": [self._breaker(breaker) for breaker in view.breakers],
+        }
+
+    def _attempt(self, attempt: AttemptView) -> dict[str, Any]:
+        return {
+            "attempt": attempt.attempt,
+            "lot": attempt.lot or None,
+            "peer": self.name_of(attempt.peer),
+            "started": seconds(attempt.started_wall_ns),
+            "ended": seconds(attempt.ended_wall_ns),
+            "status": attempt.status,
+            "message": attempt.message,
+            "fencing_token": attempt.fencing_token or None,
+        }
+
+    def _step(self, step: StepView) -> dict[str, Any]:
+        return {
+            "place": step.place,
+            "kind": step.kind,
+            "label": step.label,
+            "state": step.state,
+            "begun": seconds(step.begun_wall_ns),
+            "ended": seconds(step.ended_wall_ns),
+            "until": seconds(step.due_wall_ns),
+            "bytes": step.bytes,
+            "task": step.child or None,
+            "attempts": step.attempts or None,
+            "error": step.error_kind or None,
+            "by": self.person(step.by),
+            "role": role_of(step),
+            "withdrawn": step.is_withdrawn,
+            "question": step.question or None,
+        }
+
+    def person(self, by: str) -> str | None:
+        """Who answered, cancelled or redrove something, as ``user@peer``; None if nobody did.
+
+        Of a peer that did not say for whom it asked it is that peer's name alone.
+
+        Args:
+            by: as `records.KeptStep` has it.
+        """
+        return person_of(by, self.name_of)
+
+    def _decision(self, decided: ClaimsDecided) -> dict[str, Any]:
+        return {
+            "lot": decided.lot,
+            "claims": [
+                {"peer": self.name_of(peer), "places": places, "load_ms": load_ms, "given": given}
+                for peer, places, load_ms, given in decided.claims
+            ],
+        }
+
+    def _lot(self, story: LotCleared) -> dict[str, Any]:
+        return {
+            "lot": story.lot,
+            "skill": f"{story.skill}@{story.version}",
+            "units": story.units,
+            "awarded": story.awarded,
+            "opened": seconds(story.opened_wall_ns),
+            "cleared": seconds(story.cleared_wall_ns),
+            "bids": [
+                {
+                    "bidder": self.name_of(bid.bidder),
+                    "units": bid.units,
+                    "completion_ms": bid.first_completion_us / 1000,
+                    "cost": bid.first_cost / 1_000_000,
+                    "confidence": bid.confidence / 1_000_000,
+                    "multiplier": bid.multiplier / 1_000_000,
+                    "slots": bid.slots_won,
+                    "outcome": bid.outcome,
+                }
+                for bid in story.bids
+            ],
+        }
+
+
+def person_of(by: str, name_of: Callable[[bytes], str]) -> str | None:
+    """As `Views.person`, with a function that names peers."""
+    if not by:
+        return None
+    peer, _, user = by.partition(" ")
+    try:
+        name = name_of(peer_of_text(peer))
+    except ValueError:
+        name = peer
+    user, mark, token = user.rpartition(TOKEN_MARK) if TOKEN_MARK in user else (user, "", "")
+    return f"{user}@{name}{mark}{token}" if user else name
+
+
+def _exclusive(view: TaskView) -> str | None:
+    """The key of an exclusive task; None for any other."""
+    return None if view.exclusive is None else view.exclusive or view.task
+
+
+def role_of(step: StepView | StepTold) -> str | None:
+    """What a step is for, where the handler did not ask for it directly."""
+    found = _MARK.search(step.place)
+    role = found and ADDED_STEPS.get((step.kind, found[1], step.label.partition(" ")[0]))
+    return role or ("undo" if is_undo(step.place) else None)
+
+
+def _reason(view: TaskView) -> str:
+    """Why a dead letter is one, in a word."""
+    if view.error_kind == "InvalidInput" and not view.attempts:
+        return "invalid"
+    return {"PoisonTask": "poison", "PeerGone": "peer-gone"}.get(view.error_kind, "retries")

@@ -1,0 +1,1 @@
+"""The signed log of each writer's ops, and their causal order."""

@@ -1,0 +1,227 @@
+"""Ops: what writers do to cells, as they are signed and stored.
+
+    cell         (key, type, field): what one op replaces
+    put          a value for a cell
+    delete       nothing more in a cell
+
+An op names what it supersedes in its cell: its *causal context*, made of the ops that its
+writer saw and of all that those superseded. Live ops are those that no other supersedes.
+"""
+
+import math
+import struct
+from collections.abc import Collection, Iterable
+from typing import Annotated
+
+import msgspec
+
+from mesh.limits import NotAValue, check_value, is_whole
+from protocols.blackboard.keys import (
+    EMBEDDING_BYTES_LIMIT,
+    FIELD_BYTES_LIMIT,
+    KEY_BYTES_LIMIT,
+    SET,
+    VALUE_BYTES_LIMIT,
+    is_key,
+)
+from protocols.blackboard.log.segments import GenerationField, Segment, SequenceField
+from protocols.errors import Malformed
+from protocols.wire import CountField, PeerIdField, decode_as
+
+OP_BYTES_LIMIT = 128 * 1024
+CONTEXT_LIMIT = 1024
+NAMED_LIMIT = CONTEXT_LIMIT // 2
+"""What names more than so many chains puts nothing, so that whatever is put can be named."""
+
+PUT, DELETE = "put", "delete"
+
+Context = tuple[tuple[PeerIdField, GenerationField, SequenceField], ...]
+"""The highest superseded sequence of each writer and generation, in order of those.
+
+Of the writer's own chain it is one before the op's own.
+"""
+
+
+class Op(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """One change of one cell.
+
+    Attributes:
+        writer, generation, sequence: the dot, which names it.
+        key, type, field: the cell.
+        action: put; delete, or any other word, removes.
+        value: MessagePack; empty where it only removes.
+        context: what it supersedes, with all that those superseded.
+        stamp: hybrid logical clock, milliseconds << 16 | counter; decides between ops that
+            did not know of each other, and nothing else.
+        expires_ms: wall clock from which it reads as absent; 0 for never.
+        embedding: float32, little-endian.
+    """
+
+    writer: PeerIdField
+    generation: GenerationField
+    sequence: SequenceField
+    key: Annotated[str, msgspec.Meta(max_length=KEY_BYTES_LIMIT)]
+    type: Annotated[str, msgspec.Meta(max_length=16)]
+    field: Annotated[bytes, msgspec.Meta(max_length=FIELD_BYTES_LIMIT)]
+    action: Annotated[str, msgspec.Meta(max_length=16)]
+    value: Annotated[bytes, msgspec.Meta(max_length=VALUE_BYTES_LIMIT)]
+    context: Annotated[Context, msgspec.Meta(max_length=CONTEXT_LIMIT)]
+    stamp: CountField
+    expires_ms: CountField = 0
+    embedding: Annotated[bytes, msgspec.Meta(max_length=EMBEDDING_BYTES_LIMIT)] = b""
+
+    @property
+    def chain(self) -> tuple[bytes, int]:
+        """Writer and generation."""
+        return self.writer, self.generation
+
+    @property
+    def dot(self) -> tuple[bytes, int, int]:
+        """Writer, generation and number."""
+        return self.writer, self.generation, self.sequence
+
+    @property
+    def is_tombstone(self) -> bool:
+        """Whether it only removes."""
+        return self.action != PUT
+
+    @property
+    def is_lasting(self) -> bool:
+        """Whether nothing but another op ever ends it."""
+        return self.action == PUT and not self.expires_ms
+
+    @property
+    def order(self) -> tuple[int | str | bytes, ...]:
+        """Which of two ops that did not know of each other reads as the later one.
+
+        Of two that a forked writer signed under one number, what they say decides.
+        """
+        return (
+            self.stamp, self.writer, self.generation, self.sequence,
+            self.type, self.field, self.value, self.expires_ms, self.embedding,
+        )  # fmt: skip
+
+
+EncodedOp = tuple[Op, bytes]
+"""An op, and the bytes that were signed."""
+
+_decoder = msgspec.msgpack.Decoder(Op)
+
+
+def decode_op(encoded: bytes | msgspec.Raw) -> Op:
+    """An op from the bytes that its writer signed.
+
+    Raises:
+        Malformed: it is no op.
+    """
+    if len(encoded) > OP_BYTES_LIMIT:
+        raise Malformed("a blackboard operation is too long")
+    op = decode_as(_decoder, encoded, "an op")
+    if not is_key(op.key):
+        raise Malformed("a blackboard operation has an invalid key")
+    if op.action == PUT and not (is_value(op.value) and (op.type != SET or is_value(op.field))):
+        raise Malformed("a blackboard write has an invalid value")
+    if op.action == PUT and len(op.context) > NAMED_LIMIT:
+        raise Malformed("a blackboard write lists too many earlier writes that it replaces")
+    if op.context:
+        _check_context(op)
+    return op
+
+
+def decode_ops(segment: Segment, wanted: list[int]) -> list[EncodedOp]:
+    """The ops of a segment with these numbers; each says its own number.
+
+    Raises:
+        Malformed: one is not.
+    """
+    header = segment.header
+    found = []
+    for number in wanted:
+        encoded = segment.ops[number - header.first]
+        op = decode_op(encoded)
+        if op.dot != (*header.chain, number):
+            raise Malformed("a blackboard operation's sequence number does not match its position")
+        found.append((op, encoded))
+    return found
+
+
+def _check_context(op: Op) -> None:
+    before: tuple[bytes, int] | None = None
+    for writer, generation, sequence in op.context:
+        chain = (writer, generation)
+        if before is not None and chain <= before:
+            raise Malformed("a blackboard operation's causal context is out of order")
+        before = chain
+        if sequence >= op.sequence and chain == op.chain:
+            raise Malformed(
+                "a blackboard operation claims to replace itself, or a later write of its writer"
+            )
+
+
+def is_value(encoded: bytes) -> bool:
+    """Whether bytes are one value in MessagePack, and nothing more.
+
+    Local writers are refused what is nested beyond the limit (`edits`). Of others it is
+    taken, for there are entries that are older than the limit.
+    """
+    try:
+        check_value(encoded)
+        msgspec.msgpack.decode(encoded)
+    except NotAValue:
+        return is_whole(encoded)
+    except (msgspec.MsgspecError, ValueError, TypeError, RecursionError):
+        return False
+    return True
+
+
+def is_vector(embedding: bytes) -> bool:
+    """Whether an embedding has a direction, without which no search finds it."""
+    count, rest = divmod(len(embedding), 4)
+    if rest or not 0 < len(embedding) <= EMBEDDING_BYTES_LIMIT:
+        return False
+    return 0 < math.hypot(*struct.unpack(f"<{count}f", embedding)) < math.inf
+
+
+def context_of(sources: Collection[Op]) -> Context:
+    """The context of an op that supersedes these: they, and all that they superseded."""
+    if not sources:
+        return ()
+    context: dict[tuple[bytes, int], int] = {}
+    for op in sources:
+        for writer, generation, sequence in op.context:
+            if sequence > context.get((writer, generation), 0):
+                context[writer, generation] = sequence
+        if op.sequence > context.get(op.chain, 0):
+            context[op.chain] = op.sequence
+    return tuple((*chain, context[chain]) for chain in sorted(context))
+
+
+def parted(sources: Iterable[Op]) -> list[list[Op]]:
+    """Ops in groups that one context can name each; the first is small enough for a put."""
+    groups: list[list[Op]] = [[]]
+    limit = NAMED_LIMIT
+    for op in sorted(sources, key=lambda op: (len(op.context), op.order)):
+        if len(context_of([*groups[-1], op])) > limit:
+            groups.append([])
+            limit = CONTEXT_LIMIT
+        groups[-1].append(op)
+    return groups
+
+
+def names(context: Context, op: Op) -> bool:
+    """Whether a context names an op, and all that the op names."""
+    return _reaches(context, (op.dot,)) and (not op.context or _reaches(context, op.context))
+
+
+def _reaches(context: Context, named: Context) -> bool:
+    """Whether a context reaches as far as another in each chain of that; both are sorted."""
+    further = iter(context)
+    for writer, generation, sequence in named:
+        for each in further:
+            if each[0] == writer and each[1] == generation:
+                if each[2] < sequence:
+                    return False
+                break
+        else:
+            return False
+    return True

@@ -1,0 +1,1 @@
+"""Brings the members' replicas together, and deletes what all of them are done with."""

@@ -1,0 +1,366 @@
+"""Garbage collection: a tombstone goes once it is causally stable, that is, all members have it.
+
+Each peer states, signed, the version vector that it has on its disk, and its *floor*: the
+newest numbers, per chain, of what it has collected. The frontier is the least vector of all
+members heard from within the horizon. A tombstone, or an op whose time has run out, may go
+once it and its context are within the frontier: everybody has dropped what it supersedes,
+and it hides nothing else (`crdts`). Who was silent for longer than the horizon may still
+hold that; it does not dominate the floor and is reset when it returns (`repair`). Only a
+majority of all that may come back collects: the two sides of a partition never collect what
+the other has not seen. Who left or was revoked may not, nor whose credential has ended; but
+as one may be readmitted, enough have to be here to reset all that ever were.
+
+Invariants:
+    board-floor-is-known: what was collected is within this peer's own vector.
+    board-statements-bounded: one statement of each member is kept.
+"""
+
+from collections.abc import Callable, Collection, Iterator
+
+import msgspec
+
+from protocols.blackboard.log.ops import Op
+from protocols.blackboard.log.version_vectors import (
+    Chain,
+    covers,
+    least,
+    prefixes_of,
+    reaches_of,
+    vector_of,
+)
+from protocols.blackboard.messages import Frontier, FrontierShown
+from protocols.blackboard.parameters import (
+    COLLECT_PAUSE_NS,
+    COLLECTED_LIMIT,
+    MEMBERS_LIMIT,
+    BoardParameters,
+)
+from protocols.blackboard.records import (
+    FloorKept,
+    FrontierForgotten,
+    FrontierHeard,
+    MemberMet,
+    OpsDropped,
+)
+from protocols.blackboard.store import Store
+from protocols.blackboard.sync.shared_clock import SharedClock
+from protocols.blackboard.values.receipts import is_receipt
+from protocols.blackboard.writes.writers import Writers
+from protocols.errors import Malformed
+from protocols.identity import Keyring
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
+from protocols.outbox import Outbox
+from protocols.quorum import tolerated
+from protocols.trust import Trust
+from protocols.wire import decode_as, encode
+
+FRONTIER_DOMAIN = "board.frontier"
+EXPIRED_FOR_MS = 60_000
+"""An op whose time ran out is collected so much later, for clocks differ."""
+
+_decoder = msgspec.msgpack.Decoder(Frontier)
+
+
+class Statement:
+    """The newest signed frontier of one peer: what it has, and what it has collected."""
+
+    __slots__ = ("author", "floor", "heard_ms", "known", "live", "number", "shown", "vector")
+
+    def __init__(self, said: Frontier, shown: FrontierShown, heard_ms: int) -> None:
+        self.author = said.author
+        self.number = said.number
+        self.known = said.vector
+        self.vector = prefixes_of(said.vector)
+        self.floor = prefixes_of(said.floor)
+        self.live = said.live
+        self.shown = shown
+        self.heard_ms = heard_ms
+
+
+class GarbageCollector:
+    """Signs this peer's frontier, keeps the members', and drops what all of them have."""
+
+    def __init__(
+        self,
+        keyring: Keyring,
+        parameters: BoardParameters,
+        store: Store,
+        writers: Writers,
+        trust: Trust,
+        clock: SharedClock,
+        members: Collection[bytes],
+        outbox: Outbox,
+    ) -> None:
+        self._clock = clock
+        self._keyring = keyring
+        self._parameters = parameters
+        self._store = store
+        self._writers = writers
+        self._trust = trust
+        self._outbox = outbox
+        self._members = members
+        self.statements: dict[bytes, Statement] = {}
+        self.unheard: dict[bytes, None] = {}
+        """Members that were here and have stated nothing yet; who left is none of them."""
+        self._met_at: Instant = 0
+        """When the first member came up after none was there."""
+        self.mine: Statement | None = None
+        """What this peer stated last, also before a restart."""
+        self._next_at: Instant | None = None
+
+    # Stating.
+
+    def member_up(self, peer: bytes, now: Now) -> None:
+        """Sends a new member this peer's statement."""
+        if len(self._members) == 1:
+            self._met_at = now.monotonic_ns
+        if not self.waits_for(peer) and len(self.unheard) < MEMBERS_LIMIT:
+            self.unheard[peer] = None
+            self._outbox.persist(MemberMet(peer))
+        if self.mine is None and self._store.chains.states:
+            self._make_statement(now)
+        if self.mine is not None:
+            self._outbox.send(peer, self.mine.shown)
+
+    def member_down(self, peer: bytes, has_left: bool) -> None:
+        """Forgets what a member stated, if it left; else that holds for the horizon."""
+        if has_left and self.waits_for(peer):
+            self.forget(peer)
+            self._outbox.persist(FrontierForgotten(peer))
+
+    def forget_revoked(self) -> None:
+        """Drop what revoked peers have stated, because they count in no quorum."""
+        for peer in [*self.statements, *self.unheard]:
+            if peer in self._trust.outcasts:
+                self.member_down(peer, has_left=True)
+
+    def waits_for(self, peer: bytes) -> bool:
+        """Return whether a peer has been a member, and has neither left nor been revoked."""
+        return peer in self.statements or peer in self.unheard
+
+    def forget(self, peer: bytes) -> None:
+        """Waits no longer for a peer that left, until it states something again."""
+        self.statements.pop(peer, None)
+        self.unheard.pop(peer, None)
+
+    def _make_statement(self, now: Now) -> None:
+        store = self._store
+        number = now.wall_ns // MILLISECOND_NS
+        if self.mine is not None:
+            number = max(number, self.mine.number + 1)
+        said = Frontier(
+            self._keyring.peer,
+            number,
+            reaches_of(store.chains.known()),
+            vector_of(store.floor),
+            store.live_digest(),
+        )
+        body = encode(said)
+        shown = FrontierShown(body, self._keyring.sign(FRONTIER_DOMAIN, body))
+        # Others collect on this word: all that it rests on must outlast a power cut.
+        self._outbox.persist(FrontierHeard(body, shown.signature, number), sync=True)
+        self.mine = Statement(said, shown, number)
+
+    def _is_outdated(self) -> bool:
+        mine, store = self.mine, self._store
+        if mine is None:
+            return bool(store.chains.states)  # where nobody ever wrote, there is nothing to say
+        return (
+            mine.known != reaches_of(store.chains.known())
+            or mine.floor != store.floor
+            or mine.live != store.live_digest()
+        )
+
+    # Hearing.
+
+    def take_statement(self, link: bytes, shown: FrontierShown, now: Now) -> bool:
+        """Keeps a member's statement; returns whether it is new."""
+        try:
+            said = decode_as(_decoder, shown.body, "a frontier")
+        except Malformed as error:
+            self._outbox.blame(link, str(error))
+            return False
+        author = said.author
+        if author == self._keyring.peer or (author != link and author not in self._writers.known):
+            return False
+        known = self.statements.get(author)
+        if known is not None and known.number >= said.number:
+            return False
+        if known is None and len(self.statements) >= MEMBERS_LIMIT:
+            return False
+        if not self._keyring.verify(FRONTIER_DOMAIN, author, shown.body, shown.signature):
+            self._outbox.blame(link, "a frontier with a wrong signature")
+            return False
+        wall_ms = now.wall_ns // MILLISECOND_NS
+        self.statements[author] = Statement(said, shown, wall_ms)
+        self.unheard.pop(author, None)
+        self._outbox.persist(FrontierHeard(shown.body, shown.signature, wall_ms))
+        return True
+
+    def snapshot(self) -> Iterator[msgspec.Struct]:
+        """The records of what was stated, and of who has stated nothing yet."""
+        for peer in self.unheard:
+            yield MemberMet(peer)
+        own = (self.mine,) if self.mine is not None else ()
+        for said in (*own, *self.statements.values()):
+            yield FrontierHeard(said.shown.body, said.shown.signature, said.heard_ms)
+
+    def restore(self, record: FrontierHeard | MemberMet | FrontierForgotten) -> None:
+        """Takes back what was heard before the restart."""
+        match record:
+            case MemberMet():
+                self.unheard[record.peer] = None
+            case FrontierForgotten():
+                self.forget(record.peer)
+            case FrontierHeard():
+                said = _decoder.decode(record.body)
+                shown = FrontierShown(record.body, record.signature)
+                statement = Statement(said, shown, record.wall_ms)
+                if said.author == self._keyring.peer:
+                    # Others take only greater numbers, also where the clock was set back since.
+                    self.mine = statement
+                    return
+                self.statements[said.author] = statement
+                self.unheard.pop(said.author, None)
+
+    def adopt_floors(self, agreed_by: Collection[bytes]) -> None:
+        """After a reset to what others have: takes over what all of them have collected."""
+        floors = [self.statements[peer].floor for peer in agreed_by if peer in self.statements]
+        known, floor = self._store.chains.prefixes(), self._store.floor
+        for chain, last in least(floors).items() if floors else ():
+            floor[chain] = max(min(last, known.get(chain, 0)), floor.get(chain, 0))
+        self._outbox.persist(FloorKept(vector_of(floor)))
+
+    # What everybody has.
+
+    def _may_return(self, peer: bytes, now: Now) -> bool:
+        """Whether a peer may come back: it was not revoked, and its credential has not ended."""
+        if peer in self._trust.outcasts:
+            return False
+        return peer in self._members or not self._writers.has_ended(peer, now.wall_ns // SECOND_NS)
+
+    def _of_whoever_may_return(self, now: Now) -> list[Statement]:
+        """The statements of the peers that are here, or may come back."""
+        return [each for each in self.statements.values() if self._may_return(each.author, now)]
+
+    def _heard(self, now: Now) -> list[Statement]:
+        """The statements of members, and of those that were heard from within the horizon."""
+        oldest = now.wall_ns // MILLISECOND_NS - self._parameters.horizon_ms
+        return [
+            each
+            for each in self._of_whoever_may_return(now)
+            if each.heard_ms >= oldest or each.author in self._members
+        ]
+
+    def electorate(self, now: Now) -> list[bytes]:
+        """The peers of whom f + 1 have to agree before this one is reset.
+
+        Whoever comes back after the horizon remembers only what is older. It gives the others
+        time to show themselves; else the first to be met would decide alone.
+        """
+        is_reunited = now.monotonic_ns - self._met_at >= self._parameters.reunion_ns
+        said = self._heard(now) if is_reunited else self._of_whoever_may_return(now)
+        return list(dict.fromkeys((*self._members, *(each.author for each in said))))
+
+    def _quorum(self, now: Now) -> list[Statement] | None:
+        """The statements that collecting rests on; None where their authors are too few."""
+        if any(peer not in self.statements for peer in self._members):
+            return None
+        if not self._may_return(self._keyring.peer, now):
+            return None  # or its clock is wrong, and nobody's credential has ended
+        heard = self._heard(now)
+        others = [*self.statements, *self.unheard]
+        returning = sum(self._may_return(peer, now) for peer in others)
+        readmitted = sum(peer not in self._trust.outcasts for peer in others)
+        is_most = 2 * (len(heard) + 1) > returning + 1
+        return heard if is_most and len(heard) + 1 > tolerated(readmitted + 1) else None
+
+    def collect(self, now: Now) -> int:
+        """Drops tombstones and ended ops that everybody has; returns how many."""
+        store, clock = self._store, self._clock
+        if not store.collectable:
+            return 0
+        heard, floor = self._quorum(now), store.floor
+        if heard is None:
+            return 0
+        frontier = least([store.chains.prefixes(), *(each.vector for each in heard)])
+        gone, is_needed = [], self._needed_receipts(len(heard), now)
+        for identity, op in store.collectable.items():
+            if not op.is_tombstone and not clock.has_passed(op.expires_ms + EXPIRED_FOR_MS, now):
+                continue
+            if is_receipt(op) and is_needed(op):
+                continue
+            dots = (*op.context, op.dot)
+            if any(each > frontier.get((writer, number), 0) for writer, number, each in dots):
+                continue
+            gone.append((*op.dot, identity))
+            # What it superseded nobody can account for any more: that is below the floor, too.
+            for writer, generation, sequence in dots:
+                chain = (writer, generation)
+                floor[chain] = max(sequence, floor.get(chain, 0))
+            if len(gone) >= COLLECTED_LIMIT:
+                break
+        if gone:
+            store.drop(tuple(gone))
+            self._outbox.persist(OpsDropped(tuple(gone)))
+            self._outbox.persist(FloorKept(vector_of(floor)))
+        return len(gone)
+
+    def _needed_receipts(self, heard: int, now: Now) -> Callable[[Op], bool]:
+        """Returns a test for the expired receipts that have to stay.
+
+        A surplus needs them until it is corrected. And a peer that is away may have tried the same
+        write, although it has stated nothing lately: on a quiet blackboard, nobody does.
+        """
+        replica, wall_ms = self._store.replica, self._clock.shared(now).wall_ns // MILLISECOND_NS
+        needed = {
+            op
+            for each, _ in replica.uncorrected(wall_ms)
+            for op in replica.receipts.of_edit(each.write, each.index, each.key)
+        }
+        returning = sum(self._may_return(peer, now) for peer in (*self.statements, *self.unheard))
+        wait_ms = self._parameters.horizon_ms if returning > heard else 0
+        return lambda op: op in needed or op.expires_ms + wait_ms > wall_ms
+
+    def floors_above(self, mine: dict[Chain, int]) -> list[bytes]:
+        """The members that have collected something beyond a version vector."""
+        return [
+            author
+            for author in self._members
+            if author in self.statements and not covers(mine, self.statements[author].floor)
+        ]
+
+    # Time.
+
+    def wake(self, now: Now) -> None:
+        """Collects, and tells members what this peer has, when due."""
+        at = now.monotonic_ns
+        if self._next_at is None or at < self._next_at:
+            return
+        if self.collect(now) >= COLLECTED_LIMIT:
+            # The rest in a moment, however much it is: others have their turn in between.
+            self._next_at = at + COLLECT_PAUSE_NS
+            return
+        self._store.give_back_room()
+        if self._is_outdated():
+            self._make_statement(now)
+            assert self.mine is not None, "a statement was made"
+            for peer in self._members:
+                self._outbox.send(peer, self.mine.shown)
+        self._next_at = None
+
+    def schedule(self, now: Instant) -> None:
+        """Something may be new: it is collected and stated after a while."""
+        if self._next_at is None and (self._is_outdated() or self._store.collectable):
+            self._next_at = now + self._parameters.frontier_interval_ns
+
+    def deadline(self) -> Instant | None:
+        """When `wake` is wanted next."""
+        return self._next_at
+
+    def check(self) -> None:
+        """Asserts the invariants."""
+        mine = self._store.chains.prefixes()
+        assert covers(mine, self._store.floor), "board-floor-is-known"
+        assert len(self.statements) <= MEMBERS_LIMIT, "board-statements-bounded"
+        assert len(self.unheard) <= MEMBERS_LIMIT, "board-statements-bounded: the unheard"

@@ -1,0 +1,499 @@
+"""Repair of what version vectors cannot tell: forks, withheld ops, and peers that are too old.
+
+Two peers whose vectors are equal and whose live ops are not have been told different
+things: by a writer that forked, or by somebody who left out what nothing supersedes.
+They compare all live ops by coded symbols (`reconciliation`), or where much differs by
+all hashes, and send each other what is missing. A forked writer's ops are taken so. A large
+board takes a second to look at, so that is done a slice at a time.
+
+A peer that does not dominate the floor of f + 1 members, or whose digest is not that of
+f + 1 members (and of more than agree with it) at one vector, cannot tell by itself what
+was removed. It is *reset*: it takes another's word for what is live, within what those
+f + 1 have by their signed statements. What it has beyond that nobody else has, and it
+stays: above all its own writes.
+
+Invariants:
+    board-comparisons-bounded: the comparisons that are worked on have a limit.
+    board-reset-is-agreed: a peer is reset on the signed word of f + 1 members, and drops
+        nothing that they do not have.
+"""
+
+import random
+from collections.abc import Callable, Iterator, Sequence
+
+import msgspec
+
+from protocols.blackboard.events import PeerReset
+from protocols.blackboard.log.ops import decode_op
+from protocols.blackboard.log.segments import SegmentPart, op_hash
+from protocols.blackboard.log.version_vectors import (
+    Chain,
+    Reach,
+    covers,
+    is_all_told,
+    least,
+    prefixes_of,
+    reaches_of,
+)
+from protocols.blackboard.messages import (
+    AskHashes,
+    AskOps,
+    AskSketch,
+    BoardDigest,
+    Hashes,
+    Push,
+    Sketch,
+)
+from protocols.blackboard.parameters import DELTA_BYTES, BoardParameters
+from protocols.blackboard.records import OpsDropped, SpanPassed
+from protocols.blackboard.store import Store
+from protocols.blackboard.sync.anti_entropy import AntiEntropy, Turns, parts_of
+from protocols.blackboard.sync.garbage_collection import GarbageCollector
+from protocols.blackboard.sync.reconciliation import (
+    FIRST_SYMBOLS,
+    ITEM_BYTES,
+    SYMBOLS_LIMIT,
+    Symbols,
+    grown,
+    item_of,
+)
+from protocols.blackboard.writes.remote_writes import RemoteWrites
+from protocols.errors import Malformed
+from protocols.machine import MILLISECOND_NS, Instant, Now
+from protocols.outbox import Outbox
+from protocols.quorum import tolerated
+
+SLICE = 512
+"""Ops that are looked at in one step."""
+JOBS_LIMIT = 16
+"""Comparisons that are worked on; more are dropped, and asked for again."""
+HASHES_PER_PAGE = 65_536
+SLICE_NS = 10 * MILLISECOND_NS
+"""Between two slices of a comparison other things have their turn."""
+
+
+class SketchJob:
+    """This peer's live ops being hashed under a salt, for a comparison with one member.
+
+    Attributes:
+        peer: for whom.
+        by_item: the ops by their keyed hashes.
+    """
+
+    def __init__(
+        self, peer: bytes, session: int, salt: bytes, first: int, count: int, ops: list[bytes]
+    ) -> None:
+        """`count` 0: only the hashes are wanted."""
+        self.peer = peer
+        self.session = session
+        self.salt = salt
+        self.first = first
+        self.symbols = Symbols(count)
+        self.by_item: dict[int, bytes] = {}
+        self.after = b""
+        self.wanted = b""
+        self._ops = ops
+        self._at = 0
+
+    @property
+    def is_done(self) -> bool:
+        """Whether all ops are hashed."""
+        return self._at >= len(self._ops)
+
+    def work(self) -> None:
+        """Hashes the next slice of ops."""
+        items = []
+        for encoded in self._ops[self._at : self._at + SLICE]:
+            item = item_of(self.salt, op_hash(encoded))
+            self.by_item[item] = encoded
+            items.append(item)
+        self._at += SLICE
+        self.symbols.add(items)
+
+    def hashes(self, most: int) -> tuple[bytes, bool]:
+        """A page of the keyed hashes, in order, after `after`; and whether there are more."""
+        start = int.from_bytes(self.after, "big") if self.after else -1
+        found = [item for item in sorted(self.by_item) if item > start]
+        return b"".join(item.to_bytes(ITEM_BYTES, "big") for item in found[:most]), len(
+            found
+        ) > most
+
+
+class Comparison(msgspec.Struct):
+    """A comparison of live ops that this peer has begun with a member.
+
+    `within`: where this peer is reset, the vector up to which it drops what the other
+    has not; None where both only show each other what they have. `left_out`: what the
+    other has left out, and is known once this peer has been reset.
+    """
+
+    peer: bytes
+    number: int
+    salt: bytes
+    ends: Instant
+    count: int
+    within: dict[Chain, int] | None
+    agreed_by: tuple[bytes, ...]
+    left_out: Sequence[tuple[Chain, int, int]]
+    theirs: bytes = b""
+    is_by_hashes: bool = False
+
+
+def items_in(hashes: bytes) -> Iterator[int]:
+    """Keyed hashes, as they travel, as numbers."""
+    for at in range(0, len(hashes) - ITEM_BYTES + 1, ITEM_BYTES):
+        yield int.from_bytes(hashes[at : at + ITEM_BYTES], "big")
+
+
+class Repair:
+    """Compares live ops with members, and resets this peer where its own are too old."""
+
+    def __init__(
+        self,
+        me: bytes,
+        parameters: BoardParameters,
+        rng: random.Random,
+        store: Store,
+        remote_writes: RemoteWrites,
+        anti_entropy: AntiEntropy,
+        collector: GarbageCollector,
+        outbox: Outbox,
+    ) -> None:
+        self._me = me
+        self._parameters = parameters
+        self._rng = rng
+        self._store = store
+        self._remote_writes = remote_writes
+        self._anti_entropy = anti_entropy
+        self._collector = collector
+        self._outbox = outbox
+        self._number = rng.getrandbits(32)
+        self._comparison: Comparison | None = None
+        self._turns = Turns(parameters.want_timeout_ns)
+        self._jobs: list[tuple[SketchJob, Callable[[SketchJob], None]]] = []
+        self._work_at: Instant = 0
+        self._compared_at: dict[bytes, Instant] = {}
+        self._healer = b""
+        """Whose ops count as new whatever is known of their numbers; after a reset."""
+        self._resetting: tuple[bytes, tuple[bytes, ...], dict[Chain, int]] | None = None
+
+    # Whether something is wrong.
+
+    def check_digest(self, link: bytes, digest: BoardDigest, now: Now) -> bool:
+        """Begins a comparison or a reset where a member's digest calls for it.
+
+        Returns whether anti-entropy may ask the member for ops.
+        """
+        collector = self._collector
+        if not self._anti_entropy.is_asking(now.monotonic_ns):
+            self._resetting = None  # It was interrupted.
+        mine = self._store.chains.prefixes()
+        if not covers(mine, prefixes_of(digest.floor)):
+            above = collector.floors_above(mine)
+            return (
+                link in above
+                and len(above) >= self._f_plus_one(now)
+                and self._begin_reset(link, above, now.monotonic_ns)
+            )
+        live = self._store.live_digest()
+        spans = self._store.chains.known()
+        known = reaches_of(spans)
+        if digest.vector != known or not self._turns.has(link, now.monotonic_ns):
+            return True
+        differs = bool(digest.live and live) and digest.live != live
+        if differs and is_all_told(spans):
+            self._compare_or_reset(link, known, live, now)
+        elif differs or self._expiring_differ(digest):
+            # One of them may just know more than its vector says, or have what ends by itself:
+            # nobody is reset for that.
+            self._compare(link, now.monotonic_ns)
+        return True
+
+    def _expiring_differ(self, digest: BoardDigest) -> bool:
+        """Whether a member has other ops with an end than this peer."""
+        mine = self._store.ending_digest(digest.ending_from)
+        return bool(digest.ending) and digest.ending != mine
+
+    def _begin_reset(self, link: bytes, above: list[bytes], now: Instant) -> bool:
+        """Begins to be reset to a member, unless another answer has to come first."""
+        is_compared = self._comparison is not None and self._comparison.within is not None
+        if is_compared or self._anti_entropy.is_asking(now) or not self._turns.has(link, now):
+            return False
+        vectors = [self._collector.statements[peer].vector for peer in above]
+        self._resetting = (link, tuple(above), least(vectors))
+        return True
+
+    def is_reset_to(self, link: bytes) -> bool:
+        """Whether this peer is being reset to what a member has."""
+        return self._resetting is not None and self._resetting[0] == link
+
+    def _f_plus_one(self, now: Now) -> int:
+        """How many members have to agree: one of them at least is honest."""
+        return tolerated(len(self._collector.electorate(now)) + 1) + 1
+
+    def _compare_or_reset(
+        self, link: bytes, known: tuple[Reach, ...], live: bytes, now: Now
+    ) -> None:
+        statements = self._collector.statements
+        same = [
+            peer
+            for peer in self._anti_entropy.members
+            if peer in statements and statements[peer].known == known and statements[peer].live
+        ]
+        others = (
+            [peer for peer in same if statements[peer].live == statements[link].live]
+            if (link in same and statements[link].live != live)
+            else []
+        )
+        with_me = 1 + sum(statements[peer].live == live for peer in same)
+        if len(others) >= self._f_plus_one(now) and len(others) > with_me:
+            self._compare(link, now.monotonic_ns, prefixes_of(known), tuple(others))
+        else:
+            self._compare(link, now.monotonic_ns)
+
+    # Comparing.
+
+    def _compare(
+        self,
+        link: bytes,
+        now: Instant,
+        within: dict[Chain, int] | None = None,
+        by: tuple[bytes, ...] = (),
+        left_out: Sequence[tuple[Chain, int, int]] = (),
+    ) -> None:
+        last = self._compared_at.get(link)
+        is_soon = last is not None and now - last < self._parameters.compare_interval_ns
+        if self._comparison is not None or (is_soon and within is None):
+            return
+        self._compared_at[link] = now
+        self._number += 1
+        salt = self._rng.randbytes(16)
+        ends = now + self._parameters.compare_timeout_ns
+        self._comparison = Comparison(
+            link, self._number, salt, ends, FIRST_SYMBOLS, within, by, left_out
+        )
+        self._outbox.send(link, AskSketch(self._number, salt, 0, FIRST_SYMBOLS))
+
+    def answer_sketch(self, link: bytes, ask: AskSketch) -> None:
+        """Sends a member the coded symbols that it asked for."""
+        if link not in self._anti_entropy.members or ask.first + ask.count > SYMBOLS_LIMIT:
+            return
+        job = self._sketch_job(link, ask.session, ask.salt, ask.first, ask.first + ask.count)
+        self._enqueue(job, self._send_sketch)
+
+    def _sketch_job(
+        self, peer: bytes, session: int, salt: bytes, first: int, count: int
+    ) -> SketchJob:
+        # Also those that somebody collects: a tombstone may be what one of them lacks.
+        ops = [encoded for _, encoded in self._store.replica.live()]
+        return SketchJob(peer, session, salt, first, count, ops)
+
+    def _enqueue(self, job: SketchJob, then: Callable[[SketchJob], None]) -> None:
+        self._jobs = [each for each in self._jobs if each[0].peer != job.peer or each[1] != then]
+        if len(self._jobs) < JOBS_LIMIT:
+            self._jobs.append((job, then))
+
+    def _send_sketch(self, job: SketchJob) -> None:
+        self._outbox.send(job.peer, Sketch(job.session, job.first, job.symbols.encoded(job.first)))
+
+    def take_sketch(self, link: bytes, sketch: Sketch) -> None:
+        """Takes a member's coded symbols, and works out this peer's own."""
+        comparison = self._comparison
+        if (
+            comparison is None
+            or comparison.peer != link
+            or comparison.number != sketch.session
+            or comparison.is_by_hashes
+            or len(comparison.theirs) // 16 != sketch.first
+        ):
+            return
+        comparison.theirs += sketch.symbols
+        job = self._sketch_job(link, sketch.session, comparison.salt, 0, comparison.count)
+        self._enqueue(job, self._decode)
+
+    def _decode(self, job: SketchJob) -> None:
+        comparison = self._comparison
+        if comparison is None or comparison.number != job.session:
+            return
+        try:
+            found = job.symbols.difference(comparison.theirs)
+        except Malformed as error:
+            self._outbox.blame(comparison.peer, f"a malformed sketch: {error}")
+            self._comparison = None
+            return
+        if found is not None:
+            self._reconcile(comparison, job, *found)
+            return
+        first, comparison.count = comparison.count, grown(comparison.count)
+        if comparison.count > SYMBOLS_LIMIT:
+            comparison.is_by_hashes = True
+            comparison.theirs = b""
+            self._outbox.send(comparison.peer, AskHashes(comparison.number, comparison.salt))
+        else:
+            more = comparison.count - first
+            self._outbox.send(
+                comparison.peer, AskSketch(comparison.number, comparison.salt, first, more)
+            )
+
+    # All hashes, where much differs.
+
+    def answer_hashes(self, link: bytes, ask: AskHashes) -> None:
+        """Sends a member a page of all hashes."""
+        if link in self._anti_entropy.members:
+            job = self._sketch_job(link, ask.session, ask.salt, 0, 0)
+            job.after = ask.after
+            self._enqueue(job, self._send_hashes)
+
+    def _send_hashes(self, job: SketchJob) -> None:
+        hashes, is_more = job.hashes(HASHES_PER_PAGE)
+        self._outbox.send(job.peer, Hashes(job.session, hashes, is_more))
+
+    def take_hashes(self, link: bytes, hashes: Hashes) -> None:
+        """Takes a page of a member's hashes."""
+        comparison = self._comparison
+        if (
+            comparison is None
+            or comparison.peer != link
+            or comparison.number != hashes.session
+            or not comparison.is_by_hashes
+        ):
+            return
+        comparison.theirs += hashes.hashes
+        if hashes.is_more and hashes.hashes:
+            after = hashes.hashes[-ITEM_BYTES:]
+            self._outbox.send(link, AskHashes(comparison.number, comparison.salt, after))
+            return
+        self._enqueue(
+            self._sketch_job(link, hashes.session, comparison.salt, 0, 0), self._compare_hashes
+        )
+
+    def _compare_hashes(self, job: SketchJob) -> None:
+        comparison = self._comparison
+        if comparison is None or comparison.number != job.session:
+            return
+        theirs = dict.fromkeys(items_in(comparison.theirs))
+        only_theirs = [item for item in theirs if item not in job.by_item]
+        only_mine = [item for item in job.by_item if item not in theirs]
+        self._reconcile(comparison, job, only_theirs, only_mine)
+
+    # What differs.
+
+    def _reconcile(
+        self, comparison: Comparison, job: SketchJob, only_theirs: list[int], only_mine: list[int]
+    ) -> None:
+        """Asks for the ops that this peer lacks; sends those that the member lacks.
+
+        Where this peer is being reset, it drops them instead.
+        """
+        self._comparison = None
+        self._turns.answered(comparison.peer)
+        if only_theirs:
+            wanted = b"".join(item.to_bytes(ITEM_BYTES, "big") for item in sorted(only_theirs))
+            self._outbox.send(comparison.peer, AskOps(comparison.number, comparison.salt, wanted))
+        mine = [job.by_item[item] for item in sorted(only_mine) if item in job.by_item]
+        if comparison.within is None:
+            self._show(comparison.peer, mine)
+            return
+        # Only now: who is interrupted before has to begin again. What waited for these on a
+        # disk is applied by them, and may be among what is dropped.
+        for chain, first, last in comparison.left_out:
+            self._store.mark_known(chain, first, last)
+            self._outbox.persist(SpanPassed(*chain, first, last))
+        gone = []
+        for encoded in mine:
+            op = decode_op(encoded)
+            if op.sequence <= comparison.within.get(op.chain, 0):
+                gone.append((*op.dot, op_hash(encoded)))
+        if gone:
+            self._store.drop(tuple(gone))
+            self._outbox.persist(OpsDropped(tuple(gone)))
+        self._collector.adopt_floors(comparison.agreed_by)
+        self._tell_reset(comparison.agreed_by, comparison.within)
+        self._healer = comparison.peer
+
+    def _tell_reset(self, agreed_by: tuple[bytes, ...], within: dict[Chain, int]) -> None:
+        reapplied = sum(
+            1
+            for op, _ in self._store.replica.live()
+            if op.writer == self._me and op.sequence > within.get(op.chain, 0)
+        )
+        self._outbox.emit(PeerReset(agreed_by, reapplied))
+
+    def _show(self, peer: bytes, ops: list[bytes]) -> None:
+        """Sends a member ops with their proofs, whatever its version vector says."""
+        parts: list[SegmentPart] = []
+        size = 0
+        for part, ops_bytes in parts_of(self._store, ops):
+            parts.append(part)
+            size += ops_bytes
+            if size >= DELTA_BYTES:
+                self._outbox.send(peer, Push(tuple(parts), is_reconciled=True))
+                parts, size = [], 0
+        if parts:
+            self._outbox.send(peer, Push(tuple(parts), is_reconciled=True))
+
+    def answer_ops(self, link: bytes, wanted: AskOps) -> None:
+        """Sends a member the ops with the hashes that it names."""
+        if link in self._anti_entropy.members:
+            job = self._sketch_job(link, wanted.session, wanted.salt, 0, 0)
+            job.wanted = wanted.hashes
+            self._enqueue(job, self._send_ops)
+
+    def _send_ops(self, job: SketchJob) -> None:
+        found = [job.by_item[item] for item in items_in(job.wanted) if item in job.by_item]
+        self._show(job.peer, found)
+
+    def takes_by_hash(self, link: bytes) -> bool:
+        """Whether a member's ops are taken though their numbers are known: after a reset to it."""
+        return link == self._healer
+
+    # A reset.
+
+    def compare_for_reset(
+        self, link: bytes, left_out: list[tuple[Chain, int, int]], now: Now
+    ) -> None:
+        """Compares live ops with the member that this peer is reset to; all new ones have come."""
+        assert self._resetting is not None, "a reset is under way"
+        _, agreed_by, within = self._resetting
+        self._resetting = None
+        self._comparison = None
+        self._compare(link, now.monotonic_ns, within, agreed_by, left_out)
+
+    def member_down(self, peer: bytes) -> None:
+        """Ends comparisons, and a reset, with a member that is gone."""
+        if self._comparison is not None and self._comparison.peer == peer:
+            self._comparison = None
+        if self._resetting is not None and self._resetting[0] == peer:
+            self._resetting = None
+        if self._healer == peer:
+            self._healer = b""
+        self._jobs = [each for each in self._jobs if each[0].peer != peer]
+        self._compared_at.pop(peer, None)
+
+    # Time.
+
+    def wake(self, now: Instant) -> None:
+        """Hashes a slice of ops for the comparisons that are under way."""
+        if self._comparison is not None and self._comparison.ends <= now:
+            self._turns.kept_waiting(self._comparison.peer, now)
+            self._comparison = None
+        if self._jobs:
+            job, then = self._jobs[0]
+            job.work()
+            if job.is_done:
+                del self._jobs[0]
+                then(job)
+            self._work_at = now + SLICE_NS
+
+    def deadline(self) -> Instant | None:
+        """When `wake` is wanted next."""
+        dues = []
+        if self._jobs:
+            dues.append(self._work_at)
+        if self._comparison is not None:
+            dues.append(self._comparison.ends)
+        return min(dues, default=None)
+
+    def check(self) -> None:
+        """Asserts the invariants."""
+        assert len(self._jobs) <= JOBS_LIMIT, "board-comparisons-bounded"

@@ -1,0 +1,1 @@
+"""How ops read as values, and who may write them."""

@@ -1,0 +1,153 @@
+"""Receipts make an increment, an append or a deposit count once, however often it is tried.
+
+A write with an identity changes its cell as any write does. Beside each such op it signs a receipt,
+which says what it has added to which cell. A peer that has a write's receipts does not apply that
+write again. If two peers have applied it without knowing of each other, the highest attempt counts
+and every other try is *surplus*. Readers leave surplus out, so a value still depends only on the
+set of live ops.
+
+Receipts are compacted in two ways. Once a step is known to have been tried only once, its writer's
+next receipt takes the same cell. Any other receipt expires. Before that, a lasting op takes over
+from the receipt of a surplus: a delete of the log's item, or a *correction* of the sum.
+
+Such sums are kept in a *tally*, a cell that is named after its first op like an item of a log. A
+writer begins a new tally when its previous one was deleted, so a receipt that outlives a delete
+never reduces what was added later.
+
+Invariants:
+    board-surplus-outlasts-receipts: Receipts are not collected while a reading depends on them.
+"""
+
+import hashlib
+from collections.abc import Callable, Iterator
+from typing import Annotated
+
+import msgspec
+
+from protocols.blackboard.log.ops import PUT, Op
+from protocols.wire import CountField, encode
+
+RECEIPTS = "board.receipts"
+"""The name of receipts, tallies and corrections in `protocols.versions.INTRODUCED`."""
+RECEIPT, RECEIPTS_KEY = "receipt", "mesh/receipts"
+"""The type and the key of a receipt's op. Such ops are no part of an entry at that key."""
+REMEMBERED_MS = 24 * 3600 * 1000
+"""For how long after its step began a write may be tried."""
+ADDING = ("increment", "append", "deposit")
+TALLY_BYTES, CORRECTION_BYTES = 48, 56
+"""The field of a tally is the dot of its first op. A correction's adds the surplus op's number."""
+
+
+class Receipt(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """The value of a receipt's op.
+
+    Attributes:
+        write: The digest of the write's identity.
+        index: The place of the edit in that write.
+        attempt: The attempt that tried it.
+        key, type, field: The cell that was added to.
+        sequence: The number of the op that did so.
+        amount, at_ms: What was added to a sum, and when.
+    """
+
+    write: bytes
+    index: CountField
+    attempt: CountField
+    key: str
+    type: str
+    field: Annotated[bytes, msgspec.Meta(min_length=TALLY_BYTES, max_length=TALLY_BYTES)]
+    sequence: CountField
+    amount: int
+    at_ms: CountField
+
+    @property
+    def effect(self) -> bytes:
+        """What tells this try from others. It is also the field of its correction."""
+        return self.field + self.sequence.to_bytes(8, "big")
+
+    @property
+    def correction(self) -> bytes:
+        """The value of its correction."""
+        return encode((self.amount, self.at_ms))
+
+
+_receipt_decoder = msgspec.msgpack.Decoder(Receipt)
+_correction_decoder = msgspec.msgpack.Decoder(tuple[int, CountField])
+Tries = dict[Op, Receipt]
+"""The receipts of one edit."""
+
+
+def digest_of(identity: str) -> bytes:
+    """Return the name of a write in its receipts."""
+    return hashlib.sha256(identity.encode(errors="replace")).digest()[:16]
+
+
+def is_receipt(op: Op) -> bool:
+    """Return whether an op puts or deletes a receipt."""
+    return op.type == RECEIPT and op.key == RECEIPTS_KEY
+
+
+def receipt_in(op: Op) -> Receipt | None:
+    """Return the receipt that an op puts, or None if it puts no valid one."""
+    try:
+        return _receipt_decoder.decode(op.value) if op.action == PUT else None
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return None
+
+
+def correction_in(op: Op) -> tuple[int, int] | None:
+    """Return the amount and the time of the surplus, if an op of a sum is a correction."""
+    try:
+        return _correction_decoder.decode(op.value) if len(op.field) == CORRECTION_BYTES else None
+    except (msgspec.MsgspecError, ValueError, RecursionError):
+        return None
+
+
+class Receipts:
+    """An index of the live receipts. Reading a key looks only at those of repeated edits."""
+
+    def __init__(self) -> None:
+        self._writes: dict[bytes, dict[tuple[int, str], Tries]] = {}
+        self.repeated: dict[str, dict[tuple[bytes, int], Tries]] = {}
+        """The edits that have several receipts, by their key."""
+
+    def update(self, op: Op, is_live: bool) -> str:
+        """Note that an op has come or gone. Return the key that may read differently now, or ""."""
+        if (receipt := receipt_in(op)) is None:
+            return ""
+        write, index, key = receipt.write, receipt.index, receipt.key
+        edits = self._writes.setdefault(write, {})
+        tries = edits.setdefault((index, key), {})
+        was_repeated = len(tries) > 1
+        if is_live:
+            tries[op] = receipt
+        else:
+            tries.pop(op, None)
+        if not tries:
+            del edits[index, key]
+            if not edits:
+                del self._writes[write]
+        if len(tries) > 1:
+            self.repeated.setdefault(key, {})[write, index] = tries
+        elif was_repeated:
+            del self.repeated[key][write, index]
+            if not self.repeated[key]:
+                del self.repeated[key]
+        return key if was_repeated or len(tries) > 1 else ""
+
+    def of_edit(self, write: bytes, index: int, key: str) -> Tries:
+        """Return the receipts of one edit of a write."""
+        return self._writes.get(write, {}).get((index, key), {})
+
+    def only_try(self, write: bytes) -> list[Op]:
+        """Return the receipts of those edits of a write that have just one."""
+        return [
+            op for tries in self._writes.get(write, {}).values() if len(tries) == 1 for op in tries
+        ]
+
+    def surplus(self, key: str, is_shown: Callable[[bytes], bool] | None) -> Iterator[Receipt]:
+        """Yield the tries at a key that do not count. A masked writer's receipts have no effect."""
+        for tries in self.repeated.get(key, {}).values():
+            shown = [each for op, each in tries.items() if is_shown is None or is_shown(op.writer)]
+            shown.sort(key=lambda each: (each.attempt, each.effect))
+            yield from (each for each in shown if each.effect != shown[-1].effect)

@@ -1,0 +1,1 @@
+"""Accepts the writes of this peer and of other members."""

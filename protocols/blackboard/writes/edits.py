@@ -1,0 +1,591 @@
+"""From the edits of a local request to the ops that say so.
+
+Edits of one request see those before them. What an op supersedes is all that is live in
+its cell, and all that those superseded. Sums (counters, pheromones) are a cell of each
+writer: an op of one holds all that its writer added so far, and supersedes the one before.
+"""
+
+import msgspec
+
+from mesh import limits
+from protocols.blackboard.commands import Edit, Once
+from protocols.blackboard.keys import (
+    COUNTER,
+    EMBEDDING_BYTES_LIMIT,
+    FIELD_BYTES_LIMIT,
+    LOG,
+    MAP,
+    MULTIVALUE,
+    PHEROMONE,
+    REGISTER,
+    SET,
+    VALUE_BYTES_LIMIT,
+    full_key,
+)
+from protocols.blackboard.log.merkle import LEAVES_LIMIT
+from protocols.blackboard.log.ops import (
+    DELETE,
+    NAMED_LIMIT,
+    PUT,
+    EncodedOp,
+    Op,
+    context_of,
+    decode_op,
+    is_value,
+    is_vector,
+    parted,
+)
+from protocols.blackboard.values.crdts import (
+    COUNT_LIMIT,
+    count_in,
+    deposit_in,
+    is_correction,
+    is_there,
+)
+from protocols.blackboard.values.pheromones import (
+    AMOUNT_LIMIT,
+    DEFAULT_HALF_LIFE_MS,
+    HALF_LIFE_LIMIT_MS,
+    Deposit,
+    deposit_of,
+)
+from protocols.blackboard.values.policies import Policies, Rule
+from protocols.blackboard.values.receipts import (
+    ADDING,
+    RECEIPT,
+    RECEIPTS_KEY,
+    REMEMBERED_MS,
+    TALLY_BYTES,
+    Receipt,
+    digest_of,
+)
+from protocols.blackboard.values.replica import Cell, KeyState, Replica
+from protocols.errors import Malformed, Refused
+from protocols.wire import encode
+
+FUTURE_MS = 60_000
+"""A stamp that is further ahead of this peer's clock is not followed: only a liar's is."""
+CELLS_LIMIT = 10_000
+"""Cells of one key: a set's elements, a map's fields, a log's items."""
+
+ACTIONS = {
+    "put": (REGISTER, MULTIVALUE),
+    "delete": (),
+    "increment": (COUNTER,),
+    "add": (SET,),
+    "remove": (SET,),
+    "set": (MAP,),
+    "unset": (MAP,),
+    "append": (LOG,),
+    "deposit": (PHEROMONE,),
+}
+"""The types that each action makes or changes, the usual one first; none where it is any."""
+
+_deterministic = msgspec.msgpack.Encoder(order="deterministic")
+
+
+class OpBuilder:
+    """Builds the ops of one request, edit by edit; the replica stays as it is."""
+
+    def __init__(
+        self,
+        replica: Replica,
+        writer: bytes,
+        generation: int,
+        first: int,
+        wall_ms: int,
+        policies: Policies | None = None,
+        has_identity: bool = False,
+    ) -> None:
+        self._has_identity = has_identity
+        self._tallies: dict[tuple[str, str], bytes] = {}  # their fields, by key and type
+        self._replica = replica
+        self._emptied: dict[str, None] = {}  # keys of which this request left nothing
+        self._parts: dict[str, dict[Cell, None]] = {}  # cells that hold a put, by key
+        self._policies = policies
+        self._rule: Rule | None = None
+        self._state: KeyState | None = None  # of the key of the edit that is being made
+        self._grown: dict[str, int] = {}  # what a quota counts, by how many bytes larger
+        self._writer = writer
+        self._generation = generation
+        self._next = first
+        self._wall_ms = wall_ms
+        self._made: dict[str, list[Op]] = {}
+        self._made_in: dict[tuple[str, str, bytes], list[Op]] = {}  # by key, type and field
+        self.ops: list[EncodedOp] = []
+
+    def make(self, edit: Edit) -> None:
+        """Makes the op of one edit.
+
+        Raises:
+            Refused: BadKey, BadValue, TooLarge, WrongType, NotAllowed, OverQuota,
+                SchemaMismatch.
+        """
+        key = full_key(edit.key)
+        policies = self._policies
+        self._rule = rule = policies.rule_for(key, self._wall_ms) if policies is not None else None
+        if policies is not None:
+            policies.admit(key)
+            if rule is not None:
+                rule.admit(key, policies.roles())
+        types = ACTIONS.get(edit.action)
+        if types is None:
+            raise Refused("BadValue", f"no action {edit.action!r}; there are: {', '.join(ACTIONS)}")
+        self._state = self._replica.state(key)
+        present = self._present_type(key)
+        if edit.action == "delete":
+            self._delete(key, present)
+            return
+        type_ = self._type_for(edit, types, key, present)
+        match edit.action:
+            case "put":
+                self._put(edit, key, type_, b"")
+            case "set" | "unset":
+                self._put(edit, key, type_, edit.field.encode(errors="replace"))
+            case "add" | "remove":
+                self._put(edit, key, type_, _canonical(edit.value))
+            case "append":
+                self._put(edit, key, type_, self._item_field())
+                self._trim(key)
+            case "increment":
+                self._increment(edit, key)
+            case _:
+                self._deposit(edit, key)
+
+    def add_receipts(self, once: Once, added: list[tuple[int, Edit, Op]]) -> None:
+        """Makes a receipt for each edit that has added something, given with its place and op."""
+        settled = self._replica.receipts.only_try(digest_of(once.settled))
+        spare = [op for op in settled if op.chain == (self._writer, self._generation)]
+        write, ends_ms = digest_of(once.id), once.begun_ms + REMEMBERED_MS
+        for index, edit, op in added:
+            amount = 0 if op.type == LOG else msgspec.msgpack.decode(edit.value)
+            receipt = Receipt(
+                write, index, once.attempt, op.key, op.type, op.field, op.sequence, amount,
+                self._wall_ms,
+            )  # fmt: skip
+            sources = [spare.pop()] if spare else []
+            field = sources[0].field if sources else self._item_field()
+            self._note(RECEIPTS_KEY, RECEIPT, field, encode(receipt), sources, ends_ms)
+        for op in spare:
+            self._note(RECEIPTS_KEY, RECEIPT, op.field, b"", [op])
+
+    def correct(self, surplus: Receipt, holding: Op) -> None:
+        """Makes the op that keeps a surplus from counting once its receipt is gone."""
+        if holding.type == LOG:
+            self._note(holding.key, LOG, holding.field, b"", [holding])
+            return
+        ends_ms = 0
+        if holding.type == PHEROMONE and (deposit := deposit_in(holding)) is not None:
+            fades_ms = AMOUNT_LIMIT.bit_length() * deposit.half_life_ms
+            ends_ms = self._wall_ms + max(fades_ms, 2 * REMEMBERED_MS)
+        self._note(holding.key, holding.type, surplus.effect, surplus.correction, [], ends_ms)
+
+    def _note(
+        self, key: str, type_: str, field: bytes, value: bytes, sources: list[Op], ends_ms: int = 0
+    ) -> None:
+        """Adds an op that is no client's edit, so no policy applies. Without a value it deletes."""
+        op = Op(
+            self._writer, self._generation, self._next, key, type_, field, PUT if value else DELETE,
+            value, context_of(sources), self._wall_ms << 16, ends_ms,
+        )  # fmt: skip
+        encoded = encode(op)
+        _check_readable(encoded)
+        self._check_count()
+        self.ops.append((op, encoded))
+        self._next += 1
+
+    # What the key is now.
+
+    def _present_type(self, key: str) -> str:
+        state = self._state
+        made = self._made.get(key)
+        if made:
+            return "" if key in self._emptied else made[-1].type
+        if state is None:
+            return ""
+        if state.type and state.type != PHEROMONE:
+            # One put that lasts makes it what it is; all of a long list need not be read.
+            is_shown = self._replica.mask(key, self._wall_ms)
+            for op in state.putting():
+                if (
+                    op.is_lasting
+                    and not is_correction(op)
+                    and (is_shown is None or is_shown(op.writer))
+                ):
+                    return state.type
+        entry = self._replica.read(key, self._wall_ms)
+        return entry.type if entry is not None else ""
+
+    def _type_for(self, edit: Edit, types: tuple[str, ...], key: str, present: str) -> str:
+        wanted = edit.type or (present if present in types else types[0])
+        if self._rule is not None and not (edit.type or present):
+            wanted = self._rule.new_type(edit.action, types)
+        if wanted not in types:
+            raise Refused(
+                "WrongType", f"{edit.action} works on a {' or '.join(types)}, not on a {wanted}"
+            )
+        if present and present != wanted:
+            raise Refused(
+                "WrongType",
+                f"{key} is a {present}, and {edit.action} takes a {wanted}: "
+                "use another key, or delete it first",
+            )
+        return wanted
+
+    # Kinds of ops.
+
+    def _delete(self, key: str, present: str) -> None:
+        """A delete for each cell that holds anything.
+
+        One op for all of them would name all that a writer did up to a number. In a cell
+        whoever wrote that number knew the earlier ones; at the whole key nobody need have.
+        """
+        cells = self._filled_cells(key)
+        if not cells:
+            type_ = present or REGISTER
+            self._add(key, type_, b"", DELETE, b"")
+        for type_, field in sorted(cells):
+            self._add(key, type_, field, DELETE, b"")
+        self._emptied[key] = None
+
+    def _filled_cells(self, key: str) -> dict[Cell, None]:
+        """The cells that hold a put that shows, the ops of this request counted."""
+        state = self._state
+        is_shown = self._replica.mask(key, self._wall_ms)
+        cells: dict[Cell, None] = {}
+        for cell, stored in state.cells.items() if state is not None else ():
+            if any(
+                op.action == PUT and (is_shown is None or is_shown(op.writer)) for op, _ in stored
+            ):
+                cells[cell] = None
+        for op in self._made.get(key, ()):
+            _update(cells, op)
+        return cells
+
+    def _put(self, edit: Edit, key: str, type_: str, field: bytes) -> None:
+        if len(field) > FIELD_BYTES_LIMIT:
+            raise Refused(
+                "TooLarge", f"a field or an element can have at most {FIELD_BYTES_LIMIT} bytes"
+            )
+        if edit.action in ("remove", "unset"):
+            self._add(key, type_, field, DELETE, b"")
+            return
+        if not self._to_supersede(key, type_, field) and self._count_cells(key) >= CELLS_LIMIT:
+            raise Refused(
+                "TooLarge",
+                f"{key} already has {CELLS_LIMIT} parts, which is the limit: use several keys",
+            )
+        value = b"\xc0" if type_ == SET else edit.value
+        _check_value(value)
+        if self._rule is not None:
+            self._rule.examine(key, edit.value)
+        if self._policies is not None:
+            self._policies.examine(key, value)
+        self._add(key, type_, field, PUT, value, edit)
+
+    def _count_cells(self, key: str) -> int:
+        """How many cells of a key hold a put: those of whoever may not write there do not.
+
+        They are counted where there may be too many, and from then on counted along.
+        """
+        state = self._state
+        parts = self._parts.get(key)
+        if parts is None:
+            most = (state.puts if state is not None else 0) + len(self._made.get(key, ()))
+            if most < CELLS_LIMIT:
+                return most
+            parts = self._parts[key] = self._filled_cells(key)
+        return len(parts)
+
+    def _trim(self, key: str) -> None:
+        """Removes the oldest items of a log that are beyond what its policy keeps."""
+        state = self._state
+        history = self._rule.policy.history if self._rule is not None else 0
+        if not history:
+            return
+        made = self._made.get(key, ())
+        gone = {op.field for op in made if op.action == DELETE}
+        is_shown = self._replica.mask(key, self._wall_ms)
+        gone.update(each.field for each in self._replica.receipts.surplus(key, is_shown))
+        found = [*(state.putting() if state is not None else ()), *made]
+        items = [op for op in found if op.action == PUT and op.field not in gone]
+        items.sort(key=lambda op: op.order)
+        for op in items[:-history]:
+            self._add(key, LOG, op.field, DELETE, b"")
+
+    def _increment(self, edit: Edit, key: str) -> None:
+        amount = _whole(edit.value, -COUNT_LIMIT, COUNT_LIMIT, "an amount to count by")
+        field = self._sum_field(key, COUNTER)
+        before = self._own_sum(key, COUNTER, field)
+        total = amount + ((count_in(before) if before is not None else 0) or 0)
+        if not -COUNT_LIMIT <= total <= COUNT_LIMIT:
+            raise Refused(
+                "BadValue",
+                f"the counter {key} would leave its range, which is -{COUNT_LIMIT} to "
+                f"{COUNT_LIMIT}",
+            )
+        self._add(key, COUNTER, field, PUT, encode(total), edit)
+
+    def _deposit(self, edit: Edit, key: str) -> None:
+        amount = _whole(edit.value, 1, AMOUNT_LIMIT, "a deposit in micro-units")
+        if not 0 <= edit.half_life_ms <= HALF_LIFE_LIMIT_MS:
+            raise Refused(
+                "BadValue",
+                f"a half-life must be from 0 to {HALF_LIFE_LIMIT_MS} ms, not {edit.half_life_ms}",
+            )
+        half_life_ms = edit.half_life_ms or self._half_life_of(key)
+        field = self._sum_field(key, PHEROMONE)
+        before = self._own_sum(key, PHEROMONE, field)
+        deposit = Deposit(amount, self._wall_ms, half_life_ms)
+        past = deposit_in(before) if before is not None else None
+        if past is not None:
+            deposit = past.and_more(amount, self._wall_ms, half_life_ms)
+        self._add(key, PHEROMONE, field, PUT, encode(list(deposit)), edit)
+
+    def _half_life_of(self, key: str) -> int:
+        """The half-life of the key's newest deposit, or of its policy."""
+        state = self._state
+        ops = [op for op in self._made.get(key, ()) if op.action == PUT]
+        if state is not None:
+            ops += [op for op, _ in state.live() if op.type == PHEROMONE and deposit_in(op)]
+        newest = max(ops, key=lambda op: op.order, default=None)
+        if newest is None:
+            ours = self._rule.policy.half_life_ms if self._rule is not None else 0
+            return ours or DEFAULT_HALF_LIFE_MS
+        return deposit_of(msgspec.msgpack.decode(newest.value)).half_life_ms
+
+    # Parts of ops.
+
+    def _writer_field(self) -> bytes:
+        return self._writer + self._generation.to_bytes(8, "big")
+
+    def _item_field(self) -> bytes:
+        return self._writer_field() + self._next.to_bytes(8, "big")
+
+    def _sum_field(self, key: str, type_: str) -> bytes:
+        """The cell to add to. For a write with an identity, that is a tally (`receipts`)."""
+        own = self._writer_field()
+        if not self._has_identity:
+            return own
+        if (key, type_) in self._tallies:
+            fields = [self._tallies[key, type_]]
+        else:
+            live = self._state.putting() if self._state is not None else ()
+            fields = [op.field for op in live if len(op.field) == TALLY_BYTES]
+        tallies = (
+            each for each in fields if each.startswith(own) and self._own_sum(key, type_, each)
+        )
+        field = self._tallies[key, type_] = next(tallies, self._item_field())
+        return field
+
+    def _own_sum(self, key: str, type_: str, field: bytes) -> Op | None:
+        """This writer's sum so far."""
+        state = self._state
+        made = self._made_in.get((key, type_, field))
+        if made:
+            return made[-1] if is_there(made[-1], self._wall_ms) else None
+        live = [op for op, _ in state.cells.get((type_, field), ())] if state is not None else []
+        mine = (op for op in live if op.writer == self._writer)
+        return next((op for op in mine if is_there(op, self._wall_ms)), None)
+
+    def _to_supersede(self, key: str, type_: str, field: bytes) -> list[Op]:
+        """The ops that one more in a cell supersedes: the live ones, and those of this request."""
+        state = self._state
+        made = self._made_in.get((key, type_, field), [])
+        if state is None:
+            return made[:]
+        return [*(op for op, _ in state.cells.get((type_, field), ())), *made]
+
+    def _add(
+        self,
+        key: str,
+        type_: str,
+        field: bytes,
+        action: str,
+        value: bytes,
+        edit: Edit | None = None,
+    ) -> None:
+        """Adds an op. Where its context would name too many chains, deletes come before it."""
+        sources = self._to_supersede(key, type_, field)
+        if len(context_of(sources)) > NAMED_LIMIT:
+            is_shown = self._replica.mask(key, self._wall_ms)
+            # What shows nothing may stay beside it: else a liar's many chains would swell it.
+            sources, *others = parted(
+                each
+                for each in sources
+                if not each.is_tombstone and (is_shown is None or is_shown(each.writer))
+            )
+            for group in others:
+                self._append(key, type_, field, DELETE, b"", group)
+        self._append(key, type_, field, action, value, sources, edit)
+
+    def _append(
+        self,
+        key: str,
+        type_: str,
+        field: bytes,
+        action: str,
+        value: bytes,
+        sources: list[Op],
+        edit: Edit | None = None,
+    ) -> None:
+        self._check_count()
+        context = context_of(sources)
+        ttl_ms, embedding = (edit.ttl_ms, edit.embedding) if edit is not None else (0, b"")
+        if not 0 <= ttl_ms <= limits.DURATION_LIMIT_MS:
+            raise Refused(
+                "BadValue",
+                f"a time to live must be from 1 to {limits.DURATION_LIMIT_MS} ms, not {ttl_ms}",
+            )
+        if embedding and not is_vector(embedding):
+            most = EMBEDDING_BYTES_LIMIT // 4
+            raise Refused(
+                "BadValue",
+                f"an embedding must have 1 to {most} finite numbers, and they must not all be 0",
+            )
+        ends_ms = self._wall_ms + ttl_ms if ttl_ms else 0
+        if type_ == PHEROMONE and action == PUT:
+            # What has evaporated takes no memory, and whoever follows it hears of it.
+            gone_ms = deposit_of(msgspec.msgpack.decode(value)).ends_ms
+            ends_ms = min(ends_ms or gone_ms, gone_ms)
+        op = Op(
+            self._writer, self._generation, self._next, key, type_, field, action, value, context,
+            self._stamp(key), ends_ms, embedding,
+        )  # fmt: skip
+        encoded = encode(op)
+        _check_readable(encoded)
+        if self._rule is not None and self._rule.policy.quota_bytes:
+            self._charge(self._rule, op, len(encoded), sources)
+        self.ops.append((op, encoded))
+        self._made.setdefault(key, []).append(op)
+        self._made_in.setdefault((key, type_, field), []).append(op)
+        if action == PUT:
+            self._emptied.pop(key, None)
+        if key in self._parts:
+            _update(self._parts[key], op)
+        self._next += 1
+
+    def _check_count(self) -> None:
+        if len(self.ops) >= LEAVES_LIMIT:
+            raise Refused(
+                "TooLarge",
+                f"one request can make at most {LEAVES_LIMIT} changes, and each deleted part of a "
+                "key counts as one, unless its writer lacks a role that the prefix's policy "
+                "requires: split the request",
+            )
+
+    def _charge(self, rule: Rule, op: Op, size: int, sources: list[Op]) -> None:
+        """Counts an op towards its writer's quota under a prefix."""
+        ours = (each for each in sources if each.writer == self._writer)
+        grown = self._grown.get(rule.prefix, 0) + size - sum(len(encode(each)) for each in ours)
+        held = self._replica.bytes_under(rule.prefix, self._writer)
+        if not op.is_tombstone and held + grown > rule.policy.quota_bytes:
+            raise Refused(
+                "OverQuota",
+                f"this peer would hold {held + grown} bytes under {rule.prefix}, which is over "
+                f"its quota of {rule.policy.quota_bytes}: delete some of it first",
+            )
+        self._grown[rule.prefix] = grown
+
+    def _stamp(self, key: str) -> int:
+        """A stamp later than all at the key, unless those are far ahead of the clock."""
+        stamp = self._wall_ms << 16
+        state, made = self._state, self._made.get(key)
+        seen = made[-1].stamp if made else state.newest if state is not None else 0
+        return seen + 1 if stamp <= seen <= stamp + (FUTURE_MS << 16) else stamp
+
+
+def _canonical(value: bytes) -> bytes:
+    """An element in the one encoding by which equal ones are found.
+
+    Raises:
+        Refused: it is no value.
+    """
+    _check_value(value)
+    try:
+        return _deterministic.encode(msgspec.msgpack.decode(value))
+    except (TypeError, ValueError, RecursionError) as error:
+        raise Refused("BadValue", f"this value cannot be an element of a set: {error}") from None
+
+
+def _check_value(value: bytes) -> None:
+    """Asserts that a value can be written.
+
+    Raises:
+        Refused: it is too large, nested too deep, or none.
+    """
+    if len(value) > VALUE_BYTES_LIMIT:
+        raise Refused(
+            "TooLarge",
+            f"a value of {len(value)} bytes is over the limit of {VALUE_BYTES_LIMIT}: split it "
+            "over several keys, or store it as a blob and write the reference",
+        )
+    try:
+        limits.check_value(value)
+    except limits.NotAValue as error:
+        raise Refused("BadValue", str(error)) from None
+    if not is_value(value):
+        raise Refused("BadValue", "the value is not valid MessagePack")
+
+
+def _whole(value: bytes, least: int, most: int, what: str) -> int:
+    """A whole number between two.
+
+    Raises:
+        Refused: it is none.
+    """
+    try:
+        number = msgspec.msgpack.decode(value, type=int)
+    except (msgspec.MsgspecError, RecursionError):
+        raise Refused("BadValue", f"{what} must be a whole number") from None
+    if not least <= number <= most:
+        raise Refused("BadValue", f"{what} must be from {least} to {most}, not {number}")
+    return number
+
+
+def _check_readable(encoded: bytes) -> None:
+    """Asserts that others take an op, and this peer too when it starts again.
+
+    Raises:
+        Refused: BadValue.
+    """
+    try:
+        decode_op(encoded)
+    except Malformed as error:
+        raise Refused(
+            "BadValue", f"the change was not written, because peers could not decode it: {error}"
+        ) from None
+
+
+def _update(cells: dict[Cell, None], op: Op) -> None:
+    if op.action == PUT:
+        cells[op.type, op.field] = None
+    else:
+        cells.pop((op.type, op.field), None)
+
+
+def make_ops(
+    replica: Replica,
+    edits: tuple[Edit, ...],
+    writer: bytes,
+    generation: int,
+    first: int,
+    wall_ms: int,
+    policies: Policies | None = None,
+    once: Once | None = None,
+) -> list[EncodedOp]:
+    """The ops of a local request, numbered from `first`.
+
+    Raises:
+        Refused: nothing has changed.
+    """
+    builder = OpBuilder(replica, writer, generation, first, wall_ms, policies, once is not None)
+    added = []
+    for index, edit in enumerate(edits):
+        before = len(builder.ops)
+        builder.make(edit)
+        if once is not None and edit.action in ADDING:
+            added += [(index, edit, op) for op, _ in builder.ops[before:] if op.action == PUT]
+    if once is not None:
+        builder.add_receipts(once, added)
+    return builder.ops

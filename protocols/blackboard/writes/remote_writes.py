@@ -1,0 +1,255 @@
+"""Remote writes: this peer verifies what members send, looks for forks, and keeps the rest.
+
+Nothing is kept that its writer did not sign, of whoever brings it. A writer that is
+known to have forked adds nothing any more: its ops are taken from others alone, which
+took them before they knew, so that both branches end up everywhere.
+"""
+
+from protocols.blackboard.events import WriterForked
+from protocols.blackboard.log.chains import ChainState, is_linked, read_fork
+from protocols.blackboard.log.ops import EncodedOp, decode_ops
+from protocols.blackboard.log.segments import (
+    Header,
+    Segment,
+    SegmentPart,
+    SignedHeader,
+    decode_header,
+    is_signed,
+    read_part,
+)
+from protocols.blackboard.messages import WRITERS_PER_MESSAGE_LIMIT, AskWriters, ForkShown, Stored
+from protocols.blackboard.parameters import (
+    FORKS_LIMIT,
+    MEMBERS_LIMIT,
+    SIGNATURES_PER_SECOND,
+)
+from protocols.blackboard.records import ForkKept, HeadSeen, SegmentKept
+from protocols.blackboard.store import Store
+from protocols.blackboard.writes.writers import Writers
+from protocols.errors import Malformed
+from protocols.identity import Keyring
+from protocols.machine import SECOND_NS, Instant
+from protocols.outbox import Outbox
+
+
+class RemoteWrites:
+    """Verifies segments, headers and evidence of forks that members send, and keeps what is new.
+
+    Attributes:
+        forks: the writers that forked, and what shows it.
+    """
+
+    def __init__(self, keyring: Keyring, store: Store, writers: Writers, outbox: Outbox) -> None:
+        self._keyring = keyring
+        self._store = store
+        self._writers = writers
+        self._outbox = outbox
+        self.forks: dict[bytes, ForkShown] = {}
+        self._new_forks: dict[bytes, None] = {}
+        self._budgets: dict[bytes, tuple[int, int]] = {}
+
+    def take(
+        self,
+        link: bytes,
+        parts: tuple[SegmentPart, ...],
+        now: Instant,
+        is_reconciled: bool = False,
+        is_trusted: bool = False,
+    ) -> list[Header]:
+        """Keeps what is new of some segments; returns the headers of those that are here whole.
+
+        Args:
+            link: who brings them.
+            parts: unverified.
+            now: for the budget of signatures.
+            is_reconciled: these are live there and not here. So their numbers are known here by
+                mistake, or somebody's lie, unless what superseded them was collected.
+            is_trusted: ops count as new whatever is known of their numbers (`repair`).
+        """
+        kept: list[Header] = []
+        unknown: dict[bytes, None] = {}
+        for part in parts:
+            try:
+                segment = read_part(part)
+            except Malformed as error:
+                self._outbox.blame(link, f"a malformed segment: {error}")
+                break
+            header = segment.header
+            if header.writer != self._keyring.peer and header.writer not in self._writers.known:
+                # A writer's own link vouches for it, but others will ask for its credential.
+                unknown[header.writer] = None
+            if not self._is_known(link, header.writer):
+                continue
+            if not self._within_budget(link, now):
+                break
+            if not is_signed(self._keyring, header, segment.signed):
+                self._outbox.blame(link, "a segment with a wrong signature")
+                break
+            if self._keep(link, segment, is_reconciled, is_trusted):
+                kept.append(header)
+        if unknown:
+            self._outbox.send(link, AskWriters(tuple(unknown)[:WRITERS_PER_MESSAGE_LIMIT]))
+        return kept
+
+    def take_heads(self, link: bytes, heads: tuple[SignedHeader, ...], now: Instant) -> None:
+        """Takes the newest headers of chains: how far their writers have signed.
+
+        Ops of theirs that are left out, and contexts, count for nothing beyond that.
+        """
+        chains = self._store.chains
+        for signed in heads:
+            try:
+                header = decode_header(signed.body)
+            except Malformed as error:
+                self._outbox.blame(link, f"a malformed header: {error}")
+                return
+            state = chains.get(header.chain)
+            if state is None:
+                if not chains.has_room_for(header.writer):
+                    continue
+            elif header.last <= state.head_last:
+                continue
+            if not self._is_known(link, header.writer):
+                self._outbox.send(link, AskWriters((header.writer,)))
+                continue
+            if not self._within_budget(link, now):
+                return
+            if not is_signed(self._keyring, header, signed) or not is_linked(header):
+                self._outbox.blame(link, "a header with a wrong signature")
+                return
+            self._look_for_fork(state, header, signed)
+            chains.make(header.chain).note_header(header, signed)
+            self._outbox.persist(HeadSeen(signed))
+
+    def acknowledge(self, link: bytes, kept: list[Header]) -> None:
+        """Tells a writer which of its own segments this peer has stored."""
+        for header in kept:
+            if header.writer == link:
+                self._outbox.send(link, Stored(header.generation, header.last))
+
+    def show_forks(self, peer: bytes) -> None:
+        """Sends a new member the evidence of all forks."""
+        for shown in self.forks.values():
+            self._outbox.send(peer, shown)
+
+    def take_new_forks(self) -> list[bytes]:
+        """The writers whose fork was found since the last call; members are to be shown it."""
+        news = list(self._new_forks)
+        self._new_forks.clear()
+        return news
+
+    def take_fork(self, link: bytes, shown: ForkShown) -> None:
+        """Checks evidence of a fork; whoever sends some that proves nothing is blamed."""
+        try:
+            one, other = read_fork(shown.one, shown.other)
+        except Malformed as error:
+            self._outbox.blame(link, f"false evidence: {error}")
+            return
+        if one.writer in self.forks:
+            return
+        if not (
+            is_signed(self._keyring, one, shown.one)
+            and is_signed(self._keyring, other, shown.other)
+        ):
+            self._outbox.blame(link, "false evidence: a signature is wrong")
+            return
+        self._record_fork(one, shown)
+
+    def restore_fork(self, record: ForkKept) -> None:
+        """Takes back evidence from the disk; it was verified before it was written."""
+        one, _ = read_fork(record.one, record.other)
+        self.forks[one.writer] = ForkShown(record.one, record.other)
+
+    def _is_known(self, link: bytes, writer: bytes) -> bool:
+        return writer in (link, self._keyring.peer) or writer in self._writers.known
+
+    def forget_link(self, link: bytes) -> None:
+        """Drop the count of signatures that were checked for a peer that is gone."""
+        self._budgets.pop(link, None)
+
+    def _within_budget(self, link: bytes, now: Instant) -> bool:
+        second = now // SECOND_NS
+        begun, used = self._budgets.get(link, (second, 0))
+        if begun != second:
+            used = 0
+        if len(self._budgets) >= MEMBERS_LIMIT and link not in self._budgets:
+            del self._budgets[next(iter(self._budgets))]
+        self._budgets[link] = (second, used + 1)
+        return used < SIGNATURES_PER_SECOND
+
+    def _keep(self, link: bytes, segment: Segment, is_reconciled: bool, is_trusted: bool) -> bool:
+        """Keeps what is new of a verified segment; returns whether all its ops are here now."""
+        header = segment.header
+        if not is_linked(header):
+            self._outbox.blame(
+                header.writer, "signed a segment with an invalid link to the previous one"
+            )
+            return False
+        state = self._store.chains.get(header.chain)
+        if state is None and not self._store.chains.has_room_for(header.writer):
+            return False
+        self._look_for_fork(state, header, segment.signed)
+        is_forked = header.writer in self.forks
+        if is_forked and link == header.writer:
+            return False
+        anew_from = None
+        if is_forked or is_trusted:
+            anew_from = 1
+        elif is_reconciled:
+            anew_from = self._store.floor.get(header.chain, 0) + 1
+        wanted = _wanted(state, segment, anew_from)
+        if not wanted:
+            return True
+        ops = self._decode(segment, wanted)
+        if ops is None or not self._store.has_room_for(ops):
+            return False
+        part = segment.part(dict.fromkeys(wanted))
+        self._store.keep(segment, ops)
+        self._outbox.persist(SegmentKept(part))
+        return True
+
+    def _look_for_fork(
+        self, state: ChainState | None, header: Header, signed: SignedHeader
+    ) -> None:
+        """Compares a verified header with the known ones of its chain."""
+        if state is not None and header.writer != self._keyring.peer:
+            other = state.find_fork(header, signed)
+            if other is not None:
+                self._record_fork(header, ForkShown(signed, other))
+
+    def _decode(self, segment: Segment, wanted: list[int]) -> list[EncodedOp] | None:
+        header = segment.header
+        try:
+            return decode_ops(segment, wanted)
+        except Malformed as error:
+            self._outbox.blame(header.writer, f"signed an invalid blackboard operation: {error}")
+            return None
+
+    def _record_fork(self, header: Header, shown: ForkShown) -> None:
+        writer = header.writer
+        if writer in self.forks or len(self.forks) >= FORKS_LIMIT or writer == self._keyring.peer:
+            return
+        self.forks[writer] = shown
+        self._new_forks[writer] = None
+        self._outbox.persist(ForkKept(shown.one, shown.other))
+        evidence = (*_evidence(shown.one), *_evidence(shown.other))
+        self._outbox.blame(writer, "forked: two segments under one number", *evidence)
+        self._outbox.emit(WriterForked(writer, header.generation, header.first))
+
+
+def _evidence(signed: SignedHeader) -> tuple[bytes, bytes]:
+    return signed.body, signed.signature
+
+
+def _wanted(state: ChainState | None, segment: Segment, anew_from: int | None) -> list[int]:
+    """The numbers of a segment's ops that this peer lacks.
+
+    `anew_from`: from this number on they may be known, and the ops not here all the same.
+    """
+    if state is None:
+        return [segment.header.first + at for at in sorted(segment.ops)]
+    return [
+        each
+        for each in state.unkept(segment)
+        if each not in state.known or (anew_from is not None and each >= anew_from)
+    ]

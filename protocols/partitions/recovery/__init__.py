@@ -1,0 +1,1 @@
+"""Recovers a mesh whose stores were copied or restored."""

@@ -1,0 +1,1 @@
+"""A peer's replicas: on disk, taking part in Raft, and leading."""

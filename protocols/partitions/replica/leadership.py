@@ -1,0 +1,175 @@
+"""What a replica does for as long as it is the leader of one term."""
+
+from protocols.machine import Instant
+from protocols.partitions.events import LeadershipEnded, LeadershipStarted
+from protocols.partitions.membership.placement import leader_order
+from protocols.partitions.replica.commits import Commits
+from protocols.partitions.replica.comparison import Comparison
+from protocols.partitions.replica.replacement import Replacement
+from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.snapshots import SnapshotSender
+from protocols.partitions.replica.stored_replica import StoredReplica
+from protocols.partitions.reports import ReplicaReport, Report
+from protocols.partitions.routes import Route, peer_of
+from protocols.partitions.storage.layout import Founding
+from protocols.raft.configuration import Configuration
+from protocols.raft.replica import Replica
+
+
+class Leadership:
+    """A leader's duties. It serves once it has applied an entry of its own term.
+
+    Attributes:
+        commits: None until it serves.
+        route: What it announces, or None until it serves.
+    """
+
+    def __init__(
+        self,
+        stored: StoredReplica,
+        raft: Replica,
+        founding: Founding,
+        surroundings: Surroundings,
+        now: Instant,
+        predecessor: bytes | None,
+    ) -> None:
+        """`predecessor` is the last other leader that this replica has known."""
+        self._record = stored.record
+        self._raft = raft
+        self._count = founding.partitions
+        self._surroundings = surroundings
+        self.term = raft.term
+        self.snapshots = SnapshotSender(stored, raft, surroundings)
+        self.replacement = Replacement(raft, founding, surroundings, now)
+        self.comparison = Comparison(stored.record.partition, raft, surroundings)
+        self.commits: Commits | None = None
+        self.route: Route | None = None
+        self._announced = Configuration()
+        self._balance_at = now + surroundings.parameters.balance_ns
+        me = surroundings.members.up.get(surroundings.me)
+        # A preferred voter that has just given up the leadership is stopping, or has failed.
+        is_stand_in = self._preferred() not in (raft.id, predecessor)
+        self._hurries_until = (
+            (now if me is None else me.since) + surroundings.parameters.starting_ns
+            if is_stand_in
+            else 0
+        )
+
+    def advance(self, now: Instant) -> None:
+        """Report what Raft has committed and applied since the last call."""
+        raft, record = self._raft, self._record
+        if now < self._hurries_until and raft.transfer_target is None:
+            self._give_way(now, up_since=now)
+        if self.commits is None:
+            if raft.applied_index < raft.term_start_index:
+                return
+            self.commits = Commits(record.partition, raft, record.rows_space, self._surroundings)
+            started = LeadershipStarted(record.partition, record.generation, self.term, self._count)
+            self._surroundings.outbox.emit(started)
+        self.commits.report()
+        configuration = raft.committed_configuration
+        if configuration != self._announced:
+            self._announced = configuration
+            voters = [each for each in configuration.members if configuration.is_voter(each)]
+            self.route = Route(
+                record.partition,
+                record.generation,
+                self.term,
+                raft.id,
+                raft.commit_index,
+                tuple(voters),
+                tuple([each for each in configuration.learners if each not in voters]),
+            )
+
+    def tick(self, now: Instant, is_stopping: bool) -> None:
+        """Send heartbeats, and look after snapshots, replicas and the balance of leaders."""
+        self._raft.heartbeat(now)
+        self.snapshots.tick(now)
+        self.comparison.tick(now)
+        if is_stopping:
+            self.hand_over(now)
+        elif self.route is not None:
+            if now >= self._balance_at:
+                self._give_way(now, up_since=now - self._surroundings.parameters.balance_ns)
+            self.replacement.tick(self.route, now)
+
+    def hand_over(self, now: Instant) -> None:
+        """Transfer leadership to the best voter that can take it."""
+        raft, members = self._raft, self._surroundings.members
+        if raft.transfer_target is not None:
+            return
+        able = [
+            voter
+            for voter in leader_order(self._record.partition, raft.configuration.voters)
+            if voter != raft.id
+            and peer_of(voter) in members.up
+            and self.replacement.is_healthy(voter, now)
+        ]
+        current = [voter for voter in able if self.replacement.is_caught_up(voter, now)]
+        if able:
+            self._transfer(now, (current or able)[0])
+
+    def healthy_replicas(self, now: Instant) -> list[bytes]:
+        """Return this replica and the followers that answer."""
+        replicas = (self._raft.id, *self._raft.followers)
+        return [each for each in replicas if self.replacement.is_healthy(each, now)]
+
+    def report(self, now: Instant) -> Report:
+        """Describe the partition for an operator. The leader must be serving."""
+        assert self.route is not None
+        raft, compared = self._raft, self.comparison.last
+        checksums = dict(compared.checksums)
+        matched = {replica: progress.match_index for replica, progress in raft.followers.items()}
+        matched[raft.id] = raft.commit_index
+        replicas = [
+            ReplicaReport(
+                replica,
+                max(0, raft.commit_index - matched.get(replica, 0)),
+                replica in matched and self.replacement.is_healthy(replica, now),
+                checksums.get(replica, b""),
+            )
+            for replica in self.route.replicas
+        ]
+        return Report(self.route, raft.commit_index, compared.index, tuple(replicas))
+
+    def needed_index(self, now: Instant) -> int:
+        """Return the index after which a follower that is catching up needs the log."""
+        raft, streams = self._raft, self.snapshots.streams
+        needed = raft.last_index
+        for follower, progress in raft.followers.items():
+            if follower in streams:
+                needed = min(needed, streams[follower].index)
+            elif self.replacement.is_healthy(follower, now):
+                needed = min(needed, progress.match_index or progress.next_index - 1)
+        return needed
+
+    def end(self) -> None:
+        """Tell those who wait that this leadership is over."""
+        self.comparison.end()
+        if self.commits is not None:
+            ended = LeadershipEnded(self._record.partition, self.commits.proposed)
+            self._surroundings.outbox.emit(ended)
+
+    def _preferred(self) -> bytes:
+        return leader_order(self._record.partition, self._raft.configuration.voters)[0]
+
+    def _give_way(self, now: Instant, up_since: Instant) -> None:
+        """Give way to the voter that should lead, so that the peers share the work."""
+        raft, members = self._raft, self._surroundings.members
+        if raft.change_pending or self.snapshots.streams:
+            return
+        preferred = self._preferred()
+        if (
+            preferred != raft.id
+            and members.is_up_since(peer_of(preferred), up_since)
+            and not members.is_evacuated(peer_of(preferred))
+            and self.replacement.is_caught_up(preferred, now)
+        ):
+            self._balance_at = now + self._surroundings.parameters.balance_ns
+            self._hurries_until = 0
+            self._transfer(now, preferred)
+
+    def _transfer(self, now: Instant, successor: bytes) -> None:
+        if self.commits is not None:
+            self.commits.propose(now)  # Raft takes no more once the transfer has begun.
+        self._raft.transfer_leadership(now, successor)

@@ -1,0 +1,1 @@
+"""Checkers of membership, links and replication."""

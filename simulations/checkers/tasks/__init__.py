@@ -1,0 +1,1 @@
+"""Checkers of tasks and workflows."""

@@ -1,0 +1,1 @@
+"""Checkers of ballots and the ordered log."""

@@ -1,0 +1,1 @@
+"""Runs real handlers at simulated peers, for sweeps and for users' tests."""

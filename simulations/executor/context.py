@@ -1,0 +1,94 @@
+"""The handler context under `LocalMesh`, which is the production context on virtual time."""
+
+import math
+import time
+from collections.abc import Callable
+from functools import partial
+from typing import Any, Protocol
+
+from mesh.agent.context.context import Context, Port
+from mesh.agent.context.steps import NOT_STARTED
+from mesh.agent.jobs.children import Event
+from mesh.agent.workflow.scheduler import Function
+from mesh.local.messages import LocalJob
+from simulations.executor.scripts import Script, ThreadScript
+from simulations.executor.steps import StepFunctions
+
+POLL_S = 0.01
+"""Virtual seconds that pass when a plain handler asks whether it is to stop."""
+
+
+class VirtualPort(Port, Protocol):
+    """The timing operations that a `VirtualContext` needs in addition to those of `Port`."""
+
+    async def sleep(self, seconds: float) -> None:
+        """Waits in virtual time."""
+
+    async def at_most(self, event: Event, seconds: float) -> None:
+        """Waits for an event, but for at most `seconds` virtual seconds."""
+
+    def wall(self) -> float:
+        """What the peer's wall clock says, in seconds since 1970."""
+
+
+class VirtualContext(Context):
+    """The `Context` that a handler gets under `LocalMesh`. Its waits use virtual time."""
+
+    def __init__(
+        self,
+        job: LocalJob,
+        port: VirtualPort,
+        script: Script,
+        clock: Callable[[], float],
+        functions: StepFunctions,
+    ) -> None:
+        """Takes the attempt, its port to the peer, its script, the clock and the step runner."""
+        super().__init__(job, port, clock=clock)
+        self._virtual = port
+        self._script = script
+        self._functions = functions
+
+    @property
+    def deadline(self) -> float | None:
+        """The attempt's timeout as `time.monotonic()` plus the virtual seconds left, or None."""
+        left = self.time_left
+        return None if left is None else time.monotonic() + left
+
+    @property
+    def cancelled(self) -> bool:
+        """Whether this attempt was told to stop.
+
+        Each check by a synchronous handler advances virtual time by `POLL_S` seconds.
+        """
+        script = self._script
+        if isinstance(script, ThreadScript) and not self._stops:
+            # A handler that asks for ever, as it may, would stop the world's time.
+            script.poll(lambda: self._virtual.sleep(POLL_S))
+        return bool(self._stops)
+
+    async def _pause(self, seconds: float) -> None:
+        await self._virtual.sleep(seconds)
+
+    async def _at_most(self, event: Event, seconds: float) -> None:
+        await self._virtual.at_most(event, seconds)
+
+    def _wall(self) -> float:
+        return self._virtual.wall()
+
+    async def _run_function(
+        self, call: Callable[[], Any], function: Callable[..., Any], start: Callable[[], bool]
+    ) -> Any:
+        assert isinstance(call, partial), "a function and its arguments"
+        return await self._functions.run(call, function, self._options) if start() else NOT_STARTED
+
+    async def _run_all(self, functions: list[Function], stop: Event | None = None) -> None:
+        await self._script.run_all(functions, stop)
+
+    def _spawn(self, function: Function) -> Callable[[], object]:
+        return partial(self._script.cancel, self._script.spawn(function()))
+
+    async def _checkpoint(self) -> None:
+        await self._script.checkpoint()
+
+    def _loop_deadline(self) -> float:
+        return math.inf

@@ -1,0 +1,33 @@
+"""The errors that a simulated mesh raises in a test, even if a handler catches them."""
+
+from mesh.local.errors import MeshError
+from simulations.world.world import Violation as Violation
+
+WAYS_OUT = (
+    "Under LocalMesh a handler may only await its context (ctx.call, ctx.submit, ctx.map, "
+    "ctx.gather, ctx.sleep), so that time is virtual and the seed decides the order of events. "
+    "To wait for time, use `await ctx.sleep(seconds)`; to wait for several calls, use "
+    "`ctx.gather`. Put real I/O into a skill of its own or a step of a workflow, and record its "
+    "results: run the test once with LocalMesh(record=FILE), then with LocalMesh(replay=FILE)"
+)
+
+
+class ForeignAwait(MeshError):
+    """A handler in a `LocalMesh` test awaited something other than its context, such as real I/O.
+
+    The simulation cannot control such a wait. Move it into a skill or step of its own, and record
+    that with ``LocalMesh(record=…)``.
+    """
+
+
+class NotRecorded(MeshError):
+    """A ``LocalMesh(replay=…)`` test made a call for which its recording has no result."""
+
+
+class BadRecording(MeshError):
+    """A file is not a valid `LocalMesh` recording of skill results, or a result cannot be saved."""
+
+
+def foreign_await(skill: str, what: str) -> ForeignAwait:
+    """The error for a handler of `skill` that awaits `what`."""
+    return ForeignAwait(f"skill {skill} waits for {what}. {WAYS_OUT}.")

@@ -1,0 +1,144 @@
+"""Detects handlers that try to use a real event loop under `LocalMesh`.
+
+While a handler runs, asyncio sees a stand-in loop that rejects every use, such as `asyncio.sleep`,
+sockets and threads, except the tasks of a workflow (`virtual_tasks`). trio and anyio notice by
+themselves that they are not running, and their errors are recognised.
+"""
+
+import logging
+from asyncio import (
+    Future,
+    Task,
+    _enter_task,
+    _get_running_loop,
+    _leave_task,
+    _set_running_loop,
+    current_task,
+)
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from contextvars import Context, copy_context
+from typing import Any, NoReturn, cast
+
+from simulations.executor.errors import ForeignAwait, foreign_await
+from simulations.executor.virtual_tasks import CALLBACKS, Callbacks
+
+_HOMELESS_KINDS = frozenset({"AsyncLibraryNotFoundError", "NoEventLoopError"})
+_HOMELESS_TEXTS = (
+    "must be called from async context",
+    "no running event loop",
+    "should be used inside a task",
+    "cannot determine the parent task",
+    "no current event loop",
+)
+
+
+class RefusingLoop:
+    """A stand-in for asyncio's running loop that raises `ForeignAwait` if a handler uses it."""
+
+    def __init__(self, clock: Callable[[], float]) -> None:
+        """Takes the virtual clock, in seconds."""
+        self._clock = clock
+        self._skill = ""
+        self._noticed: ForeignAwait | None = None
+
+    def time(self) -> float:
+        """Returns the virtual time in seconds."""
+        return self._clock()
+
+    def is_running(self) -> bool:
+        """Returns True, because the loop must seem to be running to a handler."""
+        return True
+
+    def is_closed(self) -> bool:
+        """Returns False, because the loop must seem to be open while a handler runs."""
+        return False
+
+    def get_debug(self) -> bool:
+        """Returns False. asyncio's own classes call this."""
+        return False
+
+    def call_soon(self, callback: Any, *args: Any, context: Context | None = None) -> object:
+        """Schedules a callback in the workflow to which its context belongs."""
+        variables = copy_context() if context is None else context
+        return self._callbacks(variables, "call_soon").call_soon(callback, args, variables)
+
+    def create_future(self: Any) -> Future[Any]:
+        """Returns a new future, to a workflow."""
+        self._callbacks(copy_context(), "create_future")
+        return Future(loop=self)
+
+    def create_task(self: Any, coro: Any, **options: Any) -> Task[Any]:
+        """Starts a task, for a workflow."""
+        self._callbacks(copy_context(), "create_task")
+        return Task(coro, loop=self, **options)
+
+    def get_task_factory(self) -> None:
+        """Returns None. anyio's task groups call this."""
+
+    def call_exception_handler(self, context: dict[str, Any]) -> None:
+        """Logs an error that nobody has awaited, as asyncio does."""
+        logging.getLogger("asyncio").error(context["message"], exc_info=context.get("exception"))
+
+    def _callbacks(self, variables: Context, use: str) -> Callbacks:
+        return variables.get(CALLBACKS) or self.__getattr__(use)
+
+    def __getattr__(self, name: str) -> NoReturn:
+        """Refuses everything else that a loop could do."""
+        self._noticed = foreign_await(self._skill, f"asyncio's event loop ({name})")
+        raise self._noticed
+
+    @contextmanager
+    def guarding(self, skill: str, task: object = None) -> Iterator[None]:
+        """Installs this object as the running loop while a handler of `skill` takes a step.
+
+        Raises:
+            ForeignAwait: The handler tried to use the loop, even if it caught the resulting error.
+        """
+        self._skill = skill
+        if _get_running_loop() is not cast("object", self):
+            self._noticed = None
+        before = _switch(self, task)
+        try:
+            yield
+        finally:
+            _switch(*before)
+        if self._noticed is not None:
+            raise self._noticed
+
+
+@contextmanager
+def without_loop() -> Iterator[None]:
+    """Hides the running asyncio loop during a ``with`` block, so that code can run its own."""
+    before = _switch(None, None)
+    try:
+        yield
+    finally:
+        _switch(*before)
+
+
+def _switch(loop: Any, task: Any) -> tuple[Any, Any]:
+    """Sets asyncio's running loop and current task, and returns the previous ones."""
+    old_loop: Any = _get_running_loop()
+    old_task = None if old_loop is None else current_task()
+    if old_task is not None:
+        _leave_task(old_loop, old_task)
+    _set_running_loop(loop)
+    if task is not None:
+        _enter_task(loop, task)
+    return old_loop, old_task
+
+
+def homeless(skill: str, error: BaseException | None) -> ForeignAwait | None:
+    """Returns a `ForeignAwait` if a handler's error means "no running event loop", else None."""
+    seen: list[BaseException] = []
+    while error is not None and error not in seen:
+        text = str(error)
+        lost = type(error).__name__ in _HOMELESS_KINDS or (
+            isinstance(error, RuntimeError) and any(known in text for known in _HOMELESS_TEXTS)
+        )
+        if lost:
+            return foreign_await(skill, f"an event loop that does not run ({text})")
+        seen.append(error)
+        error = error.__cause__ or error.__context__
+    return None

@@ -1,0 +1,258 @@
+"""The agent state that all peers of a `LocalMesh` share: skills, durations and recordings."""
+
+import inspect
+import random
+from collections.abc import Callable, Collection, Hashable, Iterable, Mapping
+from functools import partial
+from typing import Any
+
+import msgspec
+
+from mesh.agent import Agent, Skill
+from mesh.agent.context.streaming_steps import GENERATOR
+from mesh.local.errors import MeshError
+from mesh.local.messages import SkillDeclaration
+from mesh.local.options import SkillLike, skill_named
+from mesh.runtime.workers.hosted_skills import skill_spec
+from protocols.tasks.skills import SkillSpec
+from simulations.executor.foreign_awaits import RefusingLoop
+from simulations.executor.queries import EventFiles
+from simulations.executor.real_loops import RealLoops
+from simulations.executor.recording import Recording
+from simulations.executor.scripts import Script
+
+Duration = float | tuple[float, float]
+"""A duration in virtual seconds, or a minimum and a maximum between which the seed chooses."""
+Hosts = Agent | Iterable[Agent] | Mapping[str, Agent | Iterable[Agent]]
+"""The agents that every peer runs, or a dict from peer names to the agents of each."""
+Takes = Duration | Mapping[Any, Duration]
+"""How long handlers take: one duration for all, or a dict by a skill's name or function.
+
+The dict may also name functions that workflows run as steps.
+"""
+
+
+class LogLine(msgspec.Struct, frozen=True):
+    """One line that a handler logged with `ctx.log` in a `LocalMesh` test.
+
+    Attributes:
+        at: The time of the line, in virtual seconds since the mesh was ready.
+        peer: The name of the peer that ran the handler.
+        task: The id of the handler's task.
+        attempt: The number of the attempt at that task, starting at 1.
+        level: The log level, such as ``info``.
+        text: The logged message.
+        fields: The further keyword arguments of `ctx.log`.
+    """
+
+    at: float
+    peer: str
+    task: str
+    attempt: int
+    level: str
+    text: str
+    fields: dict[str, Any]
+
+
+class HandlerSkill:
+    """A skill of an agent, as a simulated peer hosts it."""
+
+    def __init__(self, agent: Agent, skill: Skill) -> None:
+        """Takes the skill and the agent that it belongs to."""
+        self.agent = agent
+        self.skill = skill
+        self.declaration: SkillDeclaration = skill.declaration()
+
+    @property
+    def name(self) -> str:
+        """The name by which callers call the skill, which all its versions share."""
+        return self.skill.name
+
+    @property
+    def slots(self) -> int:
+        """How many attempts may run at once."""
+        return self.skill.slots
+
+    def spec(self) -> SkillSpec:
+        """The skill as peers advertise it."""
+        return skill_spec(self.declaration)
+
+
+class HostedAgents:
+    """The agents that the peers of a `LocalMesh` run, and the test state that they share.
+
+    Attributes:
+        labels: The labels that each peer gets from its agents, by the peer's name.
+        clock: A function that returns the virtual time in seconds.
+        loop: The stand-in that asyncio sees as the running loop while a handler runs.
+        logs: The lines that handlers have logged with `ctx.log`.
+        calls: For each task that a handler submitted, which call of that handler it is.
+        questions: The ids of all questions that people have been asked.
+        scripts: The handler executions that have not ended, including those of dead peers.
+        record: The recording to which results are added, or None.
+        replay: The recording from which results are taken, or None.
+        verdict: An error from a step that must fail the test, even if the handler catches it.
+        loops: The real event loops for handlers that are being recorded.
+        files: The peers' event files, for queries. It is None if the mesh `is_bare`, which means
+            that its peers serve only tasks, steps and questions to people.
+    """
+
+    def __init__(
+        self,
+        peers: Collection[str],
+        hosts: Hosts,
+        takes: Takes,
+        clock: Callable[[], float],
+        record: Recording | None,
+        replay: Recording | None,
+        recorded: Collection[SkillLike] | None,
+        *,
+        is_bare: bool = False,
+    ) -> None:
+        by_peer = _by_peer(peers, hosts)
+        self.skills = {name: tuple(_skills(agents)) for name, agents in by_peer}
+        self.labels = {
+            name: {label for agent in agents for label in agent.labels} for name, agents in by_peer
+        }
+        self._takes = takes if isinstance(takes, Mapping) else {}
+        self._takes_by_default: Duration = 0.0 if isinstance(takes, Mapping) else takes
+        self._named = {_named(what): duration for what, duration in self._takes.items()}
+        self._recorded = None if recorded is None else {_named(what): None for what in recorded}
+        hosted = [skill for each in self.skills.values() for skill in each]
+        known = {each.name for each in hosted}
+        workflows = {each.name for each in hosted if each.skill.is_workflow}
+        for name in [*self._named, *(self._recorded or ())]:
+            if isinstance(name, str) and name not in known:
+                raise ValueError(f"no agent of this mesh has a skill {name!r}")
+            if self._recorded and name in workflows and name in self._recorded:
+                raise ValueError(
+                    f"{name} is a workflow, which cannot be recorded as a whole: in recorded=, "
+                    "name the functions that are its steps, and the skills that it calls"
+                )
+        self.clock = clock
+        self.loop = RefusingLoop(clock)
+        self.logs: list[LogLine] = []
+        self.calls: dict[str, Hashable] = {}
+        self.questions: dict[str, None] = {}
+        self.scripts: dict[Script, None] = {}
+        self.record = record
+        self.replay = replay
+        self.verdict: MeshError | None = None
+        self.loops = RealLoops()
+        self.files = None if is_bare else EventFiles()
+
+    def takes(self, skill: Skill, rng: random.Random) -> float | None:
+        """Returns the virtual seconds that the test sets for a skill's handler, or None."""
+        duration = self._named.get(skill.name)
+        return _drawn(self._takes_by_default or None if duration is None else duration, rng)
+
+    def step_takes(self, function: Callable[..., Any], rng: random.Random) -> float | None:
+        """Returns the virtual seconds that the test sets for a step's function, or None."""
+        return _drawn(self._named.get(plain_function(function)), rng)
+
+    def must_record(self, skill: Skill) -> bool:
+        """Returns whether every outcome of this skill is recorded."""
+        return self.record is not None and skill.name in (self._recorded or ())
+
+    def may_record(self, skill: Skill) -> bool:
+        """Returns whether this skill's outcome is recorded if its handler awaits real I/O."""
+        # Of a workflow the steps are recorded, and not the whole.
+        is_asked = self.record is not None and self._recorded is None
+        return is_asked and skill.is_async and not skill.is_workflow
+
+    def must_record_step(self, function: Callable[..., Any]) -> bool:
+        """Returns whether every outcome of this function is recorded when it runs as a step."""
+        return self.record is not None and plain_function(function) in (self._recorded or ())
+
+    def may_record_step(self, function: Callable[..., Any]) -> bool:
+        """Returns whether this step function's outcome is recorded if it awaits real I/O."""
+        is_asked = self.record is not None and self._recorded is None
+        return is_asked and inspect.iscoroutinefunction(function)
+
+    def replays(self, skill: Skill) -> bool:
+        """Whether this skill's answers come from a recording."""
+        return self.replay is not None and self.replay.holds(skill.name)
+
+    def call(self, task: str) -> Hashable:
+        """Returns the identity of a task's call in recordings. A client's is its task id."""
+        return self.calls.get(task, task)
+
+    @property
+    def has_recording(self) -> bool:
+        """Whether answers are recorded, or come from a recording."""
+        return self.record is not None or self.replay is not None
+
+    def accepted(self, task: str, skill: str, inputs: msgspec.Raw, parent: str, place: str) -> None:
+        """Registers an accepted task as a call, made by a client or at a position in a handler."""
+        if place:
+            self.calls.setdefault(task, (self.call(parent), place))
+        for recording in (self.record, self.replay):
+            if recording is not None:
+                recording.accepted(skill, msgspec.msgpack.decode(inputs), self.call(task))
+
+    def check(self) -> None:
+        """Raises the error in `verdict`, if a step has set one, in order to fail the test.
+
+        Raises:
+            MeshError: The error that the step has set.
+        """
+        verdict, self.verdict = self.verdict, None
+        if verdict is not None:
+            raise verdict
+
+    def close(self) -> None:
+        """Unwinds the handlers that have not ended, and closes the event loops and files."""
+        scripts, self.scripts = self.scripts, {}
+        for script in reversed(scripts):
+            script.close()
+        self.loops.close()
+        if self.files is not None:
+            self.files.close()
+
+
+def plain_function(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Unwraps `functools.partial` objects and streaming steps, and returns the function."""
+    while isinstance(function, partial):
+        function = function.func
+    found: Callable[..., Any] = getattr(function, GENERATOR, function)
+    return found
+
+
+def _named(what: Any) -> Hashable:
+    """A skill's name; a function that is none may be a step of a workflow."""
+    if callable(what) and not hasattr(what, "__mesh_skill__"):
+        return plain_function(what)
+    return skill_named(what)[0]
+
+
+def _drawn(duration: Duration | None, rng: random.Random) -> float | None:
+    return rng.uniform(*duration) if isinstance(duration, tuple) else duration
+
+
+def _by_peer(peers: Collection[str], hosts: Hosts) -> list[tuple[str, list[Agent]]]:
+    if isinstance(hosts, Mapping):
+        strangers = [name for name in hosts if name not in peers]
+        if strangers:
+            raise ValueError(f"there is no {strangers[0]!r}; the peers are {', '.join(peers)}")
+        return [(name, _agents(hosts.get(name, ()))) for name in peers]
+    agents = _agents(hosts)
+    return [(name, agents) for name in peers]
+
+
+def _agents(agents: Agent | Iterable[Agent]) -> list[Agent]:
+    if isinstance(agents, Agent):
+        return [agents]
+    if isinstance(agents, set | frozenset):
+        # A set has no order of its own, and the order of agents must be the same in every run.
+        agents = sorted(agents, key=lambda agent: agent.name)
+    return list(agents)
+
+
+def _skills(agents: list[Agent]) -> list[HandlerSkill]:
+    found: dict[tuple[str, str], HandlerSkill] = {}
+    for agent in agents:
+        for key, skill in agent.skills.items():
+            if key in found:
+                raise ValueError(f"two agents of one peer have a skill {key[0]}@{key[1]}")
+            found[key] = HandlerSkill(agent, skill)
+    return list(found.values())

@@ -1,0 +1,132 @@
+"""Runs the asyncio tasks of a workflow under `LocalMesh`.
+
+Tasks, futures, locks and queues need nothing of their loop but `call_soon`, so asyncio's own
+classes work on a queue of callbacks. Once a workflow has used that queue, all its coroutines go
+through it, first in and first out as on a real loop. Timers, threads and I/O are still refused.
+"""
+
+import asyncio
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextvars import Context as Variables
+from contextvars import ContextVar
+from typing import Any
+
+from simulations.executor.coroutines import DrivenCoroutine, unwind
+
+Action = Callable[[], None]
+
+
+class Callbacks:
+    """The callbacks that one attempt at a workflow has scheduled.
+
+    Attributes:
+        is_used: Whether it has ever scheduled one.
+    """
+
+    def __init__(self, soon: Callable[[Action], None]) -> None:
+        """Takes a function that has an action run as a step of the workflow."""
+        self.is_used = False
+        self._soon = soon
+        self._is_closed = False
+        self._ready: list[Action] = []
+        self._tasks: dict[asyncio.Task[Any], Variables] = {}
+
+    def add(self, action: Action) -> None:
+        """Runs an action in the next round."""
+        self.is_used = True
+        if not (self._ready or self._is_closed):
+            self._soon(self._run_round)
+        self._ready.append(action)
+
+    def call_soon(self, callback: Any, args: tuple[Any, ...], variables: Variables) -> Future[None]:
+        """As `asyncio.AbstractEventLoop.call_soon`, and returns what can cancel the call."""
+        if isinstance(task := getattr(callback, "__self__", None), asyncio.Task):
+            self._tasks.setdefault(task, variables)
+            task._log_destroy_pending = False  # type: ignore[attr-defined]  # noqa: SLF001
+        handle: Future[None] = Future()
+        self.add(lambda: None if handle.cancelled() else variables.run(callback, *args))
+        return handle
+
+    def close(self) -> None:
+        """Unwinds the tasks that have not ended."""
+        self._is_closed = True
+        while self._tasks:
+            task, variables = self._tasks.popitem()
+            if not task.done():
+                unwind(task.get_coro(), variables)
+
+    def _run_round(self) -> None:
+        ready, self._ready = self._ready, []
+        for action in ready:
+            if not self._is_closed:
+                action()
+
+
+CALLBACKS: ContextVar[Callbacks | None] = ContextVar("mesh_callbacks", default=None)
+
+
+class DrivenTask:
+    """Lets a coroutine that the simulation drives await futures, and open a `TaskGroup`."""
+
+    def __init__(self, coroutine: DrivenCoroutine) -> None:
+        self._coroutine = coroutine
+        self._awaited: asyncio.Future[Any] | None = None
+        self._cancels = 0
+
+    def wait_for(self, future: asyncio.Future[Any], step: Action) -> None:
+        """Has the coroutine take its next step when a future that it has yielded is done."""
+
+        def resume(_: object) -> None:
+            self._awaited = None
+            if not future.cancelled():
+                future.exception()  # Otherwise asyncio logs it, if another error is thrown instead.
+            step()
+
+        future._asyncio_future_blocking = False  # noqa: SLF001  # As every kind of task must.
+        self._awaited = future
+        future.add_done_callback(resume, context=self._coroutine.variables.copy())
+
+    def interrupt(self, error: BaseException) -> None:
+        """Raises an error in the coroutine, or cancels the future that it waits for."""
+        if self._awaited is None:
+            self._coroutine.cancel(error)
+        elif not self._awaited.cancel(*error.args[:1]):
+            self._coroutine.throws = error
+
+    def cancel(self, msg: object = None) -> bool:
+        """As `asyncio.Task.cancel`."""
+        self._cancels += 1
+        self.interrupt(asyncio.CancelledError(msg))
+        return not self.done()
+
+    def cancelling(self) -> int:
+        """As `asyncio.Task.cancelling`."""
+        return self._cancels
+
+    def uncancel(self) -> int:
+        """As `asyncio.Task.uncancel`."""
+        self._cancels = max(0, self._cancels - 1)
+        return self._cancels
+
+    def done(self) -> bool:
+        """As `asyncio.Task.done`."""
+        return self._coroutine.ended.happened
+
+    def get_name(self) -> str:
+        """As `asyncio.Task.get_name`, which `logging` calls."""
+        return "workflow"
+
+    def get_loop(self) -> asyncio.AbstractEventLoop:
+        """As `asyncio.Task.get_loop`."""
+        return asyncio.get_running_loop()
+
+    # What anyio's cancel scopes read of a task.
+
+    @property
+    def _must_cancel(self) -> bool:
+        return self._coroutine.throws is not None
+
+    @property
+    def _fut_waiter(self) -> asyncio.Future[Any] | None:
+        return self._awaited

@@ -1,0 +1,1 @@
+"""Injects the faults of a `simulations.schedule`, and plays the operator who repairs them."""

@@ -1,0 +1,1 @@
+"""The work that simulated clients, handlers and checkers agree on."""

@@ -1,0 +1,1 @@
+"""The simulated machines and their network, and the facts that are gathered for checkers."""
