@@ -61,11 +61,11 @@ check: lint ## lint, then run every test, including the slow ones
 
 .PHONY: browser
 browser: $(STAMP) ## test the web UI in a headless Chromium, which has to be installed
-	$(BIN)/python -m pytest tests/browser $(PYTEST_ARGS)
+	$(BIN)/python -m pytest tests/system/browser $(PYTEST_ARGS)
 
 .PHONY: pictures
 pictures: $(STAMP) ## retake the manual's screenshots; PICTURES_ARGS="--all FOLDER" for all views
-	PYTHONPATH=docs/examples $(BIN)/python -m tests.browser.screenshots $(PICTURES_ARGS)
+	PYTHONPATH=docs/examples $(BIN)/python -m tests.system.browser.screenshots $(PICTURES_ARGS)
 
 .PHONY: lint
 lint: $(STAMP) ## check style, types and import rules
@@ -76,7 +76,7 @@ lint: $(STAMP) ## check style, types and import rules
 
 .PHONY: unasync
 unasync: $(STAMP) ## generate the synchronous modules from the async ones
-	$(BIN)/python -m tests.tidy.unasync
+	$(BIN)/python -m tests.verification.tidy.unasync
 
 .PHONY: bench
 bench: $(STAMP) ## run benchmarks; BENCH_ARGS="rivals --rivals FOLDER" adds JetStream and Ray
@@ -84,7 +84,7 @@ bench: $(STAMP) ## run benchmarks; BENCH_ARGS="rivals --rivals FOLDER" adds JetS
 
 .PHONY: sweep
 sweep: $(STAMP) ## simulate 2,000 fresh seeds over all scenarios; Ctrl-C stops, and a rerun resumes
-	@$(BIN)/python -m tests.simulation.fresh_seeds --jobs $(JOBS) $(SWEEP_ARGS)
+	@$(BIN)/python -m tests.verification.simulation.fresh_seeds --jobs $(JOBS) $(SWEEP_ARGS)
 
 .PHONY: mutants
 mutants: $(STAMP) ## remove safety checks one at a time, and test that the simulator notices
@@ -92,7 +92,7 @@ mutants: $(STAMP) ## remove safety checks one at a time, and test that the simul
 
 .PHONY: torture
 torture: $(STAMP) ## test five real hosts under faults, as root; TORTURE_ARGS=--help for the plans
-	@$(BIN)/python -m tests.torture $(TORTURE_ARGS)
+	@$(BIN)/python -m tests.verification.torture $(TORTURE_ARGS)
 
 .PHONY: newest
 newest: $(STAMP) ## test the integrations with the newest frameworks, in build/newest

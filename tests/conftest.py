@@ -19,9 +19,13 @@ from tests.tiers import tier_of
 
 DEFAULT_SEED = 1
 SEED_LIMIT = 2**32
-ONE_BY_ONE = ("tests/simulation/", "tests/properties/")
+ONE_BY_ONE = (
+    "tests/unit/simulations/",
+    "tests/verification/simulation/",
+    "tests/verification/properties/",
+)
 """Their tests share nothing, and some are long: they fill the workers to the end."""
-TOGETHER = "tests/tidy/"
+TOGETHER = "tests/verification/tidy/"
 """Its tests read and parse the same tree."""
 
 if not __debug__:

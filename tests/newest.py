@@ -21,7 +21,11 @@ PROVIDERS = (
 """Gemini's client takes another path if aiohttp is installed."""
 TOOLS = ("fastmcp", "hypothesis", "langgraph-", "numpy", "psutil", "pytest")
 """How the names of the development dependencies begin that these tests need."""
-TESTS = "tests/integrations/frameworks tests/models/test_model.py tests/models/test_in_handlers.py"
+TESTS = (
+    "tests/unit/mesh/integrations/frameworks",
+    "tests/unit/mesh/models/test_model.py",
+    "tests/unit/mesh/models/test_in_handlers.py",
+)
 
 
 def main(arguments):
@@ -42,7 +46,7 @@ def main(arguments):
     for line in subprocess.check_output([*pip, "list", "--format=freeze"], text=True).split():
         if line.partition("==")[0].replace("_", "-") in names:
             print(line, flush=True)
-    pytest = [python, "-m", "pytest", "-m", "not slow", "-o", f"testpaths={TESTS}"]
+    pytest = [python, "-m", "pytest", "-m", "not slow", "-o", f"testpaths={' '.join(TESTS)}"]
     # Gemini's client leaves this behind after an error in a stream, to be collected in any test.
     pytest += ["-W", "ignore:coroutine 'ClientResponse.json' was never awaited"]
     return subprocess.call([*pytest, *arguments], cwd=ROOT)

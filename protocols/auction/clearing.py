@@ -14,7 +14,7 @@ difference would else give all of it to one of them. All units of all valid bids
 are sorted by (that, index, H(seed, bidder)), and the first ones win. Integers
 only: every bidder that computes it again gets the same.
 
-Laws (`tests/properties/test_auction_clearing.py`): the order of bids is
+Laws (`tests/verification/properties/test_auction_clearing.py`): the order of bids is
 irrelevant; min(units, offered) are awarded; a bidder's i-th unit wins only after
 its (i-1)-th; improving a bid never loses units; a lower limit for one bidder
 never takes units from another.

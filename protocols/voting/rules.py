@@ -24,7 +24,7 @@ rule names a winner without one, `undecided` that it names none.
                     left, and then it lies between two honest voters' values
 
 Integers only. A vote weighs one; what confidence a voter states changes nothing here.
-Checked by brute force over all worlds for n from 4 to 10: `tests/properties/`.
+Checked by brute force over all worlds for n from 4 to 10: `tests/verification/properties/`.
 """
 
 from collections import Counter

@@ -6,6 +6,7 @@ import inspect
 import json
 import sys
 from pathlib import Path
+from types import ModuleType
 
 import msgspec
 
@@ -76,10 +77,19 @@ def main() -> None:
         parser.error(f"no such benchmark: {', '.join(unknown)}; there are {', '.join(known)}")
     for name in options.names or BENCHMARKS:
         print(f"# {name}", file=sys.stderr, flush=True)
-        run = importlib.import_module(f"tests.benchmarks.{name}").run
+        run = _module(name).run
         given = {each: getattr(options, each) for each in inspect.signature(run).parameters}
         for figure in run(**{each: value for each, value in given.items() if value is not None}):
             _show(figure, options.json)
+
+
+def _module(name: str) -> ModuleType:
+    """Import a benchmark from whichever folder it is in."""
+    here = Path(__file__).parent
+    [file] = here.rglob(f"{name}.py")
+    return importlib.import_module(
+        ".".join((__package__, *file.parent.relative_to(here).parts, name))
+    )
 
 
 def _show(figure: Figure, as_json: bool) -> None:

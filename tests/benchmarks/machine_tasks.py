@@ -28,8 +28,8 @@ from protocols.tasks.skills import SkillSpec
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
 from protocols.wire import Codec
-from tests.protocols.members import up
 from tests.protocols.tasks.keys import MESH, KeyOf
+from tests.support.protocols.members import up
 
 TASKS = 20_000
 BATCH = 200

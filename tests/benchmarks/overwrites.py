@@ -11,7 +11,7 @@ import sys
 import tempfile
 from pathlib import Path
 
-from tests.support.overwriting import BATCH, Overwriting
+from tests.support.storage.overwriting import BATCH, Overwriting
 
 LOOKS = 10
 

@@ -15,8 +15,8 @@ from pathlib import Path
 import psutil
 
 from tests.benchmarks.figures import Figure, median
-from tests.processes.partitioned import SETTLE_S, PartitionedMesh, partitioned_mesh
-from tests.processes.rig import LocalMesh, until
+from tests.support.processes.partitioned import SETTLE_S, PartitionedMesh, partitioned_mesh
+from tests.support.processes.rig import LocalMesh, until
 
 PEERS, PARTITIONS = 3, 16
 VALUE_BYTES = 200

@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.benchmarks.figures import Figure, local_mesh, median
-from tests.benchmarks.mixed_durations import AGENT
+from tests.benchmarks.tasks.mixed_durations import AGENT
 
 SIZES = (3, 5, 8, 12)
 STARTS = 5

@@ -7,8 +7,8 @@ import pytest
 from mesh import Agent, Context, NoRetry
 from protocols.tasks.bounds import UNDO_LEAST
 from protocols.versions import Software
-from tests.testing.agents import diary
-from tests.testing.workflow_rig import do, effects, ended, local_mesh, restart_all
+from tests.support.local_mesh.agents import diary
+from tests.support.local_mesh.workflow_rig import do, effects, ended, local_mesh, restart_all
 
 agent = Agent("undoing")
 desk = agent.actor("desk", key="name")

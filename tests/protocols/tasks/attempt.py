@@ -7,10 +7,10 @@ import msgspec
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.messages import NIL, Outcome, Step, StepTold
-from tests.protocols.chains import make_chain
 from tests.protocols.tasks.keys import MESH, KeyOf
 from tests.protocols.tasks.mesh import raw, spec
 from tests.protocols.tasks.mesh_with_partitions import MeshWithPartitions
+from tests.support.protocols.chains import make_chain
 
 
 class Attempt:

@@ -35,8 +35,8 @@ from protocols.tasks.skills import SkillSpec
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
 from protocols.wire import Codec
-from tests.protocols.members import down, up
 from tests.protocols.tasks.keys import MESH, KeyOf
+from tests.support.protocols.members import down, up
 
 WALL = 1_700_000_000 * SECOND_NS
 CODEC = Codec(messages.KINDS)

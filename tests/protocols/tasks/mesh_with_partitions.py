@@ -34,11 +34,11 @@ from protocols.trust import Trust
 from protocols.versions import NEWEST_VERSION, ActiveVersion
 from protocols.wire import BULK_LIMIT, Codec, encode
 from simulations.world.store import SimulatedStore
-from tests.protocols.members import down
 from tests.protocols.tasks.handlers import workflow
 from tests.protocols.tasks.keys import MESH, KeyOf
 from tests.protocols.tasks.mesh import Peer, Run, compile_schema, skill
 from tests.protocols.tasks.mesh_with_log import MeshWithLog
+from tests.support.protocols.members import down
 
 HOUR_NS = 3600 * SECOND_NS
 PARTITION_CODEC = Codec(partition_messages.KINDS)

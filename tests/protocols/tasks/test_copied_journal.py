@@ -10,11 +10,11 @@ from protocols.tasks.commands import FreezeLocalStore
 from protocols.tasks.events import WaitingDeclared
 from protocols.tasks.local_store import imports
 from protocols.tasks.messages import AWAY, ImportChunk
-from tests.core.lone_core import LoneCore
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.mesh import echo, hanging, raw, skill, spec
 from tests.protocols.tasks.test_interrupted_calls import fail_over, with_call
 from tests.protocols.tasks.test_local_store import cut_off, imported
+from tests.support.core.lone_core import LoneCore
 
 WORK_NS = 10 * SECOND_NS
 

@@ -7,8 +7,8 @@ from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.parameters import TaskParameters
-from tests.protocols.members import down
 from tests.protocols.tasks.mesh import Mesh, echo, failing, raw, skill, spec
+from tests.support.protocols.members import down
 
 
 def mesh(**parameters: int) -> Mesh:

@@ -17,12 +17,12 @@ from protocols.tasks.messages import (
     WorkflowReport,
 )
 from protocols.voting.ledger import Acquire
-from tests.protocols.members import up
 from tests.protocols.tasks.attempt import Attempt, answer_the_question, questions
 from tests.protocols.tasks.handlers import ask, note, timed
 from tests.protocols.tasks.mesh import echo, failing, first, hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.scripts import Scripts
+from tests.support.protocols.members import up
 
 
 def killed(made):

@@ -10,9 +10,9 @@ from protocols.tasks.local_store.interrupted import HOLD_NS
 from protocols.tasks.messages import ImportChunk
 from protocols.tasks.records import Frozen, TasksKept
 from protocols.wire import encode
-from tests.protocols.members import down
 from tests.protocols.tasks.mesh import echo, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import HOSTED, founded, keeping
+from tests.support.protocols.members import down
 
 WORK_NS = 20 * SECOND_NS
 LOSSES = [("ab", "a", "b"), ("ab", "b", "a"), ("abc", "a", "b")]

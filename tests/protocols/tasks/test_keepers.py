@@ -8,11 +8,11 @@ from protocols.signals import DepartureLearned, MemberForgotten, MembersRemember
 from protocols.tasks import commands, events
 from protocols.tasks.ids import hint_for, was_drawn_for_local_store
 from protocols.tasks.messages import FindTask, FollowTasks, ImportChunk
-from tests.protocols.members import down
 from tests.protocols.tasks.attempt import Attempt, give_answer, questions
 from tests.protocols.tasks.handlers import ask
 from tests.protocols.tasks.mesh import hanging, spec
 from tests.protocols.tasks.mesh_with_partitions import HOSTED, MeshWithPartitions, founded, id_of
+from tests.support.protocols.members import down
 
 
 def seven():

@@ -6,8 +6,8 @@ from protocols.errors import Refused
 from protocols.signals import SlotsWanted
 from protocols.tasks import commands
 from protocols.tasks.skills import REQUIRES_LIMIT
-from tests.protocols.members import up
 from tests.protocols.tasks.mesh import Mesh, Peer, peer_id, skill, spec
+from tests.support.protocols.members import up
 
 
 def mesh(b: tuple[str, ...], c: tuple[str, ...], requires: tuple[str, ...] = ()) -> Mesh:

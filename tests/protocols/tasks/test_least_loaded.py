@@ -7,8 +7,8 @@ from protocols.signals import LoadChanged, MemberUp, SlotsWanted
 from protocols.tasks import commands, events
 from protocols.tasks.placement.breakers import FAULTS_LEAST
 from protocols.tasks.placement.scheduler import DIRECT_SLOTS
-from tests.protocols.members import up
 from tests.protocols.tasks.mesh import Mesh, echo, failing, hanging, peer_id, skill, spec
+from tests.support.protocols.members import up
 
 LEAST = spec(strategy="least_loaded")
 

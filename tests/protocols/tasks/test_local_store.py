@@ -10,11 +10,11 @@ from protocols.tasks.messages import AWAY, RECEIVE, SLEEP, CancelJobs, ImportChu
 from protocols.tasks.records import Frozen, TasksKept
 from protocols.tasks.state import commit_outbox
 from protocols.wire import encode
-from tests.protocols.members import down
 from tests.protocols.tasks.attempt import Attempt, answer_the_question, questions
 from tests.protocols.tasks.handlers import ask, note, timed
 from tests.protocols.tasks.mesh import echo, failing, first, hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.support.protocols.members import down
 
 
 def cut_off(run=None, **fields):

@@ -9,9 +9,9 @@ from protocols.errors import Refused
 from protocols.machine import SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.state.people import PEOPLE
-from tests.protocols.chains import make_chain
 from tests.protocols.tasks.keys import MESH, KeyOf
 from tests.protocols.tasks.mesh import Mesh, raw, spec
+from tests.support.protocols.chains import make_chain
 
 
 def put(made: Mesh, name: str = "a", key: str = "", **question: Any) -> str:

@@ -6,9 +6,9 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import SlotsReturned
 from protocols.tasks import commands
 from protocols.tasks.messages import BEGIN, NIL, UNDO, Assign, Job, Outcome, Results, Step
-from tests.protocols.members import down
 from tests.protocols.tasks.handlers import Handler, begin, note, workflow
 from tests.protocols.tasks.mesh import Mesh, Peer, echo, hanging, peer_id, raw, skill, spec
+from tests.support.protocols.members import down
 
 BRIEF = 20 * MILLISECOND_NS
 

@@ -30,10 +30,10 @@ from protocols.tasks.state.questions import ABOUT_LIMIT, question_id
 from protocols.tasks.workflows.all_questions import LIST_BYTES
 from protocols.tasks.workflows.answers import ANSWERED
 from protocols.wire import Signed
-from tests.protocols.chains import make_chain
 from tests.protocols.tasks.handlers import Handler, ask, begin, call, timed, workflow
 from tests.protocols.tasks.keys import MESH, KeyOf
 from tests.protocols.tasks.mesh import Mesh, first, hanging, raw
+from tests.support.protocols.chains import make_chain
 
 ROOT = KeyOf(MESH)
 

@@ -8,10 +8,10 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events, messages
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.state.task import Task
-from tests.protocols.members import down
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.mesh import echo, hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded, id_of, keeping
+from tests.support.protocols.members import down
 
 
 def lose(made, *kinds):

@@ -14,8 +14,8 @@ from protocols.tasks.lifecycle import lists
 from protocols.tasks.messages import REDRIVEN_LIMIT
 from protocols.tasks.requests import surveys
 from protocols.wire import Signed, encode
-from tests.protocols.members import down
 from tests.protocols.tasks.mesh import Mesh, Peer, failing, hanging, peer_id, skill, spec
+from tests.support.protocols.members import down
 
 
 def answer(made: Mesh, name: str, command: msgspec.Struct, kind: Any, run_ns: int = 0) -> Any:

@@ -5,8 +5,8 @@ from protocols.machine import SECOND_NS
 from protocols.signals import CapacityChanged, SlotsGranted
 from protocols.tasks import commands
 from protocols.tasks.messages import Assign, Job, JobKey, Outcome, Rejected
-from tests.protocols.members import up
 from tests.protocols.tasks.mesh import Mesh, Peer, echo, hanging, peer_id, raw, skill, spec
+from tests.support.protocols.members import up
 
 BOSS = peer_id("a")
 KEY = ("echo", "1")

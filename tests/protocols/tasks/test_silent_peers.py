@@ -10,9 +10,9 @@ from protocols.tasks.placement.breakers import Breakers
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.state.task import Task
 from protocols.wire import Codec, encode
-from tests.protocols.members import up
 from tests.protocols.tasks.makespan import ENVELOPE
 from tests.protocols.tasks.mesh import Mesh, echo, skill, spec
+from tests.support.protocols.members import up
 
 
 def with_a_task_at_a_stopped_peer() -> tuple[Mesh, str]:

@@ -7,8 +7,8 @@ from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.skills import version_order
 from protocols.trust import Trust
-from tests.protocols.members import up
 from tests.protocols.tasks.mesh import compile_schema
+from tests.support.protocols.members import up
 
 
 @pytest.mark.parametrize("version", ["²", "1.²", "٣", "", "..", "1-rc", "9" * 32])

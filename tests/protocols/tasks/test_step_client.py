@@ -41,8 +41,8 @@ from protocols.tasks.messages import (
 from protocols.tasks.options import Call
 from protocols.tasks.worker import step_client
 from protocols.wire import encode
-from tests.protocols.members import up
 from tests.protocols.tasks.mesh import Mesh, hanging, peer_id, raw, skill, spec
+from tests.support.protocols.members import up
 
 BOSS = peer_id("a")
 

@@ -11,7 +11,6 @@ from protocols.tasks.leaders import TERM_BITS
 from protocols.tasks.messages import NIL, Assign, Job, JobKey, Outcome, Rejected, Results
 from protocols.tasks.parameters import CHUNK_LIMIT, JOBS_PER_CUSTODIAN_LIMIT, TaskParameters
 from protocols.tasks.worker.jobs import Occupancy
-from tests.protocols.members import down, up
 from tests.protocols.tasks.mesh import (
     Mesh,
     Peer,
@@ -23,6 +22,7 @@ from tests.protocols.tasks.mesh import (
     skill,
     spec,
 )
+from tests.support.protocols.members import down, up
 
 BOSS = peer_id("a")
 

@@ -1,0 +1,1 @@
+"""What users can rely on, tested with real handlers on a `LocalMesh` in virtual time."""

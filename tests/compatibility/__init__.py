@@ -1,0 +1,1 @@
+"""Frozen formats, earlier releases, and upgrades from them."""

@@ -1,0 +1,120 @@
+"""What a blackboard writes to its disk, byte for byte: frozen, as a later release starts on it.
+
+``blackboard_disk.json`` changes only in a commit that says so. New fields at an end are made with
+defaults, and come with bytes of their own beside those that are here.
+"""
+
+import json
+import random
+from collections.abc import Iterator
+from pathlib import Path
+
+import msgspec
+import pytest
+
+from mesh.core.records import decode_records, encode_entries
+from mesh.core.schemas import compile_schema
+from protocols.blackboard import records
+from protocols.blackboard.blackboard import Blackboard
+from protocols.blackboard.log.segments import NO_HEADER, op_hash, write_segment
+from protocols.blackboard.log.version_vectors import Reach
+from protocols.blackboard.messages import Frontier
+from protocols.blackboard.parameters import BoardParameters
+from protocols.blackboard.sync.garbage_collection import FRONTIER_DOMAIN
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.trust import Trust
+from protocols.versions import FIRST_VERSION, ActiveVersion
+from protocols.wire import encode
+from tests.compatibility.conformance.board_segments import (
+    GENERATION,
+    MESH,
+    READER,
+    WALL_MS,
+    WRITER,
+    segments,
+)
+from tests.support.protocols.boards import chain_of
+
+FROZEN = Path(__file__).parent / "frozen/blackboard_disk.json"
+READINGS = {
+    "default/a": {"n": 1, "s": "é"},
+    "default/b": [1.5, None],
+    "default/d": [True],
+    "default/e": -3,
+    "default/f": ["x"],
+    "default/g": {"field": 2**40},
+    "default/h": ["first"],
+    "default/i": 1_500_000,
+}
+"""What the disk says at `WALL_MS`."""
+EDITED = 11
+
+
+def written() -> Iterator[msgspec.Struct]:
+    """Every kind of record, in an order in which a peer may write them."""
+    one, two = segments()
+    writer = WRITER.peer
+    chain = Reach(writer, GENERATION, 12, ((15, 16),))
+    yield records.WriterKnown(chain_of(writer))
+    yield records.GenerationKept(GENERATION + 1)
+    yield records.SegmentKept(one.part())
+    yield records.SegmentKept(two.part())
+    far = write_segment(WRITER, GENERATION, 17, b"h" * 32, [one.ops[0]] * 4)
+    yield records.HeadSeen(far.signed)
+    yield records.SpanPassed(writer, GENERATION, 15, 16)
+    yield records.GivenUp(writer, GENERATION, 18, 19)
+    head = write_segment(WRITER, GENERATION + 2, 1, NO_HEADER, [one.ops[0]] * 8).signed
+    yield records.ChainKept(
+        writer, GENERATION + 2, 3, ((5, 6),), head, 4, (writer, GENERATION, 12), ((8, 8),)
+    )
+    other = write_segment(WRITER, GENERATION, 1, NO_HEADER, [one.ops[0]])
+    yield records.ForkKept(one.signed, other.signed)
+    yield records.FloorKept((Reach(writer, GENERATION, EDITED),))
+    removed = op_hash(one.ops[EDITED - 1])
+    yield records.OpsDropped(((writer, GENERATION, EDITED, removed),))
+    said = encode(Frontier(READER.peer, 4, (chain,), (), b"l" * 16))
+    yield records.FrontierHeard(said, READER.sign(FRONTIER_DOMAIN, said), WALL_MS)
+    yield records.FrontierForgotten(READER.peer)
+    yield records.MemberMet(WRITER.peer)
+
+
+def steps() -> list[str]:
+    """As the journal has them: a step each."""
+    return [encode_entries([("board", each)]).hex() for each in written()]
+
+
+@pytest.fixture(scope="module")
+def frozen() -> list[str]:
+    read: list[str] = json.loads(FROZEN.read_text(encoding="utf-8"))
+    return read
+
+
+def test_what_is_written_today_are_the_frozen_bytes(frozen: list[str]) -> None:
+    assert steps() == frozen
+
+
+def test_every_kind_of_record_is_frozen(frozen: list[str]) -> None:
+    found = decode_records(map(bytes.fromhex, frozen), {"board": records.RECORDS})["board"]
+    assert {type(each) for each in found} == set(records.RECORDS)
+
+
+def test_a_peer_that_starts_on_frozen_bytes_has_what_they_held(frozen: list[str]) -> None:
+    found = decode_records(map(bytes.fromhex, frozen), {"board": records.RECORDS})["board"]
+    parameters = BoardParameters()
+    board = Blackboard(
+        READER,
+        chain_of(READER.peer),
+        parameters,
+        random.Random(1),
+        Trust(MESH),
+        compile_schema,
+        ActiveVersion(FIRST_VERSION),
+    )
+    board.restore(found, Now(0, WALL_MS * MILLISECOND_NS))
+    entries = board.scan("", WALL_MS)
+    assert {each.key: msgspec.msgpack.decode(each.value) for each in entries} == READINGS
+    assert board.forked == (WRITER.peer,)
+    known = {(each.generation - GENERATION): each for each in board.digest().vector}
+    assert (known[0].prefix, known[0].beyond) == (12, ((15, 16),))
+    assert (known[2].prefix, known[2].beyond) == (3, ((5, 6),))
+    board.check()

@@ -1,0 +1,65 @@
+"""Every change to a positional format names the mesh version that introduces it.
+
+``first_version.txt`` lists the formats of the first mesh version, each with its fields. Running
+this module rewrites it, which is only right before that version is released, or after a rename.
+"""
+
+import importlib
+import pkgutil
+from pathlib import Path
+
+import msgspec
+
+import mesh.core
+import protocols
+from mesh.storage.journal import JOURNAL
+from mesh.storage.store.tables import STORE
+from protocols.tasks.messages import StepsWanted
+from protocols.versions import FIRST_VERSION, INTRODUCED, NEWEST_VERSION
+
+FROZEN = Path(__file__).parent / "frozen/first_version.txt"
+
+
+def formats():
+    found = {
+        f"{kind.name} {number + 1}": []
+        for kind in (JOURNAL, STORE)
+        for number in range(len(kind.migrations))
+    }
+    for package in (protocols, mesh.core):
+        for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
+            for kind in vars(importlib.import_module(module.name)).values():
+                if isinstance(kind, type(msgspec.Struct)) and kind.__struct_config__.array_like:
+                    tag = str(kind.__struct_config__.tag)
+                    is_telling = "." in tag and kind is not StepsWanted  # A record has its tag.
+                    name = tag if is_telling else f"{kind.__module__}.{kind.__name__}"
+                    found[name] = list(kind.__struct_fields__)
+    return found
+
+
+def unversioned(frozen, current, introduced):
+    changed = [name for name in current if name not in frozen]
+    for name, fields in frozen.items():
+        if name not in current or current[name][: len(fields)] != fields:
+            changed.append(f"{name} was removed, or its fields have moved")
+        else:
+            changed += [f"{name}:{field}" for field in current[name][len(fields) :]]
+    return [name for name in changed if name not in introduced]
+
+
+def test_every_new_format_has_a_version():
+    lines = (line.partition(":") for line in FROZEN.read_text().splitlines())
+    frozen = {name: fields.split() for name, _, fields in lines}
+    assert unversioned(frozen, formats(), INTRODUCED) == [], "see docs/protocols/upgrades.md"
+    assert all(FIRST_VERSION < version <= NEWEST_VERSION for version in INTRODUCED.values())
+
+
+def test_changes_without_a_version_would_be_found():
+    frozen = {"a": ["x", "y"]}
+    assert unversioned(frozen, {"a": ["x", "y", "z"], "b": [], "c": []}, {"c"}) == ["b", "a:z"]
+    assert unversioned(frozen, {"a": ["y", "x"]}, {"a"})
+
+
+if __name__ == "__main__":
+    rows = (" ".join([f"{name}:", *fields]) for name, fields in sorted(formats().items()))
+    FROZEN.write_text("\n".join(rows) + "\n")

@@ -1,0 +1,36 @@
+"""The ways in which unfinished work passes between commit cc0032d2 and the version at hand."""
+
+import pytest
+
+from protocols.versions import NEWEST_VERSION
+from tests.support.releases.release import THIRD, at_hand
+
+JOURNEYS = [
+    "finalised",
+    *[pytest.param(name, marks=pytest.mark.slow) for name in ("killed", "restored", "back")],
+]
+"""With ``back``, the version at hand begins the work before finalising, and the release ends it."""
+
+
+def travel(journey, folder, agents, begin):
+    """Call `begin` with the version that runs first, change versions, and return its result."""
+    older, newer = THIRD.at(folder), at_hand(folder)
+    up = ["up", "--detach", *[f"--agents={each}" for each in agents]]
+    first, second = (newer, older) if journey == "back" else (older, newer)
+    older.mesh("init", "--name", "peer-1")
+    first.mesh(*up)
+    assert first.mesh("upgrade", "status").rows[0]["mesh_version"] == 8
+    begun = begin(first)
+    if journey == "restored":
+        older.mesh("backup", "backups")
+    first.stop("kill -9" if journey == "killed" else "down")
+    if journey == "restored":
+        (folder / "mesh").rename(folder / "lost")
+        newer.mesh("backup", "backups", "--verify")
+        newer.mesh("restore", "backups", "--name", "peer-1")
+    second.mesh(*up)
+    if journey == "finalised":
+        assert newer.mesh("upgrade", "finalize").rows[0]["mesh_version"] == NEWEST_VERSION
+        newer.stop("down")  # Files are migrated at the next start.
+        newer.mesh(*up)
+    return begun

@@ -1,0 +1,132 @@
+"""Three hosts of commit cc0032d2 are upgraded one at a time under load, go back, and finalise."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+
+import pytest
+
+from mesh import Client
+from mesh.local.exit_statuses import NEEDS_REPAIR
+from protocols.versions import NEWEST_VERSION
+from tests.compatibility.released.bank import BANK, Bank
+from tests.compatibility.released.flows import AGENT, EXPECTED, PATIENCE_S, Runs
+from tests.support.processes.fleet import first_line
+from tests.support.processes.rig import until
+from tests.support.releases.release import THIRD, at_hand, mesh_folder, socket_of
+from tests.support.releases.rolling_work import result_of
+
+pytestmark = [pytest.mark.slow, pytest.mark.processes]
+
+
+class Host:
+    def __init__(self, name, folder):
+        self.name, self.folder, self.version = name, folder, THIRD.at(folder)
+
+    @property
+    def address(self):
+        return socket_of(self.folder, self.name)
+
+    def status(self, *words):
+        return self.version.mesh("upgrade", "status", *words).rows[0]
+
+    def install(self, version_at, how="down"):
+        self.version.stop(how)
+        self.version = version_at(self.folder)
+        self.version.mesh("up", "--detach")
+        return self.status("--wait")
+
+
+@pytest.fixture
+def hosts():
+    with ExitStack() as stack:
+        made = [Host(name, stack.enter_context(mesh_folder())) for name in ("anna", "bert", "cleo")]
+        for host in made:
+            if host is made[0]:
+                host.version.mesh("init", "--name", host.name)
+            else:
+                token = made[0].version.mesh("invite", "--elector").rows[0]["token"]
+                host.version.mesh("join", token, "--name", host.name)
+            host.version.mesh("up", "--agents", BANK, "--detach")
+        until(lambda: len(made[0].status()["peers"]) == 3, "all to meet", PATIENCE_S)
+        made[0].status("--wait")
+        yield made
+
+
+@contextmanager
+def under_load(hosts):
+    """Pay at every host. Each payment must reach an actor and a subscriber once, and in order."""
+    over = threading.Event()
+
+    def work(host):
+        count, books = 0, f"{host.name}-books"
+        with Client(address=host.address) as client:
+            while not over.wait(0.5):
+                count += 1
+                keyed = client.options(key=f"{host.name}-{count}", patience=PATIENCE_S)
+                assert result_of(keyed.submit("pay", owner=host.name, amount=count)) == count
+            until(lambda: count in client.call("entries", owner=books), "the events", PATIENCE_S)
+            assert client.call("entries", owner=books) == list(range(1, count + 1))[-1000:]
+
+    with ThreadPoolExecutor(len(hosts)) as threads:
+        loads = [threads.submit(work, host) for host in hosts]
+        try:
+            yield
+        finally:
+            over.set()
+        for load in loads:
+            load.result()
+
+
+@contextmanager
+def worker(version, token):
+    with version.running("-m", "mesh.cli", "worker", token, "--agents", AGENT, "--json") as process:
+        first_line(process)
+        yield
+
+
+def start_runs(host, logs):
+    with Client(address=host.address) as client:
+        until(lambda: "overdrawn" in str(client.ask("skills")), "the worker", PATIENCE_S)
+    return Runs(host.version, host.address, host.folder / logs, EXPECTED)
+
+
+def test_hosts_roll_forward_and_back_and_are_then_finalised(hosts):
+    anna, bert, cleo = hosts
+    older, newer = THIRD.at(anna.folder), at_hand(anna.folder)
+    token = older.mesh("invite", "--workers").rows[0]["token"]
+    bank = Bank(older)
+    with under_load(hosts):
+        assert bert.install(at_hand)["state"] == "rolling"
+        assert "anna" in bert.version.mesh("upgrade", "finalize", expect=1).err
+        cleo.install(at_hand, "kill -9")
+        with worker(newer, token):
+            runs = start_runs(bert, "mixed")
+        assert anna.install(at_hand)["mesh_version"] == 8
+
+        for host in hosts:
+            host.install(THIRD.at)
+        with worker(older, token):
+            runs.finish_all(anna.address)
+            runs = start_runs(anna, "older")
+
+        for host in hosts:
+            host.install(at_hand)
+        until(lambda: anna.status()["state"] == "ready", "the news", PATIENCE_S)
+        (final,) = newer.mesh("upgrade", "finalize").rows
+        assert [row["mesh_version"] for row in final["peers"]] == [NEWEST_VERSION] * 3
+        with worker(older, token):
+            runs.finish_all(cleo.address)
+            runs = start_runs(cleo, "finalised")
+        bert.install(at_hand, "kill -9")
+        with worker(newer, token):
+            runs.finish_all(bert.address)
+
+    with Client(address=bert.address) as client:
+        bank.finish_runs(client)
+        bank.finish_actor_and_topic(client)
+    bank.check_tokens(cleo.address)
+    anna.version.stop("down")
+    (anna.folder / "mesh.toml").write_text(f"dir = {str(anna.folder / 'mesh')!r}")
+    refused = older.run("-m", "mesh.cli", "serve", "--config", "mesh.toml")
+    assert (refused.status, "newer release" in refused.err) == (NEEDS_REPAIR, True), refused.err

@@ -1,0 +1,43 @@
+"""The routes that releases served still work, because people link to them and call them."""
+
+import http.client
+import json
+import re
+from urllib.parse import urlsplit
+
+import pytest
+
+from tests.support.releases.release import SECOND, THIRD, at_hand, mesh_folder
+
+
+def status_of(url, path):
+    connection = http.client.HTTPConnection(urlsplit(url).netloc, timeout=60)
+    try:
+        connection.request("GET", path)
+        return connection.getresponse().status
+    finally:
+        connection.close()
+
+
+def test_no_route_parameter_or_field_has_gone(tmp_path, monkeypatch):
+    monkeypatch.delenv("PYTEST_CURRENT_TEST")
+    was, found = (set(at(tmp_path).program("routes.py")) for at in (THIRD.at, at_hand))
+    assert {"page /runs/{task} step", "GET /health", "GET /v1/skills 200 skills"} <= was
+    assert sorted(was - found) == []
+
+
+@pytest.mark.slow
+@pytest.mark.processes
+def test_every_route_of_the_page_is_served(monkeypatch):
+    monkeypatch.delenv("PYTEST_CURRENT_TEST")  # NiceGUI would wait for its own test plugin
+    routes = re.findall(r'@page\("(.*)"\)', (SECOND.source / "mesh" / "web" / "app.py").read_text())
+    assert "/runs/{task}" in routes
+    with mesh_folder() as folder:
+        newer = at_hand(folder)
+        newer.mesh("up", "--peers", "1", "--detach")
+        task = newer.mesh("call", "echo", "text=hello").rows[0]["task"]
+        with newer.running("-m", "mesh.cli", "ui", "--port", "0", "--json") as server:
+            url = json.loads(server.stdout.readline())["url"]
+            found = {it: status_of(url, it.format(task=task, ballot="0" * 64)) for it in routes}
+            assert found == dict.fromkeys(routes, 200)
+            assert status_of(url, "/no-such-route") == 404

@@ -1,0 +1,244 @@
+"""The released commits, each installed from the repository's history into its own environment.
+
+The environments are kept below `.released/` between runs. Dependencies are those that a release's
+own lock named, so that what it did then is what it does here.
+"""
+
+import contextlib
+import fcntl
+import json
+import os
+import re
+import shutil
+import signal
+import subprocess
+import sys
+import tarfile
+import tempfile
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.support.paths import ROOT
+
+KEPT = ROOT / ".released"
+PROGRAMS = ROOT / "tests/compatibility/released/programs"
+LONGEST_S = 600
+"""How long a program or an installation may take on a busy machine."""
+
+
+class Release(NamedTuple):
+    """A released commit, installed with some of its extras into a folder called `name`."""
+
+    name: str
+    commit: str
+    extras: tuple[str, ...] = ("vectors",)
+    packages: tuple[str, ...] = ()
+    """Installed beside it, at the versions in its lock."""
+
+    @property
+    def source(self):
+        """The folder with its files; installs it where that is missing."""
+        self.installed()
+        return KEPT / self.name / "source"
+
+    def is_in_history(self):
+        """Whether this checkout has the commit: a source archive or a shallow clone has not."""
+        asked = ["git", "cat-file", "-e", f"{self.commit}^{{commit}}"]
+        try:
+            return subprocess.run(asked, cwd=ROOT, capture_output=True, check=False).returncode == 0
+        except FileNotFoundError:
+            return False
+
+    def pages(self, *paths):
+        """Its pages below these paths; none where it is not in the history."""
+        if not self.is_in_history():
+            return []
+        asked = ["git", "ls-tree", "-r", "--name-only", self.commit, *paths]
+        names = subprocess.run(asked, cwd=ROOT, capture_output=True, text=True, check=True).stdout
+        return [name for name in names.splitlines() if name.endswith(".md")]
+
+    def at(self, folder):
+        """This version, working in a folder."""
+        return Version(self.installed(), folder)
+
+    def installed(self):
+        """The interpreter of its environment; makes that where it is missing."""
+        kept = KEPT / self.name
+        python = kept / "environment" / "bin" / "python"
+        KEPT.mkdir(exist_ok=True)
+        with open(KEPT / f"{self.name}.lock", "w") as lock:
+            fcntl.flock(lock, fcntl.LOCK_EX)  # another worker of the tests may be at it
+            if not (kept / "whole").exists():
+                shutil.rmtree(kept, ignore_errors=True)
+                self._install(kept, python)
+                (kept / "whole").touch()
+        return python
+
+    def _install(self, kept, python):
+        source = kept / "source"
+        with tempfile.TemporaryFile() as archive:
+            subprocess.run(["git", "archive", self.commit], cwd=ROOT, stdout=archive, check=True)
+            archive.seek(0)
+            with tarfile.open(fileobj=archive) as files:
+                files.extractall(source, filter="data")
+        pins = [
+            re.sub(r"\[.*\]", "", line.removesuffix("\\").strip())  # constraints name no extras
+            for line in (source / "requirements.lock").read_text().splitlines()
+            if "==" in line and not line.startswith((" ", "#"))
+        ]
+        install(kept, python, source, pins, self.extras, self.packages)
+
+
+FIRST = Release("08ce342", "08ce342")
+SECOND = Release("addc65ee", "addc65ee")
+THIRD = Release(
+    "cc0032d2",
+    "cc0032d2",
+    ("a2a", "archive", "gateway", "langgraph", "openai-agents", "pydantic-ai", "ui", "vectors"),
+    ("langchain-openai",),
+)
+"""The first release from which upgrades roll. It has mesh version 8."""
+RELEASES = (FIRST, SECOND, THIRD)
+LAST_WITH_SHARDS = Release("110ff7c1", "110ff7c1")
+"""It was not a release, but it is the last commit whose folders have to be migrated."""
+SECOND_WITH_FRAMEWORKS = Release(
+    "addc65ee-frameworks",
+    SECOND.commit,
+    ("langgraph", "openai-agents", "pydantic-ai"),
+    ("langchain-openai",),
+)
+"""Only slow tests use it, because the frameworks take long to install."""
+
+
+class Ran(NamedTuple):
+    """What a program printed, and its exit status."""
+
+    status: int
+    out: str
+    err: str
+
+    @property
+    def rows(self):
+        """The objects that it printed, one a line."""
+        return [json.loads(line) for line in self.out.splitlines()]
+
+
+class Version:
+    """One version of the mesh: its interpreter, in the folder that its programs work in."""
+
+    def __init__(self, python, folder):
+        self.python = Path(python)
+        self.folder = folder
+
+    def mesh(self, *words, expect=0):
+        """Runs a verb with ``--json``, and checks its exit status."""
+        ran = self.run("-m", "mesh.cli", *words, "--json")
+        if expect is not None:
+            assert ran.status == expect, f"mesh {' '.join(words)}: {ran.err or ran.out}"
+        return ran
+
+    def program(self, name, *words):
+        """Runs one of `programs` to its good end, and gives the object that it printed last."""
+        ran = self.run(str(PROGRAMS / name), *words)
+        assert ran.status == 0, f"{name}: {ran.err}"
+        return ran.rows[-1]
+
+    def run(self, *words):
+        """Runs this version's Python to its end."""
+        done = subprocess.run(
+            **self._process(words), capture_output=True, timeout=LONGEST_S, check=False
+        )
+        return Ran(done.returncode, done.stdout, done.stderr)
+
+    @contextlib.contextmanager
+    def running(self, *words, stderr=None):
+        """Runs this version's Python in the background, and stops it after the block."""
+        pipes = {"stdout": subprocess.PIPE, "stderr": stderr}
+        with subprocess.Popen(**self._process(words), **pipes) as process:
+            try:
+                yield process
+            finally:
+                process.kill()
+
+    def stop(self, how):
+        """Stops the mesh with ``down``, or with ``kill -9`` for every peer."""
+        if how == "down":
+            self.mesh("down")
+            return
+        for peer in self.mesh("peers").rows:
+            if peer["pid"]:
+                self.kill(peer["name"], peer["pid"])
+
+    def kill(self, name, pid):
+        """Kills a peer, and waits until its folder is free."""
+        os.kill(pid, signal.SIGKILL)
+        with open(self.folder / "mesh" / "peers" / name / "lock") as lock:
+            fcntl.flock(lock, fcntl.LOCK_SH)
+
+    def _process(self, words):
+        """How to start its Python; what belongs to another version is kept out of its way."""
+        left_out = ("PYTHONPATH", "PYTHONHOME", "VIRTUAL_ENV", "MESH_DIR")
+        kept = {name: value for name, value in os.environ.items() if name not in left_out}
+        runtime = self.folder / "run"
+        runtime.mkdir(mode=0o700, exist_ok=True)
+        ours = {"MESH_DIR": str(self.folder / "mesh"), "XDG_RUNTIME_DIR": str(runtime)}
+        return {
+            "args": [self.python, "-P", *words],
+            "cwd": self.folder,
+            "env": kept | ours,
+            "stdin": subprocess.DEVNULL,
+            "text": True,
+        }
+
+
+def at_hand(folder):
+    """The version under test, working in a folder."""
+    return Version(sys.executable, folder)
+
+
+@contextlib.contextmanager
+def mesh_folder():
+    """A folder for versions to work in. Its mesh is stopped after the block."""
+    folder = Path(tempfile.mkdtemp(prefix="released-"))  # sockets have short names
+    try:
+        yield folder
+    finally:
+        at_hand(folder).mesh("down", expect=None)
+        shutil.rmtree(folder, ignore_errors=True)
+
+
+def socket_of(folder, name):
+    """Where a peer of the mesh in a folder listens."""
+    peers = json.loads((folder / "mesh" / "mesh.json").read_text())["peers"]
+    return next(peer["socket"] for peer in peers if peer["name"] == name)
+
+
+def install(folder, python, source, pins, extras, packages=()):
+    """Makes an environment with a wheel of some source, and the releases that are pinned.
+
+    Args:
+        folder: where the wheel is kept, and pip runs.
+        python: the interpreter of the new environment.
+        source: the folder with ``pyproject.toml``.
+        pins: as ``name==release``; other packages are the newest.
+        extras: of the project.
+        packages: others to install.
+    """
+    constraints = folder / "constraints.txt"
+    constraints.write_text("\n".join(pins) + "\n")
+    pip = [sys.executable, "-m", "pip"]
+    quiet = ["--quiet", "--disable-pip-version-check"]
+    wheel = [*pip, "wheel", *quiet, "--no-deps", "--no-build-isolation", "-w", str(folder)]
+    take = [*pip, "--python", str(python), "install", *quiet, "-c", str(constraints)]
+    _done(folder, [sys.executable, "-m", "venv", "--without-pip", str(python.parents[1])])
+    _done(folder, [*wheel, str(source)])
+    (made,) = folder.glob("*.whl")
+    wanted = f"{made}[{','.join(extras)}]" if extras else str(made)
+    _done(folder, [*take, wanted, *packages])
+
+
+def _done(folder, command):
+    ran = subprocess.run(
+        command, cwd=folder, capture_output=True, text=True, timeout=LONGEST_S, check=False
+    )
+    assert ran.returncode == 0, f"{' '.join(command)}:\n{ran.stdout}{ran.stderr}"

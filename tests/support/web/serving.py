@@ -1,0 +1,38 @@
+"""`mesh ui` as a process beside a test."""
+
+import contextlib
+import json
+import tempfile
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+from tests.support.processes.rig import PATIENCE_S, start_cli
+
+NEWSROOM = str(Path(__file__).with_name("newsroom.py"))
+
+
+class Served(NamedTuple):
+    url: str
+    pid: int
+
+
+@contextlib.contextmanager
+def served(folder: Path, token: str = "") -> Iterator[Served]:
+    """The page of a mesh; it has to end in order, and without a traceback."""
+    words = ("ui", "--port", "0", "--dir", str(folder), "--json")
+    with (
+        tempfile.TemporaryFile("w+") as errors,
+        start_cli(*words, environ={"MESH_UI_TOKEN": token}, stderr=errors) as server,
+    ):
+        try:
+            yield Served(json.loads(server.stdout.readline())["url"], server.pid)
+        finally:
+            server.terminate()
+            try:
+                status = server.wait(PATIENCE_S)
+            finally:
+                server.kill()
+            errors.seek(0)
+            said = errors.read()
+            assert (status, "Traceback" in said) == (0, False), said

@@ -1,0 +1,1 @@
+"""Tests with real peers, sockets, disks and browsers."""

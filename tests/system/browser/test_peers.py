@@ -1,0 +1,128 @@
+"""The page while peers are steered and lost, while nobody looks, and behind its token."""
+
+import re
+
+import psutil
+import pytest
+from playwright.sync_api import expect
+
+from tests.support.processes.rig import LocalMesh, local_mesh, until
+from tests.support.web.chromium import group, press, rows, visit
+from tests.support.web.serving import served
+
+SET_HIDDEN = """hidden => {
+    Object.defineProperty(document, 'hidden', {value: hidden, configurable: true});
+    document.dispatchEvent(new Event('visibilitychange'));
+}"""
+OPENS_SOCKET = """url => new Promise(tell => {
+    const socket = new WebSocket(url + '_nicegui_ws/socket.io/?EIO=4&transport=websocket');
+    socket.onopen = () => tell(true);
+    socket.onerror = () => tell(false);
+})"""
+
+
+def test_nothing_is_asked_of_the_mesh_while_nobody_looks(page, server):
+    def sockets():
+        return len(psutil.Process(server.pid).net_connections("unix"))
+
+    visit(page, "/")
+    looking = sockets()
+    page.evaluate(SET_HIDDEN, True)  # a headless tab is never hidden by itself
+    until(lambda: sockets() == looking - 1, "the hidden tab's connection to end")
+    page.evaluate(SET_HIDDEN, False)
+    until(lambda: sockets() == looking, "it to be back")
+    page.close()
+    until(lambda: sockets() == looking - 1, "the closed tab's connection to end")
+
+
+def test_a_token_lets_its_viewer_in_and_no_other_site(browser, mesh, server):
+    token = "a-token-for-this-test"
+    with served(mesh.path, token) as (url, _), browser.new_page(bypass_csp=True) as page:
+        own, other = (each.replace("http", "ws") for each in (url, server.url))
+        page.goto(f"{url}mesh")
+        assert not page.evaluate(OPENS_SOCKET, own)
+        page.get_by_label("Token").fill(token)
+        press(page, "Open")
+        expect(rows(page, "List of peers").first).to_contain_text("alive")
+        assert page.url == f"{url}mesh"
+        assert page.evaluate(OPENS_SOCKET, own)
+        assert not page.evaluate(OPENS_SOCKET, other)
+
+
+def test_the_page_goes_on_when_the_peer_that_it_reads_from_is_killed(page, client, mesh):
+    run = client.submit("write_story", topic="Storm")
+    visit(page, f"/runs/{run.id}")
+    expect(page.get_by_role("link", name="Answer its question")).to_be_visible()
+    expect(page.locator(".health")).to_contain_text("via peer-1")
+    expect(group(page, "About the run")).to_contain_text("peer-1, on 3 disks")
+    page.evaluate("window.same = true")
+    mesh.kill("peer-1")
+    expect(page.locator(".health")).to_contain_text("3 of 4 peers · via peer-2")
+    expect(group(page, "About the run")).to_contain_text(re.compile("peer-[234], on"))
+    client.answer(client.questions()[0]["id"], "hold")
+    expect(group(page, "Output")).to_contain_text('"verdict": "hold"')
+    expect(page.get_by_role("alert")).to_have_count(0)
+    assert page.evaluate("window.same")
+    visit(page, "/mesh")
+    expect(rows(page, "List of peers").first).to_contain_text("down")
+    expect(rows(page, "List of peers").last).to_contain_text("sees 2 of 3 alivepeer-1 dead")
+    expect(rows(page, "List of partitions").first).to_contain_text(re.compile("^0peer-[234]term"))
+    expect(rows(page, "Findings", "peer: peer-1: does not run")).to_contain_text("mesh up")
+    mesh.up()
+
+
+def test_peers_are_paused_resumed_and_drained_and_all_may_go_and_come(page, mesh):
+    visit(page, "/mesh")
+    row = rows(page, "List of peers").nth(3)
+    expect(row).to_contain_text(re.compile(r"alive0 of \d+ slots.*calls_drifts@1.*Python 3"))
+    for action, state in (("Pause", "paused"), ("Resume", "alive"), ("Drain", "left")):
+        press(row, f"{action} peer-4")
+        if action != "Resume":
+            press(page.get_by_role("dialog"), f"{action} peer-4")
+        expect(row.locator(".badge")).to_have_text(state)
+    assert mesh.status("peer-4")["state"] == "left"
+    mesh.cli("down")
+    expect(page.get_by_text("may be out of date")).to_be_visible()
+    mesh.up()
+    expect(page.locator(".health")).to_contain_text("4 of 4 peers")
+    expect(page.get_by_role("alert")).to_have_count(0)
+
+
+def test_a_host_that_has_joined_sees_and_steers_what_the_others_keep(
+    browser, client, mesh, tmp_path
+):
+    far = LocalMesh(tmp_path / ".mesh")
+    far.cli("join", mesh.cli("invite").row["token"], "--name", "far")
+    try:
+        far.cli("up", "--detach")
+        with served(far.path) as (url, _), browser.new_page() as page:
+            visit(page, f"{url}mesh")
+            expect(rows(page, "List of peers", "on its own host")).to_have_count(4)
+            visit(page, url)
+            run = client.submit("dictate", words=["ahoy", "never"])
+            rows(page, "Runs", run.id).get_by_role("link").click()
+            client.board.put("cues/ahoy", True)
+            expect(group(page, "Output")).to_have_text("ahoy")
+            expect(group(page, "Input")).to_contain_text("never")
+            expect(page.get_by_role("region", name="Log")).to_contain_text("on other hosts")
+            press(page, "Cancel…")
+            press(page, "Cancel this run")
+            expect(group(page, "About the task")).to_contain_text("@far")
+    finally:
+        far.down()
+
+
+@pytest.mark.parametrize(
+    ("count", "notice"), [(1, "has the only copy"), (2, "peer-1 is the only elector")]
+)
+def test_draining_a_peer_that_will_be_missed_gives_a_warning(browser, tmp_path, count, notice):
+    with local_mesh(tmp_path, 1) as mesh:
+        mesh.cli("up", "-n", str(count), "--detach")
+        with served(mesh.path) as (url, _), browser.new_page() as page:
+            visit(page, f"{url}mesh")
+            press(rows(page, "List of peers").first, "Drain peer-1")
+            press(page.get_by_role("dialog"), "Drain peer-1")
+            warning = page.get_by_role("alert").filter(has_text=notice)
+            expect(warning).to_be_visible()
+            press(warning, "Close")
+            expect(warning).to_have_count(0)

@@ -1,0 +1,110 @@
+"""The command line on a host that has a URL and a token, but no mesh folder."""
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+
+from mesh.cli.verbs import MESH, Group
+from mesh.local.ipc import discovery
+from tests.support.cli.verbs import NAMED, Said
+from tests.support.paths import ROOT
+from tests.support.processes.rig import until
+
+
+def remote_commands(group=MESH, before=""):
+    for name, each in group.verbs.items():
+        if isinstance(each, Group):
+            yield from remote_commands(each, f"{before}{name} ")
+        elif each.remote:
+            yield before + name
+
+
+@pytest.fixture
+def said(gateway, mint, monkeypatch, capsys, tmp_path):
+    monkeypatch.setattr(discovery, "running_meshes", lambda _: [])
+    monkeypatch.setenv("MESH_URL", gateway.url)
+    monkeypatch.setenv("MESH_TOKEN", mint(topics=["orders"], actors=["cart:shared"]))
+    return Said(monkeypatch, capsys, tmp_path)
+
+
+@pytest.fixture
+def run(said):
+    def run(line, expected=0):
+        status, text = said(*line.split())
+        assert status == expected, text
+        return text.strip()
+
+    return run
+
+
+def test_calls_streams_actors_events_and_blobs(run):
+    Path("sums.csv").write_text("a,b\n20,22\n")
+    assert run("call add a:=1 b:=2") == "3"
+    assert '"result": 42' in run("map add sums.csv --json")
+    assert "ink" in run("stream " + run('submit recite words:=["ink"]'))
+    run("call put_in customer=shared name=tea")
+    assert "shared" in run("actors")
+    assert "tea" in run("actors show cart shared")
+    assert run("publish orders --id first") == "first"
+    assert run("blob get " + run("blob put sums.csv")) == "a,b\n20,22"
+
+
+def test_runs_are_listed_and_steered(run):
+    held, unwanted, asking = run("submit hold"), run("submit hold --key k"), run("submit approve")
+    for listing in ("tasks", "workflows"):
+        rows = map(json.loads, run(f"{listing} --json").splitlines())
+        assert {row["task"] for row in rows} == {held, unwanted, asking}
+    run(f"send {held} go now")
+    note, result = run(f"task {held} --wait").splitlines()
+    assert (note.startswith("submitted by caller-"), result) == (True, "now")
+    assert "go" in run(f"steps {held}")
+    assert "hold@1, done" in run(f"why {held}")
+    assert run("cancel --key k") == "cancelled"
+    until(lambda: run("questions --json"), "the question")
+    run(f"answer {json.loads(run('questions --json'))['id']} yes")
+    assert run(f"task {asking} --wait").splitlines() == [note, "yes"]
+    failed = run("submit decline")
+    run(f"task {failed} --wait", 1)
+    assert json.loads(run(f"redrive {failed} --json"))["redriven"] == [failed]
+
+
+@pytest.mark.parametrize("command", list(remote_commands()))
+def test_each_remote_command_presents_the_token(said, command, monkeypatch):
+    monkeypatch.setenv("MESH_TOKEN", "wrong")
+    status, text = said(*command.split(), *NAMED[command])
+    assert (status, "Unauthorized" in text) == (1, True), text
+
+
+def test_a_token_for_all_runs_reads_the_blackboard(run, operator, mint, monkeypatch):
+    operator.board.put("remote", "seen")
+    assert "--all-runs" in run("board get remote", 1)
+    monkeypatch.setenv("MESH_TOKEN", mint(all_runs=True))
+    assert run("board get remote") == "seen"
+    assert "remote" in run("board ls")
+    run("topics")
+
+
+def test_options_take_precedence_over_the_environment(run, gateway, mesh, monkeypatch):
+    wrong = f"{gateway.url}/wrong"
+    monkeypatch.setenv("MESH_URL", wrong)
+    monkeypatch.setenv("MESH_DIR", str(mesh.path))
+    assert wrong in run("call charge", 3)
+    run(f"call charge --url {wrong},{wrong}2 --url {gateway.url}")
+    monkeypatch.delenv("MESH_TOKEN")
+    run(f"call charge --dir {mesh.path}")
+    assert "$MESH_TOKEN" in run("call charge", 2)
+    assert "not both" in run(f"call charge --dir {mesh.path} --url {gateway.url}", 2)
+
+
+def test_a_command_that_needs_a_folder_says_so(run, gateway):
+    assert "needs a mesh folder" in run(f"peers --url {gateway.url}", 2)
+    assert "needs a mesh folder" in run("peers", 3)
+    assert "not a gateway's URL" in run("tasks --url localhost", 2)
+
+
+def test_the_reference_lists_the_remote_commands():
+    page = (ROOT / "docs/reference/cli.md").read_text()
+    (line,) = re.findall("These commands work through a gateway.*", page)
+    assert set(re.findall("`([a-z ]+)`", line)) == set(remote_commands())

@@ -1,0 +1,58 @@
+"""What people are told of a decision, from the certificate that electors have settled."""
+
+from typing import Any
+
+import pytest
+
+from mesh.runtime.local_server.views.certificates import described
+from tests.support.protocols.voting_machines import BallotMesh
+
+
+def decided(*answers: object, **how: Any) -> dict[str, Any]:
+    """What is said of a ballot in which voters have answered so."""
+    mesh = BallotMesh(len(answers))
+    for elector, answer in zip(mesh.peers, answers, strict=True):
+        elector.answer = answer
+    mesh.open(**how)
+    mesh.run()
+    return described(mesh.decisions()[0], lambda peer: peer.hex()[:4])
+
+
+@pytest.mark.parametrize(
+    ("answers", "status", "outcome"),
+    [
+        (["10²", "102", "102", "10²"], "undecided", None),
+        (["5!", "5", "5", "5!"], "undecided", None),
+        (["はい", "はい。", "はい", "はい。"], "certified", "はい"),
+        (["", "", "", "ship"], "undecided", None),
+        (["...", "?", "ship", "ship"], "certified", "ship"),
+        (["42", "42", 42, 42], "undecided", None),
+    ],
+)
+def test_only_the_same_is_counted_as_the_same(
+    answers: list[object], status: str, outcome: object
+) -> None:
+    told = decided(*answers)
+    assert (told["status"], told["outcome"], told["compared"]) == (status, outcome, "text-2")
+
+
+def test_answers_that_look_alike_are_told_apart() -> None:
+    (pair,) = decided("42", "42", 42, 42)["look_alikes"]
+    assert {type(answer) for answer in pair["answers"]} == {int, str}
+    assert pair["difference"] in (
+        "one is a text, the other a number", "one is a number, the other a text",
+    )  # fmt: skip
+    assert decided("ship", "ship", "hold", "hold")["look_alikes"] == []
+
+
+@pytest.mark.parametrize(
+    ("answers", "outcome"),
+    [
+        ([3e-7, 4e-7, 3e-7, 1e-7], 3e-7),
+        ([2**53 + 1, 2**53 + 2, 2**53 + 3, 0], 2**53 + 1),
+        ([1e300, -0.0, 0, 1e300], 0),
+    ],
+)
+def test_a_median_is_a_number_that_somebody_named(answers: list[float], outcome: float) -> None:
+    told = decided(*answers, rule="median", folding="number")
+    assert (told["status"], told["outcome"], told["compared"]) == ("certified", outcome, "number-2")

@@ -1,0 +1,21 @@
+"""Only a `patches.py` imports the internals of a framework or of a model's client."""
+
+import ast
+import re
+
+from tests.support.tree import modules, parsed
+
+INTERNAL = re.compile(r"(agents|lang\w+|openai|pydantic_ai)(\.\w+)*\.(_|run_internal)")
+
+
+def test_internals_are_imported_in_one_place() -> None:
+    found = [
+        f"{file}: {name}"
+        for file, text in modules("mesh")
+        if not file.endswith("/patches.py")
+        for node in ast.walk(parsed(text))
+        if isinstance(node, ast.Import | ast.ImportFrom)
+        for alias in node.names
+        if INTERNAL.match(name := f"{getattr(node, 'module', '')}.{alias.name}".lstrip("."))
+    ]
+    assert found == []
