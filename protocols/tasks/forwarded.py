@@ -127,7 +127,7 @@ class Forwarded:
             elif found == PENDING:
                 return Redirect(message.request, PENDING)
             elif found >= 0:
-                self._claims.verify(partition, task, now.monotonic_ns)
+                self._claims.verify(partition, task)
                 moved.append((index, found))
             elif found != UNKNOWN or self._leaders.partition_of(task) != partition:
                 moved.append((index, NOT_HERE))  # Only its own partition may accept it.

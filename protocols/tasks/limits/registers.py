@@ -26,6 +26,12 @@ from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import SwapAnswer, SwapWanted
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.routing.resender import (
+    Outcome,
+    Pace,
+    Request,
+    Resender,
+)
 
 RECEIPT_NS = 120 * SECOND_NS
 """A partition keeps the receipt of a swap for at least this long."""
@@ -33,8 +39,7 @@ CERTAIN_NS = 100 * SECOND_NS
 """If a swap older than this is answered as failed, it may have succeeded and lost its receipt."""
 PATIENCE_NS = 10 * SECOND_NS
 """The timeout of a swap that a client has requested."""
-AGAIN_LEAST_NS, AGAIN_MOST_NS = 200 * MILLISECOND_NS, SECOND_NS
-"""An unanswered swap is sent again after half its age, within these limits."""
+PACE = Pace(200 * MILLISECOND_NS, SECOND_NS, leaderless_ns=200 * MILLISECOND_NS)
 REST_MOST_NS = 50 * MILLISECOND_NS
 """After a successful swap, a peer pauses for one to three times the swap's duration, which counts
 as at most this long. Otherwise the peer nearest to the leader would always win."""
@@ -94,14 +99,15 @@ class Register(ABC):
         """Record why the waiting tasks are delayed. The last proposal may still be pending."""
 
 
-class _Swap(msgspec.Struct):
+class _Swap(Request):
     """A pending swap, made for a `Register` or for a client's request."""
 
-    message: SwapWanted
-    asker: Register | int
-    asked_at: int
-    due: int = 0
-    is_sent: bool = False
+    def __init__(self, message: SwapWanted, asker: Register | int, now: int) -> None:
+        ends = NEVER if isinstance(asker, Register) else now + PATIENCE_NS
+        super().__init__(LOCAL, PACE, Outcome(ends))
+        self.message = message
+        self.asker = asker
+        self.asked_at = now
 
 
 class Registers:
@@ -118,6 +124,7 @@ class Registers:
         self._all: dict[str, Register] = {}
         self._swaps: dict[int, _Swap] = {}
         """The pending swaps, by writer."""
+        self._resender: Resender[_Swap] = Resender(leaders, outbox)
         self.due = NEVER
 
     def __len__(self) -> int:
@@ -139,7 +146,7 @@ class Registers:
     def swap(self, command: SwapRegister, now: int) -> None:
         """Make one swap for a client. It is answered by `RegisterSwapped`."""
         message = SwapWanted(self._new_writer(), 1, command.key, command.expected, command.wanted)
-        self._swaps[message.writer] = _Swap(message, command.request, now)
+        self._begin(_Swap(message, command.request, now))
         self.due = 0
 
     def follow(self, now: int) -> None:
@@ -151,17 +158,16 @@ class Registers:
                 del self._all[register.key]
             else:
                 self._propose(register, now)
-        for swap in [each for each in self._swaps.values() if each.due <= now]:
+        for swap in self._resender.due_requests(now):
             self._send(swap, now)
-        dues = (*map(self._next, self._all.values()), *[each.due for each in self._swaps.values()])
-        self.due = min(dues, default=NEVER)
+        self.due = min([self._resender.due, *map(self._next, self._all.values())])
 
     def answered(self, answer: SwapAnswer, now: int) -> None:
         """Handle the answer of a partition's leader."""
         swap = self._swaps.get(answer.writer)
         if swap is None or swap.message.number != answer.number:
             return
-        del self._swaps[answer.writer]
+        self._resender.finish(self._swaps.pop(answer.writer))
         register = swap.asker
         if isinstance(register, int):
             reason = "" if answer.is_made else "changed"
@@ -182,32 +188,36 @@ class Registers:
     def _propose(self, register: Register, now: int) -> None:
         if not self._leader(register.key, now):
             register.stalled(self._obstacle(register.key, now))
-            register.rests_until = now + AGAIN_LEAST_NS
+            register.rests_until = now + PACE.leaderless_ns
             return
         register.due, wanted = NEVER, register.value
         if register.time_ms:  # Otherwise the register has to be read first.
             wanted = register.propose(register.time_at(now))
         register.number += 1
         message = SwapWanted(register.writer, register.number, register.key, register.value, wanted)
-        self._swaps[register.writer] = _Swap(message, register, now)
+        self._begin(_Swap(message, register, now))
+
+    def _begin(self, swap: _Swap) -> None:
+        self._swaps[swap.message.writer] = swap
+        self._resender.schedule(swap)
 
     def _send(self, swap: _Swap, now: int) -> None:
-        message, age = swap.message, now - swap.asked_at
+        message = swap.message
         if isinstance(swap.asker, Register):
-            if swap.is_sent:
+            if now > swap.asked_at:
                 swap.asker.stalled(self._obstacle(message.key, now))
-        elif age >= PATIENCE_NS:
-            del self._swaps[message.writer]
-            is_unknown = swap.is_sent and message.wanted != message.expected
-            reason = "unknown" if is_unknown else "unavailable"
+        elif swap.outcome.has_failed(now):
+            reason = "unknown" if swap.outcome.is_in_doubt else "unavailable"
             text = f"the request timed out waiting for {self._obstacle(message.key, now)}"
+            self._resender.finish(self._swaps.pop(message.writer))
             self._outbox.emit(RegisterSwapped(swap.asker, reason, text=text))
             return
-        swap.due = now + AGAIN_LEAST_NS
-        if leader := self._leader(message.key, now):
+        # The number of partitions may not have been known at the last try.
+        swap.partition = partition_of_register(message.key, self._leaders)
+        if self._resender.try_leader(swap, now):
             # A swap depends on no pending commit of this peer: see `settlements.py`.
-            self._outbox.send(leader, message, prompt=True)
-            swap.due, swap.is_sent = max(swap.due, now + min(age // 2, AGAIN_MOST_NS)), True
+            is_write = message.wanted != message.expected
+            self._resender.send(swap, message, is_write=is_write, prompt=True)
 
     def _leader(self, key: str, now: int) -> bytes:
         return self._leaders.of(partition_of_register(key, self._leaders), now)

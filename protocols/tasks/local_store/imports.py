@@ -21,12 +21,17 @@ from protocols.tasks.messages import IMPORT_CHUNK_BYTES, ImportChunk, ImportProg
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.records import Frozen, TasksCopiedRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.routing.resender import (
+    Pace,
+    Request,
+    Resender,
+)
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED
 from protocols.wire import encode
 
-AGAIN_NS = SECOND_NS
+PACE = Pace(SECOND_NS, SECOND_NS)
 STALE_NS = 30 * SECOND_NS
 """A transfer that has made no progress for this long is forgotten by its receiver."""
 RECEIVED_BYTES = 1024 * 1024 * 1024
@@ -35,15 +40,15 @@ RECEIVED_BYTES = 1024 * 1024 * 1024
 _decoder = msgspec.msgpack.Decoder(list[Frozen])
 
 
-class _Outgoing(msgspec.Struct):
+class _Outgoing(Request):
     """A transfer from here."""
 
-    number: int
-    tasks: tuple[str, ...]
-    data: bytes
-    leader: bytes = b""
-    offset: int = 0
-    due: int = 0
+    def __init__(self, partition: int, number: int, batch: dict[str, msgspec.Raw]) -> None:
+        super().__init__(partition, PACE)
+        self.number = number
+        self.tasks = tuple(batch)
+        self.data = encode(list(batch.values()))
+        self.offset = 0
 
 
 class _Incoming(msgspec.Struct):
@@ -77,6 +82,7 @@ class Imports:
         self._interrupted = interrupted
         self._outbox = outbox
         self._restore = restore
+        self._resender: Resender[_Outgoing] = Resender(leaders, outbox)
         self._outgoing: dict[int, _Outgoing] = {}
         self._incoming: dict[tuple[bytes, int], _Incoming] = {}
         self._due = NEVER
@@ -89,39 +95,37 @@ class Imports:
 
     def end_step(self, now: int) -> None:
         """Start transfers, and send the chunks that are due."""
-        if self._due > now:
+        if self._due > now and self._resender.due > now:
             return
-        self._due = NEVER
         self._incoming = {key: each for key, each in self._incoming.items() if now < each.ends}
         waiting: dict[int, dict[str, Frozen]] = {each: {} for each in self._promotion.to_probe}
         for task, frozen in self._store.frozen.items() if self._leaders.count else ():
             waiting.setdefault(self._leaders.partition_of(task), {})[task] = frozen
+        for partition, probe in tuple(self._outgoing.items()):
+            if not probe.tasks and (partition not in waiting or waiting[partition]):
+                self._resender.finish(self._outgoing.pop(partition))
         for partition, tasks in waiting.items():
-            transfer = self._outgoing.get(partition)
-            if transfer is None or (tasks and not transfer.tasks):
-                batch = _first_batch(tasks)
-                data = encode(list(batch.values()))
-                transfer = _Outgoing(self._outbox.next_request(), tuple(batch), data)
+            if partition not in self._outgoing:
+                transfer = _Outgoing(partition, self._outbox.next_request(), _first_batch(tasks))
                 self._outgoing[partition] = transfer
+                self._resender.schedule(transfer)
                 if tasks:
                     self._store.importing[partition] = None
-            leader = self._leaders.of(partition, now)
-            if leader != transfer.leader or transfer.due <= now:
-                transfer.leader = leader
-                self._send(partition, transfer, now)
-            self._due = min(self._due, transfer.due)
-        self._due = min(self._due, *[each.ends for each in self._incoming.values()], NEVER)
+        self._resender.leaders_changed(now)
+        for transfer in self._resender.due_requests(now):
+            self._send(transfer, now)
+        self._due = min([each.ends for each in self._incoming.values()], default=NEVER)
 
-    def _send(self, partition: int, transfer: _Outgoing, now: int) -> None:
-        transfer.due = now + AGAIN_NS
-        if transfer.leader and not self._interrupted.delays_import(partition, transfer.tasks, now):
+    def _send(self, transfer: _Outgoing, now: int) -> None:
+        partition, leader = transfer.partition, self._resender.try_leader(transfer, now)
+        if leader and not self._interrupted.delays_import(partition, transfer.tasks, now):
             data = transfer.data[transfer.offset : transfer.offset + IMPORT_CHUNK_BYTES]
             chunk = ImportChunk(
                 transfer.number, partition, transfer.offset, len(transfer.data), data
             )
             # It waits for the journal, which has the tasks as frozen by then, but for no commit.
             mark = self._outbox.mark()
-            self._outbox.send(transfer.leader, chunk)
+            self._resender.send(transfer, chunk)
             self._outbox.local_since(mark)
 
     def progress(self, link: bytes, message: ImportProgress, now: int) -> None:
@@ -132,9 +136,9 @@ class Imports:
         if message.offset < len(transfer.data):
             if message.offset != transfer.offset:
                 transfer.offset = message.offset
-                self._send(message.partition, transfer, now)
+                self._send(transfer, now)
             return
-        del self._outgoing[message.partition]
+        self._resender.finish(self._outgoing.pop(message.partition))
         self._promotion.confirmed(message.partition)
         self.look_again()
         if not transfer.tasks:
@@ -203,7 +207,7 @@ class Imports:
 
     def deadline(self) -> int:
         """Return when `end_step` is wanted."""
-        return self._due
+        return min(self._due, self._resender.due)
 
 
 def _first_batch(tasks: dict[str, Frozen]) -> dict[str, msgspec.Raw]:

@@ -17,18 +17,23 @@ import msgspec
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import CHANNEL_BATCH, ChannelAck, ChannelBatch, ChannelPosition
-from protocols.tasks.parameters import NEVER
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.index import number_key
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.rows import PartitionRows
+from protocols.tasks.routing.resender import (
+    SOON_NS,
+    Pace,
+    Request,
+    Resender,
+)
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.wire import encode
 
 OUTGOING, INCOMING = b"O/", b"I/"
 BATCH_BYTES = 1024 * 1024
 """A batch ends with the message that brings it to this size."""
-SOON_NS, AGAIN_NS, AGAIN_MOST_NS = 50 * MILLISECOND_NS, 250 * MILLISECOND_NS, 4000 * MILLISECOND_NS
+PACE = Pace(250 * MILLISECOND_NS, 4000 * MILLISECOND_NS)
 
 Apply = Callable[[int, msgspec.Raw, Now], bool]
 """Applies a message in a partition, or returns False if it has to come again."""
@@ -36,20 +41,17 @@ _pair = msgspec.msgpack.Decoder(tuple[int, int])
 _stored = msgspec.msgpack.Decoder(tuple[int, msgspec.Raw])
 
 
-class _Sending(msgspec.Struct):
+class _Sending(Request):
     """A channel with unacknowledged messages, and the positions of those that were last sent."""
 
-    due: int = 0
-    pause: int = AGAIN_NS
-    sent: list[ChannelPosition] = []
+    def __init__(self, source: int, target: int) -> None:
+        super().__init__(target, PACE)
+        self.source = source
+        self.sent: list[ChannelPosition] = []
 
 
 class Channels:
-    """The channels from and to the partitions of one custodian.
-
-    Attributes:
-        due: When to call `send`.
-    """
+    """The channels from and to the partitions of one custodian."""
 
     def __init__(
         self, leaders: Leaders, partitions: LedPartitions, outbox: CustodianOutbox
@@ -58,7 +60,12 @@ class Channels:
         self._partitions = partitions
         self._outbox = outbox
         self._sending: dict[tuple[int, int], _Sending] = {}
-        self.due = NEVER
+        self._resender: Resender[_Sending] = Resender(leaders, outbox)
+
+    @property
+    def due(self) -> int:
+        """When to call `send`."""
+        return self._resender.due
 
     # The source.
 
@@ -71,8 +78,15 @@ class Channels:
         rows.changes.update(tables.pieces_of(key + number_key(number), value))
         rows.changes[key] = encode((first, number + 1))
         self._partitions.loaded_bytes += len(value)
-        self.due = min(self.due, self._sending.setdefault((source, target), _Sending()).due)
+        self._open(source, target)
         return number
+
+    def _open(self, source: int, target: int) -> _Sending:
+        sending = self._sending.get((source, target))
+        if sending is None:
+            sending = self._sending[source, target] = _Sending(source, target)
+            self._resender.schedule(sending)
+        return sending
 
     def is_delivered(self, source: int, about: str, number: int) -> bool:
         """Return whether a message that `post` has numbered is known to have been applied."""
@@ -83,29 +97,26 @@ class Channels:
         """Send what an earlier leader has left."""
         rows = self._partitions.by_number[source].rows
         for target in range(self._leaders.count if rows.first(OUTGOING, 1) else 0):
-            self._sending[source, target] = _Sending()
-            self.due = 0
+            sending = self._open(source, target)
+            sending.sent = []
+            self._resender.schedule(sending)
 
     def leaders_changed(self) -> None:
         """Send the unacknowledged messages again at once."""
-        for sending in self._sending.values():
-            sending.due, sending.pause, self.due = 0, AGAIN_NS, 0
+        self._resender.repeat_all()
 
     def send(self, now: int) -> None:
         """Send the batches that are due. They leave once this step is committed."""
-        for (source, target), sending in tuple(self._sending.items()):
-            if sending.due > now:
-                continue
+        for sending in self._resender.due_requests(now):
+            source, target = sending.source, sending.partition
             partition = self._partitions.by_number.get(source)
             batch = [] if partition is None else _oldest(partition.rows, _key(target))
             if not batch:
-                del self._sending[source, target]
+                self._resender.finish(self._sending.pop((source, target)))
                 continue
             sending.sent = [position for position, _ in batch]
-            sending.due, sending.pause = now + sending.pause, min(2 * sending.pause, AGAIN_MOST_NS)
-            if leader := self._leaders.of(target, now):
-                self._outbox.send(leader, ChannelBatch(source, target, tuple(batch)))
-        self.due = min([each.due for each in self._sending.values()], default=NEVER)
+            if self._resender.try_leader(sending, now):
+                self._resender.send(sending, ChannelBatch(source, target, tuple(batch)))
 
     def acknowledged(self, link: bytes, message: ChannelAck, now: int) -> None:
         """Delete the messages that their target has applied, and go on with the next ones."""
@@ -119,9 +130,10 @@ class Channels:
             for number in done:
                 rows.changes |= {piece: None for piece, _ in rows.pieces(key + number_key(number))}
             rows.changes[key] = encode((done[-1] + 1, _pair_at(rows, key)[1]))
-            sending.sent, sending.pause = [], AGAIN_NS
-        sending.due = now if done else min(sending.due, now + SOON_NS)
-        self.due = min(self.due, sending.due)
+            sending.sent = []
+            self._resender.schedule(sending, now)
+        else:
+            self._resender.hurry(sending, now + SOON_NS)
 
     # The target.
 

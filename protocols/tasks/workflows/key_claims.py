@@ -42,13 +42,18 @@ from protocols.tasks.parameters import NEVER
 from protocols.tasks.records import AccountsRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.tables import Forward
+from protocols.tasks.routing.resender import (
+    SOON_NS,
+    Pace,
+    Request,
+    Resender,
+)
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import Task
 from protocols.tasks.workflows.shared_children import SharedChildren
 
-AGAIN_NS = 500 * MILLISECOND_NS
-SOON_NS = 50 * MILLISECOND_NS
+PACE = Pace(500 * MILLISECOND_NS, 500 * MILLISECOND_NS)
 KEPT_NS = 30 * SECOND_NS
 """A claim that no call has used for this long is given up."""
 VERIFY_NS = 60 * SECOND_NS
@@ -60,19 +65,21 @@ CLAIMS_LIMIT = 65_536
 T = TypeVar("T")
 
 
-class Claim(msgspec.Struct):
+class Claim(Request):
     """One partition's claim on one id.
 
     Attributes:
-        ask: The partition that is asked: the id's own, or one that has claimed it before.
+        partition: The one that is asked: the id's own, or one that has claimed it before.
         verdict: `GRANTED`, `SHARED` or `CONFLICT` once it is known.
     """
 
-    wanted: KeyClaim
-    ask: int
-    ends: int
-    due: int = 0
-    verdict: int = PENDING
+    __slots__ = ("claimant", "verdict", "wanted")
+
+    def __init__(self, claimant: int, wanted: KeyClaim, asked: int, verdict: int = PENDING) -> None:
+        super().__init__(asked, PACE)
+        self.claimant = claimant
+        self.wanted = wanted
+        self.verdict = verdict
 
 
 class KeyClaims:
@@ -100,11 +107,11 @@ class KeyClaims:
         self._rng = rng
         self._outbox = outbox
         self._claims: dict[tuple[int, str], Claim] = {}
-        self._unsent: dict[tuple[int, str], None] = {}
+        self._resender: Resender[Claim] = Resender(leaders, outbox)
         self._to_verify: dict[tuple[int, str], None] = {}
         self._verified: dict[int, str] = {}
         """The last id that was asked about in each partition whose round is not complete."""
-        self._due = self._verify_at = NEVER
+        self._verify_at = NEVER
         self.news: set[str] = set()
 
     # The caller's partition.
@@ -117,11 +124,11 @@ class KeyClaims:
         if claim is not None:
             is_other = claim.wanted.fingerprint != fingerprint(call.skill, call.input)
             if is_other and claim.verdict == SHARED:
-                return msgspec.structs.replace(claim, verdict=CONFLICT)
+                return Claim(partition, claim.wanted, claim.partition, CONFLICT)
             if not (
                 self._is_overtaken(partition, claim) or (is_other and claim.verdict == CONFLICT)
             ):
-                claim.ends = now + KEPT_NS
+                self._resender.set_end(claim, now + KEPT_NS)
                 return claim
             self.used(partition, task)
         self._partitions.page_in(task, partition, moment)
@@ -133,12 +140,12 @@ class KeyClaims:
             return None
         # The id of the stand-in is drawn now, so that the key's task can name it as an asker.
         stand_in = self._ids.next(hint_for(partition))
-        claim = Claim(KeyClaim(task, fingerprint(call.skill, call.input), stand_in), own, now, due)
-        claim.ends += KEPT_NS
+        claim = Claim(partition, KeyClaim(task, fingerprint(call.skill, call.input), stand_in), own)
         if len(self._claims) < CLAIMS_LIMIT:
             self._claims[partition, task] = claim
             self._store.reserved[stand_in] = None
-            self._unsent[partition, task] = None
+            self._resender.schedule(claim, due)
+            self._resender.set_end(claim, now + KEPT_NS)
         return claim
 
     def _is_overtaken(self, partition: int, claim: Claim) -> bool:
@@ -159,7 +166,7 @@ class KeyClaims:
         claim = self._claims.pop((partition, task), None)
         if claim is not None:
             del self._store.reserved[claim.wanted.stand_in]
-            self._unsent.pop((partition, task), None)
+            self._resender.finish(claim)
             self.news.add(task)
 
     def answered(self, link: bytes, message: ClaimsAnswer, now: int) -> None:
@@ -168,15 +175,15 @@ class KeyClaims:
             claim = self._claims.get((message.claimant, task))
             if claim is None or claim.wanted.stand_in != stand_in or claim.verdict != PENDING:
                 continue
-            if link != self._leaders.of(claim.ask, now):
+            if link != self._resender.leader_of(claim, now):
                 continue
             if verdict in (GRANTED, SHARED, CONFLICT):
-                claim.verdict, claim.due = verdict, NEVER
+                claim.verdict = verdict
+                self._resender.schedule(claim, NEVER)
                 self.news.add(task)
             else:
-                claim.ask = verdict if verdict >= 0 else self._leaders.partition_of(task)
-                claim.due = now if verdict >= 0 else now + SOON_NS
-                self._due = min(self._due, claim.due)
+                claim.partition = verdict if verdict >= 0 else self._leaders.partition_of(task)
+                self._resender.schedule(claim, now if verdict >= 0 else now + SOON_NS)
 
     def verify_wanted(self, link: bytes, message: VerifyClaims) -> None:
         """Tell the key's partition which of its forwarding rows are not needed any more."""
@@ -210,7 +217,7 @@ class KeyClaims:
         if isinstance(found, Task):
             return self._share(found, claim, claimant, now)
         if found >= 0 and found != claimant:
-            self.verify(partition, claim.task, now)
+            self.verify(partition, claim.task)
             return found
         if found not in (UNKNOWN, claimant) or self._leaders.partition_of(claim.task) != partition:
             return NOT_HERE
@@ -239,10 +246,9 @@ class KeyClaims:
         self._shared.asked_for(task, claim.stand_in, now)
         return SHARED
 
-    def verify(self, partition: int, task: str, now: int) -> None:
+    def verify(self, partition: int, task: str) -> None:
         """Ask now whether the claim on an id is still in use, because somebody else wants it."""
         self._to_verify[partition, task] = None
-        self._due = min(self._due, now)
 
     def unused(self, link: bytes, message: ClaimsUnused, now: int) -> None:
         """Delete the forwarding rows that a claimant does not need."""
@@ -267,9 +273,7 @@ class KeyClaims:
 
     def leaders_changed(self) -> None:
         """Send the undecided claims again at once."""
-        for claim in self._claims.values():
-            if claim.verdict == PENDING:
-                claim.due = self._due = 0
+        self._resender.repeat_all()
 
     def end_step(self, now: int) -> None:
         """Send the claims and verifications that are due."""
@@ -277,11 +281,8 @@ class KeyClaims:
             self._choose_verifications(now)
         if self._to_verify:
             self._send_verifications(now)
-        if self._due <= now:
-            self._due = NEVER
-            self._send_claims(tuple(self._claims), now)
-        elif self._unsent:
-            self._send_claims(tuple(self._unsent), now)
+        if self._resender.due <= now:
+            self._send_claims(now)
 
     def _choose_verifications(self, now: int) -> None:
         """Go on with the round through all forwarding rows, or start the next one."""
@@ -296,23 +297,17 @@ class KeyClaims:
                 self._verified[number] = tasks[-1]
         self._verify_at = now + (SECOND_NS if self._verified else VERIFY_NS) if is_any else NEVER
 
-    def _send_claims(self, keys: tuple[tuple[int, str], ...], now: int) -> None:
-        self._unsent.clear()
-        batches: dict[tuple[int, int], list[KeyClaim]] = {}
-        for claimant, task in keys:
-            claim = self._claims[claimant, task]
-            if claim.ends <= now:
-                self.used(claimant, task)
-                continue
-            if claim.due <= now:
-                # Claims that are made at about the same time are repeated together.
-                claim.due = (now + AGAIN_NS) // SOON_NS * SOON_NS
-                batches.setdefault((claim.ask, claimant), []).append(claim.wanted)
-            self._due = min(self._due, claim.due, claim.ends)
-        for (partition, claimant), claims in batches.items():
-            if leader := self._leaders.of(partition, now):
-                for batch in _batches(claims):
-                    self._outbox.send(leader, ClaimKeys(partition, claimant, batch), prompt=True)
+    def _send_claims(self, now: int) -> None:
+        batches: dict[tuple[bytes, int, int], list[KeyClaim]] = {}
+        for claim in self._resender.due_requests(now):
+            if claim.outcome.has_failed(now):
+                self.used(claim.claimant, claim.wanted.task)
+            elif leader := self._resender.try_leader(claim, now):
+                route = (leader, claim.partition, claim.claimant)
+                batches.setdefault(route, []).append(claim.wanted)
+        for (leader, partition, claimant), claims in batches.items():
+            for batch in _batches(claims):
+                self._outbox.send(leader, ClaimKeys(partition, claimant, batch), prompt=True)
 
     def _send_verifications(self, now: int) -> None:
         batches: dict[int, list[tuple[str, int]]] = {}
@@ -328,7 +323,7 @@ class KeyClaims:
 
     def deadline(self) -> int:
         """Return when to call `end_step`."""
-        return 0 if self.news else min(self._due, self._verify_at)
+        return 0 if self.news or self._to_verify else min(self._resender.due, self._verify_at)
 
 
 def _batches(items: list[T]) -> Iterator[tuple[T, ...]]:

@@ -1,0 +1,1 @@
+"""How a request reaches the leader of a partition, or the peer that has a task."""
