@@ -30,7 +30,7 @@ from mesh.agent.jobs import leaked_threads
 from mesh.agent.masking.egress import checked
 from mesh.agent.outcome import Cancelled
 from mesh.agent.process import interpreter, lifetime
-from mesh.agent.process.bid_health_polling import Asking
+from mesh.agent.process.bid_health_polling import BidHealthPolling
 from mesh.agent.process.blocked_replays import BlockedReplays
 from mesh.agent.process.code_digest import code_digest
 from mesh.agent.process.coroutine_handlers import CoroutineRunner
@@ -128,7 +128,7 @@ class Worker:
         host_here(self)
         self._outbox.send(Hello(role="worker", name=self._agents[0].name, pid=os.getpid()))
         askings = [
-            Asking(agent, self._loop, self._outbox.send, self._running)
+            BidHealthPolling(agent, self._loop, self._outbox.send, self._running)
             for agent in self._agents
             if agent.bidding or agent.checking
         ]
@@ -164,7 +164,7 @@ class Worker:
                 self._may_ask_to_retire = False
                 self._outbox.send(Alive(retire=True))
 
-    def _register(self, askings: list[Asking]) -> None:
+    def _register(self, askings: list[BidHealthPolling]) -> None:
         for asking in askings:
             asking.look()
         for left, agent in zip(range(len(self._agents))[::-1], self._agents, strict=True):

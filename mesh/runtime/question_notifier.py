@@ -46,10 +46,10 @@ _BAD_URL = (
 )
 
 Tell = Callable[[bytes], Awaitable[None]]
-"""Tells somebody; raises `NotTold`."""
+"""Tells somebody; raises `NotificationFailed`."""
 
 
-class NotTold(Exception):
+class NotificationFailed(Exception):
     """It did not work; says why."""
 
 
@@ -130,7 +130,7 @@ async def _post(url: str, credentials: dict[str, str], body: bytes) -> None:
         with trio.fail_after(PATIENCE_S):
             await trio.to_thread.run_sync(_send, url, credentials, body, abandon_on_cancel=True)
     except trio.TooSlowError:
-        raise NotTold(f"no answer within {PATIENCE_S:g} s") from None
+        raise NotificationFailed(f"no answer within {PATIENCE_S:g} s") from None
 
 
 def _send(url: str, credentials: dict[str, str], body: bytes) -> None:
@@ -153,11 +153,13 @@ def _send(url: str, credentials: dict[str, str], body: bytes) -> None:
             return
     except HTTPError as error:
         error.close()
-        raise NotTold(f"the server answered {error.code} {error.reason}") from None
+        raise NotificationFailed(f"the server answered {error.code} {error.reason}") from None
     except InvalidURL:  # Its message quotes the URL.
-        raise NotTold(_BAD_URL) from None
+        raise NotificationFailed(_BAD_URL) from None
     except (OSError, ValueError, HTTPException) as error:
-        raise NotTold(str(getattr(error, "reason", error)) or type(error).__name__) from None
+        raise NotificationFailed(
+            str(getattr(error, "reason", error)) or type(error).__name__
+        ) from None
 
 
 async def _kill(process: trio.Process) -> None:
@@ -177,13 +179,15 @@ async def _run(words: list[str], body: bytes) -> None:
                     deliver_cancel=_kill,
                 )
         except trio.TooSlowError:
-            raise NotTold(f"{words[0]} timed out after {PATIENCE_S:g} s") from None
+            raise NotificationFailed(f"{words[0]} timed out after {PATIENCE_S:g} s") from None
         except (OSError, ValueError) as error:
-            raise NotTold(f"{words[0]} cannot be run: {error}") from None
+            raise NotificationFailed(f"{words[0]} cannot be run: {error}") from None
         if ended.returncode:
             said.seek(0)
             told = said.read(REASON_LIMIT).decode(errors="replace").strip()
-            raise NotTold(f"{words[0]} ended with status {ended.returncode}: {told}".rstrip(": "))
+            raise NotificationFailed(
+                f"{words[0]} ended with status {ended.returncode}: {told}".rstrip(": ")
+            )
 
 
 def _body(question: dict[str, Any]) -> bytes:
@@ -204,7 +208,7 @@ class Questions(Protocol):
         """One of them, as lists have it; None where it is not here any more."""
 
 
-class Teller:
+class QuestionNotifier:
     """Tells one target of each new question of one peer."""
 
     hears = (QuestionOpened, LeadershipStarted)
@@ -274,7 +278,7 @@ class Teller:
         if view is not None and view.state == OPEN:
             try:
                 await tell(_body(self._shown(view)))
-            except NotTold as error:
+            except NotificationFailed as error:
                 self._put_off(question, str(error))
             else:
                 self._pauses.pop(question, None)

@@ -23,7 +23,7 @@ from protocols.errors import ConfigurationError, MeshError
 from protocols.identity import peer_of_text
 from protocols.partitions.membership.members import Members
 from protocols.partitions.parameters import PartitionParameters
-from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.replica.stored_replica import StoredReplica
 from protocols.partitions.routes import NO_GENERATION, Generation
 from protocols.partitions.storage.layout import Founding, read_founding, read_replicas
@@ -81,12 +81,12 @@ def retire_superseded(place: PeerFolder, mesh: bytes, peer: bytes) -> None:
     ):
         generations = recovery.generations if read_founding(store) == recovery.founding else {}
         rng = random.Random(os.urandom(16))
-        surroundings = Surroundings.of(peer, PartitionParameters(), store, rng, Members(()))
+        context = ReplicaContext.of(peer, PartitionParameters(), store, rng, Members(()))
         for record in read_replicas(store):
             if record.generation < generations.get(record.partition, NO_GENERATION):
-                replica = StoredReplica(record, surroundings)
+                replica = StoredReplica(record, context)
                 replica.retire()
                 replica.save()
-        if surroundings.writes.is_wanted:
-            writer.apply(surroundings.writes.start())
+        if context.writes.is_wanted:
+            writer.apply(context.writes.start())
     remove_durably(place.missed_recovery)

@@ -11,7 +11,7 @@ from protocols.machine import Instant
 from protocols.partitions.events import Evacuated
 from protocols.partitions.membership.members import EVACUATIONS_LIMIT
 from protocols.partitions.messages import EvacuationDone, EvacuationWanted
-from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.replica_context import ReplicaContext
 
 
 class Evacuation(msgspec.Struct):
@@ -33,8 +33,8 @@ class Evacuation(msgspec.Struct):
 class Evacuations:
     """Repeats each wish until all leaders have confirmed it and the evacuated peer has gone."""
 
-    def __init__(self, surroundings: Surroundings) -> None:
-        self._surroundings = surroundings
+    def __init__(self, context: ReplicaContext) -> None:
+        self._context = context
         self._by_peer: dict[bytes, Evacuation] = {}
 
     def start(self, peer: bytes, partitions: int, now: Instant) -> None:
@@ -43,7 +43,7 @@ class Evacuations:
         Raises:
             Refused: No other peer could take the replicas, or too many evacuations are under way.
         """
-        members = self._surroundings.members
+        members = self._context.members
         leaving = {peer, *self._by_peer}
         if all(other in leaving or members.is_evacuated(other) for other in members.up):
             raise Refused("LastPeer", "no other peer is up that may hold replicas; start one first")
@@ -57,7 +57,7 @@ class Evacuations:
 
     def tick(self, now: Instant) -> None:
         """Tell all leaders again, this peer included."""
-        surroundings = self._surroundings
+        context = self._context
         for peer in list(self._by_peer):
             evacuation = self._by_peer[peer]
             if evacuation.remaining and evacuation.until <= now:
@@ -65,11 +65,11 @@ class Evacuations:
             if evacuation.remaining and self._must_stay(peer):
                 continue
             # A peer that restarts quickly has gone too, although gossip never reports it as down.
-            member = surroundings.members.up.get(peer)
+            member = context.members.up.get(peer)
             if evacuation.remaining or (member is not None and member.boot == evacuation.boot):
                 wanted = EvacuationWanted(peer, evacuation.request)
-                surroundings.outbox.broadcast(wanted)
-                surroundings.outbox.send(surroundings.me, wanted)
+                context.outbox.broadcast(wanted)
+                context.outbox.send(context.me, wanted)
             else:
                 del self._by_peer[peer]
 
@@ -81,19 +81,19 @@ class Evacuations:
         if evacuation.remaining and now < evacuation.until:
             evacuation.remaining.difference_update(done.partitions)
             if not evacuation.remaining:
-                member = self._surroundings.members.up.get(done.peer)
+                member = self._context.members.up.get(done.peer)
                 evacuation.boot = None if member is None else member.boot
-                self._surroundings.outbox.emit(Evacuated(done.peer))
+                self._context.outbox.emit(Evacuated(done.peer))
 
     def _must_stay(self, peer: bytes) -> bool:
         """If all peers that are up are being evacuated, one has to take the others' replicas."""
-        members = self._surroundings.members
+        members = self._context.members
         others = [other for other in members.eligible() if other != peer]
         return peer in members.up and all(
             peer < each and members.is_evacuated(each) for each in others
         )
 
     def _new_request(self, partitions: int, now: Instant) -> Evacuation:
-        surroundings = self._surroundings
-        request, until = surroundings.rng.getrandbits(62), now + surroundings.parameters.election_ns
+        context = self._context
+        request, until = context.rng.getrandbits(62), now + context.parameters.election_ns
         return Evacuation(partitions, request, set(range(partitions)), until)

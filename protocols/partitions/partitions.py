@@ -39,12 +39,12 @@ from protocols.partitions.parameters import (
     REPLICATION_FACTORS,
     PartitionParameters,
 )
-from protocols.partitions.recovery.founding_choice import Following
+from protocols.partitions.recovery.founding_choice import FoundingChoice
 from protocols.partitions.recovery.restored_copy import RestoredCopy
 from protocols.partitions.replica.commits import Commits
 from protocols.partitions.replica.leadership import Leadership
 from protocols.partitions.replica.local_replicas import LocalReplicas
-from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.replica.running_replica import RunningReplica
 from protocols.partitions.replica.status import ReplicaStatus, held_replica, status_of
 from protocols.partitions.reports import Report
@@ -83,14 +83,14 @@ class Partitions:
         self._me = me
         self._parameters = parameters
         self._members = Members(revoked, rights)
-        self._surroundings = Surroundings.of(me, parameters, store, rng, self._members)
-        self._outbox = self._surroundings.outbox
-        self.space = self._surroundings.space
-        self._evacuations = Evacuations(self._surroundings)
+        self._context = ReplicaContext.of(me, parameters, store, rng, self._members)
+        self._outbox = self._context.outbox
+        self.space = self._context.space
+        self._evacuations = Evacuations(self._context)
         self._replicas: LocalReplicas | None = None
         """None until this peer knows the founding."""
-        self._restored_copy = RestoredCopy(self._surroundings)
-        self._following = Following()
+        self._restored_copy = RestoredCopy(self._context)
+        self._following = FoundingChoice()
         self._separate: set[bytes] = set()
         """The members that have announced another founding than this peer's."""
         self._routes: dict[int, Route] = {}
@@ -233,9 +233,9 @@ class Partitions:
 
     def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
         """Read the store. There are no records."""
-        founding = read_founding(self._surroundings.store)
+        founding = read_founding(self._context.store)
         if founding is not None:
-            self._replicas = LocalReplicas(founding, self._surroundings, now.monotonic_ns)
+            self._replicas = LocalReplicas(founding, self._context, now.monotonic_ns)
             overdue_at = self._overdue_at(now.monotonic_ns)
             self._led_until = dict.fromkeys(range(founding.partitions), overdue_at)
             self._retire_without_right()
@@ -255,7 +255,7 @@ class Partitions:
             case commands.Commit():
                 commits = self._serving(command.partition)[1]
                 commits.add(command)
-                if commits.can_propose(at) and not self._surroundings.writes.is_writing:
+                if commits.can_propose(at) and not self._context.writes.is_writing:
                     self._known().propose_soon(command.partition, at)
                 else:  # The write or the earlier commits end in another step, which looks again.
                     self._known().touch(command.partition)
@@ -263,7 +263,7 @@ class Partitions:
             case commands.ProposeCommits():
                 return self._end_step(at, should_propose=True)
             case Written():
-                self._surroundings.writes.end()
+                self._context.writes.end()
                 self._known().written(at)
             case ChecksumComputed():
                 for replica in self._known().running.values():
@@ -425,7 +425,7 @@ class Partitions:
         now = clock.monotonic_ns
         if self._replicas is None and is_empty and partition < DEFAULT_PARTITIONS:
             # Every store of the mesh was lost, and with them the founding.
-            digest = self._surroundings.rng.randbytes(DIGEST_BYTES)
+            digest = self._context.rng.randbytes(DIGEST_BYTES)
             self._adopt(Founding(digest, DEFAULT_PARTITIONS, REPLICATION_FACTORS[0]), now)
         replicas = self._known()
         if partition >= self.count:
@@ -439,7 +439,7 @@ class Partitions:
                 self._parameters.announce_ns,
             )
         number = max(self._generation_of(partition).number + 1, clock.wall_ns // SECOND_NS)
-        generation = Generation(number, self._surroundings.rng.getrandbits(62))
+        generation = Generation(number, self._context.rng.getrandbits(62))
         has_rows = replicas.recover(partition, generation, is_empty)
         self._outbox.emit(PartitionRecovered(partition, is_empty=not has_rows))
 
@@ -558,14 +558,14 @@ class Partitions:
         return self._following.should_follow(founding, replicas.founding, self._routes.values())
 
     def _adopt(self, founding: Founding, now: Instant) -> None:
-        self._replicas = LocalReplicas(founding, self._surroundings, now)
+        self._replicas = LocalReplicas(founding, self._context, now)
         self._store_founding(founding)
 
     def _store_founding(self, founding: Founding) -> None:
         change = Change(FOUNDING_KEY, encode(founding))
-        self._surroundings.writes.add(ChangeRows(PEER_SPACE, (change,)))
+        self._context.writes.add(ChangeRows(PEER_SPACE, (change,)))
         if self.lacks_right(self._me):  # No replica's write will sync it later.
-            self._surroundings.writes.require_sync()
+            self._context.writes.require_sync()
 
     def _on_recovery(self, link: bytes, message: msgspec.Struct, now: Now) -> None:
         match message:

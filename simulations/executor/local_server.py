@@ -37,7 +37,7 @@ from protocols.voting.commands import CastAnswer, PutInOrder, TakeBack
 from protocols.voting.events import PutInOrderDone
 from simulations.clients.voting import Ordered
 from simulations.executor.queries import EventFiles
-from simulations.executor.services import VirtualQuestions, user_of
+from simulations.executor.services import VirtualServices, user_of
 from simulations.executor.waits import After, VirtualWaits
 from simulations.world.observations import CancelAsked
 from simulations.world.peer import SimulatedPeer
@@ -120,7 +120,7 @@ class SimulatedLocalServer:
             self._driver, self._views.find_peer, self._views.name_of, new_trace=self._traceparent,
             user_of=user_of, hints=peer.core.tasks,
         )  # fmt: skip
-        self.questions = VirtualQuestions(world, peer, self._driver, self._views, files, after)
+        self.questions = VirtualServices(world, peer, self._driver, self._views, files, after)
         self.access = Access(
             peer.core, self.questions.tokens, VirtualWaits(world, after), lambda _: None
         )

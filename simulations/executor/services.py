@@ -47,7 +47,7 @@ TESTER = "tester"
 """The system user who answers questions."""
 
 
-class VirtualQuestions:
+class VirtualServices:
     """Answers the local protocol's ``ask`` commands at one running simulated peer."""
 
     def __init__(

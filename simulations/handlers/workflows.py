@@ -2,14 +2,14 @@
 
 A step is known to the checkers by its path in the program, such as ``0/3.2.1``: the generation,
 then the numbers of the parts and branches that lead to it. Paths are counted here, and not taken
-from the journal's places, so a record that goes to the wrong step shows.
+from the step runner's places, so a record that goes to the wrong step shows.
 """
 
 from collections.abc import Callable
 from typing import Any
 
 from mesh.agent import Context, OutcomeUnknown, StepFailed
-from mesh.agent.context.steps import journal_of
+from mesh.agent.context.steps import step_runner_of
 from mesh.agent.workflow.step_runner import REPLACED
 from mesh.local.errors import Refused, TaskFailed
 from mesh.local.options import Backoff
@@ -91,10 +91,10 @@ class _Interpreter:
     """One attempt at a workflow."""
 
     def __init__(self, ctx: Context, compensate: Callable[..., None] | None) -> None:
-        journal = journal_of(ctx)
-        assert journal is not None, "it is a workflow"
+        step_runner = step_runner_of(ctx)
+        assert step_runner is not None, "it is a workflow"
         self._ctx = ctx
-        self._journal = journal
+        self._step_runner = step_runner
         self._compensate = compensate
         self._attempt = ATTEMPT.get()
         self._seen: list[tuple[str, bytes, str]] = []
@@ -122,7 +122,7 @@ class _Interpreter:
             path = f"{prefix}{number}"
             if isinstance(part, Stumble):
                 # An error in a replay would keep it from registering all its undo steps.
-                if not self._journal.is_catching_up:
+                if not self._step_runner.is_catching_up:
                     await self._attempt.stumble(part)
             elif isinstance(part, Choose):
                 way = int(digest_of(ends), 16) % len(part.ways)
@@ -155,7 +155,7 @@ class _Interpreter:
 
     def _saw(self, step: Step, path: str, value: bytes, error_kind: str) -> None:
         self._seen.append((path, value, error_kind))
-        if self._journal.is_catching_up:
+        if self._step_runner.is_catching_up:
             self._attempt.cover("a step answers from record")
         inputs = (step.input,) if isinstance(step, Call) else getattr(step, "inputs", ())
         seen = StepSeen(

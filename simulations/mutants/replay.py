@@ -7,7 +7,7 @@ from unittest.mock import patch
 from mesh.agent.workflow import step_runner
 from mesh.agent.workflow.scheduler import Scheduler, Wait
 from mesh.agent.workflow.step_positions import Branch, branch_of
-from mesh.agent.workflow.step_runner import Journal
+from mesh.agent.workflow.step_runner import StepRunner
 from mesh.agent.workflow.workflow_run import Undo, WorkflowRun
 from protocols.tasks.lifecycle import redrive_plan
 from protocols.tasks.messages import DONE, OPEN
@@ -36,12 +36,12 @@ def _branches_share_places() -> Patch:
 
 
 def _all_repeatable() -> Patch:
-    note = Journal.note
+    note = StepRunner.note
 
-    def careless(self: Journal, *arguments: Any, is_repeatable: bool = True) -> Any:
+    def careless(self: StepRunner, *arguments: Any, is_repeatable: bool = True) -> Any:
         return note(self, *arguments)
 
-    return patch.object(Journal, "note", careless)
+    return patch.object(StepRunner, "note", careless)
 
 
 def _undos_changed(change: Callable[[list[Undo]], list[Undo]]) -> Patch:
@@ -72,7 +72,7 @@ REPLAY_MUTANTS = (
     Mutant("a replay gives branches the same places", _branches_share_places, _FLOWS),
     Mutant(
         "the losers of a race are not withdrawn",
-        lambda: patch.object(Journal, "withdraw", lambda *_: []),
+        lambda: patch.object(StepRunner, "withdraw", lambda *_: []),
         _FLOWS,
     ),
     Mutant("a replay repeats what is not repeatable", _all_repeatable, _FLOWS),

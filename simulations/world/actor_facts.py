@@ -54,7 +54,7 @@ class ActorCall(msgspec.Struct):
     is_delivery: bool = False
 
 
-class Turns:
+class ActorFacts:
     """Hears every event before the checkers do."""
 
     hears = (AgentsTold, WriteBegan)

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from simulations.world.world import World
 
 
-class Deletions:
+class DeletableTasks:
     """Hears every event before the checkers do."""
 
     hears = (Asked, CancelAsked, JobFinished, TasksSettled, QuotaMeasured)

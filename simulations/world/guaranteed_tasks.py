@@ -62,7 +62,7 @@ def _may_take_fast_path(world: "World", command: SubmitTasks, spec: TaskSpec) ->
     return command.is_awaited and not (spec.parent or world.workflows.is_workflow_skill(spec.skill))
 
 
-class Promises:
+class GuaranteedTasks:
     """Hears every event before the checkers do, and tells them which tasks are not covered.
 
     Attributes:

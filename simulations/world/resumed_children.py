@@ -32,7 +32,7 @@ def certainly_refused(answer: TasksRedriven) -> list[str]:
     return [task for task in refused if task not in answer.outcome_unknown]
 
 
-class UntoldResumptions:
+class ResumedChildren:
     """Hears every event before the checkers do."""
 
     hears = (

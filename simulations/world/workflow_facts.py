@@ -27,7 +27,7 @@ UNDO_TROUBLE = "undo step"
 """In the error of a workflow whose undo steps failed, did not finish, or were skipped."""
 
 
-class Workflows:
+class WorkflowFacts:
     """Hears every event before the checkers do."""
 
     hears = (

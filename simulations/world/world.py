@@ -43,19 +43,19 @@ from protocols.tasks.events import ChildrenSettled, TasksSettled, TaskView
 from protocols.tasks.state.task import DEAD, DONE, SETTLED
 from protocols.voting.electorate import Root, make_bundle
 from protocols.wire import Message, seal, tag_of
-from simulations.world.actor_facts import Turns
+from simulations.world.actor_facts import ActorFacts
 from simulations.world.adversary import Adversary
 from simulations.world.clock import EPOCH_WALL_NS, SKEW_MOST_NS
-from simulations.world.deletable_tasks import Deletions
-from simulations.world.guaranteed_tasks import Promises
+from simulations.world.deletable_tasks import DeletableTasks
+from simulations.world.guaranteed_tasks import GuaranteedTasks
 from simulations.world.keyrings import MakeKeyring, simulated_keyrings
 from simulations.world.modelled_agents import MakeExecutor, Workers
 from simulations.world.network import Network, NetworkConditions
 from simulations.world.observations import OF_THE_WORLD, Asked, RequestRefused, Sent
 from simulations.world.peer import SimulatedPeer
-from simulations.world.resumed_children import UntoldResumptions
+from simulations.world.resumed_children import ResumedChildren
 from simulations.world.trace import FrameStrayed, Kind, TraceEntry, Tracer
-from simulations.world.workflow_facts import Workflows
+from simulations.world.workflow_facts import WorkflowFacts
 
 STRETCH_NS = 10 * SECOND_NS
 EVENTS_LIMIT = 200_000
@@ -146,11 +146,11 @@ class World:
         """The kinds of messages that checkers want to hear, by the bytes that name them."""
         self.settings = settings or CoreSettings()
         self.layout = layout or Layout()
-        self.workflows = Workflows()
-        self.turns = Turns()
-        self.promises = Promises(self.layout.count)
-        self.deletions = Deletions()
-        observers = (self.turns, self.promises, self.workflows, self.deletions, UntoldResumptions())
+        self.workflows = WorkflowFacts()
+        self.turns = ActorFacts()
+        self.promises = GuaranteedTasks(self.layout.count)
+        self.deletions = DeletableTasks()
+        observers = (self.turns, self.promises, self.workflows, self.deletions, ResumedChildren())
         every: tuple[Checker, ...] = (*observers, *checkers)
         for checker in every:
             self.listen(checker)

@@ -205,7 +205,7 @@ def as_undo_step(method: Any) -> Callable[..., Any] | None:
     if not isinstance(owner, Memory | MemoryBatch):
         return None
     steps = owner._steps  # noqa: SLF001  # It is of this module.
-    steps = steps._replace(options=Options(), overtaken=steps.journal.overtaken)
+    steps = steps._replace(options=Options(), overtaken=steps.step_runner.overtaken)
     if isinstance(owner, Memory) and method.__name__ in WRITES:
         return partial(method.__func__, Memory(steps))
     if isinstance(owner, MemoryBatch) and method.__name__ == "commit":
@@ -235,13 +235,13 @@ async def _apply(
 
 
 def _body_of(steps: TurnSteps, operations: list[_Operation]) -> msgspec.Raw:
-    schema, journal = steps.signature.input_schema, steps.journal
-    marked = Marks(schema).texts(decode_value(journal.job.input)) if is_marked(schema) else []
-    inherited = [value for _, value in values_at(journal.job.sensitive, journal.job.input)]
+    schema, step_runner = steps.signature.input_schema, steps.step_runner
+    marked = Marks(schema).texts(decode_value(step_runner.job.input)) if is_marked(schema) else []
+    inherited = [value for _, value in values_at(step_runner.job.sensitive, step_runner.job.input)]
     marked += [str(each) for each in leaves_of(inherited) if bytes_of(each)]
 
     def stored(verb: str, value: Value) -> msgspec.Raw:
-        is_sensitive = journal.has_sensitive_values or (
+        is_sensitive = step_runner.has_sensitive_values or (
             bool(marked) and holds_any(decode_value(msgspec.Raw(value.encoded)), marked)
         )
         return value.stored(is_sensitive=is_sensitive and verb in WRITES)
@@ -277,7 +277,7 @@ def _result_of(steps: TurnSteps, operation: _Operation, result: msgspec.Raw) -> 
     if operation.verb not in ("get", "pop", "range"):
         return decode_value(result)
     values = [Value.of_stored(each) for each in split_list(result)]
-    steps.journal.has_sensitive_values |= any(each.is_sensitive for each in values)
+    steps.step_runner.has_sensitive_values |= any(each.is_sensitive for each in values)
     for each in values if is_sensitive_type(operation.type) else ():
         note_received(msgspec.Raw(each.encoded), operation.type)
     try:

@@ -16,7 +16,7 @@ from mesh.agent.signatures.signature import Signature
 from mesh.agent.workflow.history import Request
 from mesh.agent.workflow.scheduler import Patience
 from mesh.agent.workflow.step_positions import RACE, below
-from mesh.agent.workflow.step_runner import Journal
+from mesh.agent.workflow.step_runner import StepRunner
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import NIL
@@ -43,10 +43,10 @@ class TurnSteps(NamedTuple):
 
     terms: ActorTerms
     signature: Signature
-    journal: Journal
+    step_runner: StepRunner
     options: Options
     overtaken: int = 0
-    """For an undo step, what `Journal.overtaken` was when it was registered."""
+    """For an undo step, what `StepRunner.overtaken` was when it was registered."""
 
     def place(self, what: str, *, is_harmless: bool, page: int = 0) -> AbstractContextManager[str]:
         """Begins a step and gives its place. Each page of a long read needs a name of its own."""
@@ -55,7 +55,9 @@ class TurnSteps(NamedTuple):
             for each in (self.options.key, self.options.name)
         )
         # A cancelled write may have been applied, so its key never gets another place.
-        return self.journal.step(what, key, name, is_harmless=is_harmless, may_retry=is_harmless)
+        return self.step_runner.step(
+            what, key, name, is_harmless=is_harmless, may_retry=is_harmless
+        )
 
     async def take(
         self, request: Request, body: msgspec.Raw = NIL, patience: Patience = "soon"
@@ -65,11 +67,14 @@ class TurnSteps(NamedTuple):
         Raises:
             Refused: The step failed, and changed nothing.
         """
-        if request.kind == MEMORY and (results := self.journal.defer(request, body)) is not None:
+        if (
+            request.kind == MEMORY
+            and (results := self.step_runner.defer(request, body)) is not None
+        ):
             return results
-        step = await self.journal.kept(request, body, patience, 0)
+        step = await self.step_runner.kept(request, body, patience, 0)
         if step.state != DONE:
-            raise self.journal.blame(Refused(step.error_kind, step.error_message), step.place)
+            raise self.step_runner.blame(Refused(step.error_kind, step.error_message), step.place)
         return step.value
 
 
@@ -91,7 +96,7 @@ class Turn:
     @property
     def key(self) -> str:
         """The actor's key. It is always a string, because 42 and "42" are the same actor."""
-        return str(decode_value(self._steps.journal.job.input)[self._steps.terms.key])
+        return str(decode_value(self._steps.step_runner.job.input)[self._steps.terms.key])
 
     async def steering(self) -> list[dict[str, Any]]:
         """Takes over the calls of this handler that are queued, and returns their inputs.
@@ -112,7 +117,7 @@ class Turn:
                 'busy="steer"',
             )
         if RACE.get() is not None:
-            steps.journal.refuse(
+            steps.step_runner.refuse(
                 "InRace",
                 "a branch of ctx.first or fail_fast cannot take steering messages, because they "
                 "would be lost if it were cancelled: call ctx.actor.steering() after the race",
@@ -133,7 +138,7 @@ class Turn:
         Raises:
             Refused: This is a query, or a branch of a race.
         """
-        steps, journal = self._steps, self._steps.journal
+        steps, step_runner = self._steps, self._steps.step_runner
         if self.is_query:
             raise Refused(
                 "InvalidRelease",
@@ -141,7 +146,7 @@ class Turn:
                 "`ctx.actor.released()`",
             )
         if RACE.get() is not None:
-            steps.journal.refuse(
+            steps.step_runner.refuse(
                 "InRace",
                 "a branch of ctx.first or fail_fast cannot release the actor's key, because it "
                 "could not take the key back if it were cancelled: put the whole race inside "
@@ -152,14 +157,14 @@ class Turn:
         try:
             yield
         finally:
-            if journal.scheduler.error is None and not journal.asking.is_cancelled:
+            if step_runner.scheduler.error is None and not step_runner.asking.is_cancelled:
                 # This place is the same if a retry gets further in the block than this attempt.
                 request = Request(below(place).following, ACQUIRE, ACQUIRE)
-                journal.causes.note((request.place,), journal.branch)
+                step_runner.causes.note((request.place,), step_runner.branch)
                 try:
-                    journal.overtaken = (
+                    step_runner.overtaken = (
                         decode_value(await steps.take(request, patience="tasks")) or 0
                     )
                 except BaseException:
-                    journal.has_lost_key = True
+                    step_runner.has_lost_key = True
                     raise

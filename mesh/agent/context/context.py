@@ -22,7 +22,7 @@ from mesh.agent.combining import ALL, How, combine
 from mesh.agent.context.publishing import Publishing
 from mesh.agent.context.shared import Asking
 from mesh.agent.context.spending import Meter
-from mesh.agent.context.steps import journal_of
+from mesh.agent.context.steps import step_runner_of
 from mesh.agent.context.yielded_parts import Yielded
 from mesh.agent.failures.error_text import text_of
 from mesh.agent.failures.transient_errors import of_ballot
@@ -53,8 +53,8 @@ from mesh.local.requests.streams import PARTS, StreamReader
 if TYPE_CHECKING:
     from mesh.agent.jobs.children import Child
     from mesh.agent.jobs.parking import Parking
-    from mesh.agent.workflow.child_calls import Calls
-    from mesh.agent.workflow.step_runner import Journal
+    from mesh.agent.workflow.child_calls import ChildCalls
+    from mesh.agent.workflow.step_runner import StepRunner
 
 T = TypeVar("T")
 
@@ -117,10 +117,10 @@ class ChildHandle:
         A workflow then starts no new step, and does not end, until the peer that manages the child
         task (its leader) has confirmed the cancellation.
         """
-        if self._place and (journal := journal_of(self._context)) is not None:
+        if self._place and (step_runner := step_runner_of(self._context)) is not None:
             # What the loser of a race cleans up follows from the end of that race.
-            lineage = (each for each in journal.asking.lineage() if not each.is_cancelled)
-            journal.causes.note((self._place,), next(lineage, journal.asking))
+            lineage = (each for each in step_runner.asking.lineage() if not each.is_cancelled)
+            step_runner.causes.note((self._place,), next(lineage, step_runner.asking))
         self._context.cancel_child(self._child)
 
 
@@ -230,8 +230,8 @@ class Context(Publishing):
     def stop(self, reason: str) -> None:
         """Marks this attempt as cancelled. The worker calls this; handlers do not."""
         self._stops.append(reason)
-        if self._journal is not None:
-            self._journal.scheduler.close(
+        if self._step_runner is not None:
+            self._step_runner.scheduler.close(
                 Cancelled(
                     f"the attempt is being stopped ({reason}), so cleanup code cannot use ctx. To "
                     "undo work, register it with `ctx.compensate`"
@@ -303,7 +303,7 @@ class Context(Publishing):
             TaskFailed: The child ended without a result.
             Refused: The child was not accepted.
         """
-        if self._journal is None:
+        if self._step_runner is None:
             return _raised(await self.wait_for(await self._submit(skill, [inputs])))[0]
         with self._place(skill) as place:
             calls = self._calls(skill, place, {place: inputs})
@@ -367,7 +367,7 @@ class Context(Publishing):
 
     async def submit(self, skill: SkillLike, /, **inputs: Any) -> ChildHandle:
         """Submits a child task without waiting for it. Await the returned handle for its result."""
-        if self._journal is None:
+        if self._step_runner is None:
             (child,) = await self._submit(skill, [inputs], is_one_way=True)
             return ChildHandle(self, child, partial(self._result_of, child))
         calls = await self._started(skill, inputs, is_one_way=True)
@@ -388,7 +388,7 @@ class Context(Publishing):
         Raises:
             TaskFailed: The child ended without a result.
         """
-        calls = None if self._journal is None else await self._started(skill, inputs)
+        calls = None if self._step_runner is None else await self._started(skill, inputs)
         (child,) = await self._submit(skill, [inputs]) if calls is None else calls.children
         reader, child.read = StreamReader(child.id, reader_of(skill)), None
         # No slot until the end: the child may have the very one, and parts would wait for it.
@@ -403,8 +403,10 @@ class Context(Publishing):
                         break
                     for part in reader.take(told):
                         yield part
-                if self._journal is not None:  # No branch overtakes it while the slot comes back.
-                    afterwards.enter_context(self._journal.scheduler.in_one_turn())
+                if (
+                    self._step_runner is not None
+                ):  # No branch overtakes it while the slot comes back.
+                    afterwards.enter_context(self._step_runner.scheduler.in_one_turn())
         if calls is None:
             result = await self._result_of(child)
         else:
@@ -433,8 +435,8 @@ class Context(Publishing):
             raise ValueError(
                 "fail_fast raises the first error, so it cannot be combined with return_exceptions"
             )
-        each, journal = list(inputs), self._journal
-        if journal is None:
+        each, step_runner = list(inputs), self._step_runner
+        if step_runner is None:
             children = await self._submit(skill, each)
             if fail_fast:
                 waits = [self._result_of(child, outlives_race=False) for child in children]
@@ -442,7 +444,7 @@ class Context(Publishing):
             values = await self.wait_for(children)
             return values if return_exceptions else _raised(values)
         if fail_fast:
-            journal.needs_withdrawal("fail_fast")
+            step_runner.needs_withdrawal("fail_fast")
         with self._place(skill) as place:
             places = {f"{place}.{number + 1}.1": one for number, one in enumerate(each)}
             calls = self._calls(skill, place, places)
@@ -451,7 +453,7 @@ class Context(Publishing):
         errors = [value for value in values if isinstance(value, Exception)]
         if return_exceptions or not errors:
             return values
-        journal.causes.join(errors[0], errors[1:])
+        step_runner.causes.join(errors[0], errors[1:])
         calls.cancel_others()
         raise errors[0]
 
@@ -476,8 +478,8 @@ class Context(Publishing):
         values, errors = await self._side_by_side(awaitables, "fail_fast" if fail_fast else "")
         missing = [Missing(index, errors[index]) for index in sorted(errors)]
         if missing and not allow_partial:
-            if self._journal is not None:
-                self._journal.causes.join(missing[0].error, [gap.error for gap in missing[1:]])
+            if self._step_runner is not None:
+                self._step_runner.causes.join(missing[0].error, [gap.error for gap in missing[1:]])
             raise missing[0].error
         self.missing.extend(f"{gap.index}: {text_of(gap.error)}" for gap in missing)
         return Partial([values.get(index) for index in range(len(awaitables))], missing)
@@ -506,7 +508,7 @@ class Context(Publishing):
         """The values and errors of branches, by index: of all, or up to the end of a `race`."""
         values: dict[int, Any] = {}
         errors: dict[int, Exception] = {}
-        journal, decided = self._journal, Race()
+        step_runner, decided = self._step_runner, Race()
 
         async def run(index: int) -> bool:
             RACE.set(decided if race else RACE.get())
@@ -515,7 +517,9 @@ class Context(Publishing):
             except Exception as error:  # noqa: BLE001  # reported to the caller below, never lost
                 if not decided.is_over:
                     errors[index] = error
-                decided.is_over |= bool(race) or (journal is not None and bool(journal.failure))
+                decided.is_over |= bool(race) or (
+                    step_runner is not None and bool(step_runner.failure)
+                )
             else:
                 if not decided.is_over:
                     values[index] = value
@@ -526,15 +530,15 @@ class Context(Publishing):
             partial(run, index) for index in range(len(awaitables))
         ]
         try:
-            if journal is None:
+            if step_runner is None:
                 await self._split(branches)
             else:
                 if race:
-                    journal.needs_withdrawal(race)
+                    step_runner.needs_withdrawal(race)
                 what = "ctx.first" if race == "ctx.first" else "ctx.gather"
-                with journal.step(what, name=self._options.name, is_harmless=True) as place:
-                    await journal.split(place, branches)
-                journal.check_open(what)
+                with step_runner.step(what, name=self._options.name, is_harmless=True) as place:
+                    await step_runner.split(place, branches)
+                step_runner.check_open(what)
         finally:
             _close(awaitables)
         return values, errors
@@ -614,20 +618,20 @@ class Context(Publishing):
 
     def send_part(self, number: int, value: msgspec.Raw) -> None:
         """Sends a value that a generator handler yielded to its stream's readers. Internal."""
-        is_replay = self._journal is not None
+        is_replay = self._step_runner is not None
         self._port.send(
             Part(task=self.task, attempt=self.attempt, number=number, value=value, replay=is_replay)
         )
 
-    def _workflow(self, member: str) -> "Journal":
-        journal = super()._workflow(member)
-        is_stopped = self._stops and not (journal.scheduler.awaited or self._skipped)
+    def _workflow(self, member: str) -> "StepRunner":
+        step_runner = super()._workflow(member)
+        is_stopped = self._stops and not (step_runner.scheduler.awaited or self._skipped)
         if is_stopped and member in ("step", "call"):
             self._skipped.append(member)
             # Its error would end with the attempt, and nobody would learn of the missing cleanup.
-            text = f"ctx.{member} did not start: {journal.scheduler.error}"
+            text = f"ctx.{member} did not start: {step_runner.scheduler.error}"
             self._port.send(Log(job=self._job.job, level="warning", text=text, fields=NIL))
-        return journal
+        return step_runner
 
     def _place(self, skill: SkillLike) -> AbstractContextManager[str]:
         """Where a workflow's call stands."""
@@ -646,9 +650,9 @@ class Context(Publishing):
         inputs: dict[str, Mapping[str, Any]],
         *,
         is_one_way: bool = False,
-    ) -> "Calls":
+    ) -> "ChildCalls":
         """The calls of a workflow's step, with the inputs of each by its place."""
-        from mesh.agent.workflow.child_calls import Calls
+        from mesh.agent.workflow.child_calls import ChildCalls
 
         each = list(inputs.values())
         name, keys = self._options.meant(skill)[0], self._keys(len(each))
@@ -659,26 +663,28 @@ class Context(Publishing):
                 skill, [each[index] for index in indexes], chosen, requests, is_one_way=is_one_way
             )
 
-        return Calls(
+        return ChildCalls(
             self._workflow("call"), place, name, inputs, submit, is_fresh=self._options.fresh
         )
 
     async def _started(
         self, skill: SkillLike, inputs: Mapping[str, Any], *, is_one_way: bool = False
-    ) -> "Calls":
+    ) -> "ChildCalls":
         with self._place(skill) as place:
             calls = self._calls(skill, place, {place: inputs}, is_one_way=is_one_way)
             await calls.start()
         return calls
 
-    def _values_of(self, calls: "Calls", skill: SkillLike) -> list[Any]:
+    def _values_of(self, calls: "ChildCalls", skill: SkillLike) -> list[Any]:
         """The ends of a workflow's children: values, as `skill` returns them, or exceptions."""
-        journal, read = self._workflow("call"), reader_of(skill)
+        step_runner, read = self._workflow("call"), reader_of(skill)
         values = []
         for child, place in zip(calls.children, calls.places, strict=True):
             child.read = read
             value = _value_or_error(child)
-            values.append(journal.blame(value, place) if isinstance(value, Exception) else value)
+            values.append(
+                step_runner.blame(value, place) if isinstance(value, Exception) else value
+            )
         return values
 
     async def _next_parts(self, child: "Child", reader: StreamReader) -> dict[str, Any] | None:
@@ -691,18 +697,18 @@ class Context(Publishing):
             reader.take(None)
         return None
 
-    async def _recorded_parts(self, calls: "Calls", reader: StreamReader, number: int) -> Any:
+    async def _recorded_parts(self, calls: "ChildCalls", reader: StreamReader, number: int) -> Any:
         """The same in a workflow, where a replay has to yield what the first run did."""
-        journal = self._workflow("stream")
+        step_runner = self._workflow("stream")
 
         async def read(wait: Wait) -> Noted:
             await calls.accept(wait)
-            journal.scheduler.set_patience(wait, "here")
+            step_runner.scheduler.set_patience(wait, "here")
             return Noted(DONE, encode_value(await self._next_parts(calls.children[0], reader)))
 
-        journal.check_open("ctx.stream")
+        step_runner.check_open("ctx.stream")
         request = Request(f"{calls.places[0]}#p{number}", NOTE, "parts")
-        return decode_value((await journal.note(request, read)).value)
+        return decode_value((await step_runner.note(request, read)).value)
 
     def _keys(self, calls: int) -> list[str]:
         """The idempotency keys of so many calls."""
@@ -789,15 +795,15 @@ class Context(Publishing):
 
     def cancel_child(self, child: "Child") -> None:
         """Requests the cancellation of a child task. Handlers use `ChildHandle.cancel`."""
-        journal = self._journal
-        if journal is None:
+        step_runner = self._step_runner
+        if step_runner is None:
             self._port.children.cancel(child)
-        elif journal.thread == get_ident():
-            journal.cancel(child)
+        elif step_runner.thread == get_ident():
+            step_runner.cancel(child)
         else:  # A plain function that is a step.
 
             async def cancel() -> None:
-                journal.cancel(child)
+                step_runner.cancel(child)
 
             self._port.run_on_loop(self._job.job, cancel)
 

@@ -13,10 +13,10 @@ from collections.abc import Awaitable, Callable
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Self
 
-from mesh.agent.context.steps import journal_of
+from mesh.agent.context.steps import step_runner_of
 from mesh.agent.current import current_context
 from mesh.agent.workflow.step_positions import branch_of
-from mesh.agent.workflow.step_runner import Journal
+from mesh.agent.workflow.step_runner import StepRunner
 from mesh.local.errors import Refused
 
 if TYPE_CHECKING:
@@ -34,9 +34,9 @@ class Feed:
         value: What the producer returned, once the iteration has ended.
     """
 
-    def __init__(self, journal: Journal, produce: Producer) -> None:
+    def __init__(self, step_runner: StepRunner, produce: Producer) -> None:
         self.value: Any = None
-        self._journal = journal
+        self._step_runner = step_runner
         self._produce = produce
         self._items: deque[Any] = deque()
         self._error: Exception | None = None
@@ -57,7 +57,9 @@ class Feed:
         while not (self._items or self._has_ended):
             await self._wait()
         if self._items:
-            self._journal.scheduler.activity += 1  # No later end overtakes the items of a replay.
+            self._step_runner.scheduler.activity += (
+                1  # No later end overtakes the items of a replay.
+            )
             return self._items.popleft()
         error, self._error = self._error, None
         raise StopAsyncIteration if error is None else error
@@ -74,12 +76,12 @@ class Feed:
             await self._wait()
 
     async def _start(self) -> None:
-        self._journal.scheduler.expect_own_tasks()
+        self._step_runner.scheduler.expect_own_tasks()
         self._take_turn()
-        self._cancel = self._journal.host.spawn(self._run)
+        self._cancel = self._step_runner.host.spawn(self._run)
 
     def _take_turn(self) -> None:
-        self._turn.enter_context(self._journal.scheduler.in_one_turn())
+        self._turn.enter_context(self._step_runner.scheduler.in_one_turn())
 
     async def _run(self) -> None:
         self._turn.close()
@@ -89,14 +91,14 @@ class Feed:
             self._error = error
         except BaseException as error:
             # Nobody awaits this task, so the reader would wait for ever.
-            if (stopped := self._journal.scheduler.error) is None or self._journal.failure:
+            if (stopped := self._step_runner.scheduler.error) is None or self._step_runner.failure:
                 self._error = stopped or RuntimeError(f"the stream was stopped by {error!r}")
                 self._end()
             raise
         self._end()
 
     def _emit(self, item: Any) -> None:
-        if self._journal.scheduler.error is None:
+        if self._step_runner.scheduler.error is None:
             self._items.append(item)
             self._notify()
 
@@ -112,7 +114,7 @@ class Feed:
 
     async def _wait(self) -> None:
         if self._changed is None:
-            self._changed = self._journal.host.parking.make_event()
+            self._changed = self._step_runner.host.parking.make_event()
         self._readers += 1
         try:
             await self._changed.wait()
@@ -134,12 +136,14 @@ class Feed:
 class LiveBranch(Feed):
     """A feed whose producer is a branch of the handler. It follows the module's two rules."""
 
-    def __init__(self, journal: Journal, what: str, produce: Producer, place: str = "") -> None:
+    def __init__(
+        self, step_runner: StepRunner, what: str, produce: Producer, place: str = ""
+    ) -> None:
         """Takes a name for errors. A caller that has taken the `place` has checked `is_alone`."""
-        super().__init__(journal, produce)
+        super().__init__(step_runner, produce)
         self._what = what
         self._place = place
-        self._scheduler = journal.scheduler
+        self._scheduler = step_runner.scheduler
         self._was_interrupted = False
 
     async def aclose(self) -> None:
@@ -158,17 +162,17 @@ class LiveBranch(Feed):
             self._end()
 
     async def _start(self) -> None:
-        journal, scheduler = self._journal, self._scheduler
+        step_runner, scheduler = self._step_runner, self._scheduler
         if not self._place:
-            with journal.step(self._what, is_harmless=True) as self._place:
-                if not journal.is_alone:
-                    await journal.split(self._place, [self._run_as_branch])
+            with step_runner.step(self._what, is_harmless=True) as self._place:
+                if not step_runner.is_alone:
+                    await step_runner.split(self._place, [self._run_as_branch])
                     return
         self.branch = branch_of(self._place, 1)
-        self.branch.parent, self.branch.opened_at = scheduler.root, len(journal.causes.deeds)
+        self.branch.parent, self.branch.opened_at = scheduler.root, len(step_runner.causes.deeds)
         scheduler.live = self
         self._take_turn()
-        self._cancel = journal.host.spawn(self._run_watched)
+        self._cancel = step_runner.host.spawn(self._run_watched)
 
     async def _run_watched(self) -> None:
         await self._scheduler.watch(self.branch, self._run())
@@ -191,7 +195,7 @@ class LiveBranch(Feed):
                 f"a wait for {self._what} was cancelled after its first part, and a replay could "
                 "not stop at the same part: put the timeout around the whole loop"
             )
-            self._journal.stop(Refused("LoopTimeout", text))
+            self._step_runner.stop(Refused("LoopTimeout", text))
         if self._scheduler.current is not root:
             await super()._wait()
             return
@@ -217,9 +221,9 @@ def live(what: str, run: Producer) -> LiveBranch:
     Raises:
         Refused: No workflow is running, or the caller is inside one of its steps.
     """
-    journal = journal_of(current_context())
-    if journal is None:
+    step_runner = step_runner_of(current_context())
+    if step_runner is None:
         raise Refused(
             "NoWorkflow", f"{what} needs a workflow: run it in one, outside of `ctx.step`"
         )
-    return LiveBranch(journal, what, run)
+    return LiveBranch(step_runner, what, run)

@@ -61,7 +61,7 @@ class Publishing(Spending):
             told = await self._port.children.ask(BoardAsked("publish", wanted, dict))
             return receipts_of(topic, events, told)[0]
 
-        if self._journal is not None:
+        if self._step_runner is not None:
             return dict(
                 await self._recorded(
                     "publish",

@@ -240,7 +240,7 @@ class Spending(StreamingSteps):
 
     def reserving(self, reservation: Reservation) -> Waiting:
         """Returns an async function that waits until a budget reservation is granted. Internal."""
-        is_replayed = self._journal is not None and not STEP.get() and self._port.is_on_loop
+        is_replayed = self._step_runner is not None and not STEP.get() and self._port.is_on_loop
         return partial(self._reserve_as_step if is_replayed else self._reserve, reservation)
 
     def settle(self, spent: Amounts | None, reservation: int = 0) -> None:
@@ -272,7 +272,7 @@ class Spending(StreamingSteps):
 
     @property
     def _is_catching_up(self) -> bool:
-        return self._journal is not None and self._journal.is_catching_up
+        return self._step_runner is not None and self._step_runner.is_catching_up
 
     async def _reserve(self, reservation: Reservation) -> None:
         if any(reservation.most) and len(self.meter.open) >= OPEN_LIMIT:
@@ -324,33 +324,33 @@ class Spending(StreamingSteps):
                 again = encode_value((rate, amount, decode_value(turn.value)))
                 await self._port.children.keep(self._job, NOWHERE, LIMIT, name, again)
 
-        journal = self._journal
-        if journal is None or STEP.get():
+        step_runner = self._step_runner
+        if step_runner is None or STEP.get():
             return wait
         # A replay may have no live branch, so its waits do not count.
-        has_company = journal.scheduler.waits and journal.scheduler.live is None
-        if LANE.get() is None and (has_company or journal.branch.parent is not None):
+        has_company = step_runner.scheduler.waits and step_runner.scheduler.live is None
+        if LANE.get() is None and (has_company or step_runner.branch.parent is not None):
             return partial(self._limit_as_step, name, wait)
         return _at_once if self._is_catching_up else wait
 
     async def _limit_as_step(self, name: str, take_turn: Waiting) -> None:
         """Beside other branches a turn is recorded, so that a replay goes on in the same order."""
-        journal = self._workflow("limit")
-        journal.check_open("ctx.limit")
-        branch = journal.branch
+        step_runner = self._workflow("limit")
+        step_runner.check_open("ctx.limit")
+        branch = step_runner.branch
         branch.turns += 1
         request = Request(f"{branch.place}#turn{branch.turns}", NOTE, f"turn {name}"[:LABEL_LIMIT])
-        was_recorded = journal.has_ended(request.place)
+        was_recorded = step_runner.has_ended(request.place)
 
         async def take(wait: Wait) -> Noted:
-            journal.scheduler.set_patience(wait, "here")
+            step_runner.scheduler.set_patience(wait, "here")
             await take_turn()
             return Noted(DONE)
 
-        if was_recorded or not journal.history.was_begun(branch.following):
-            await journal.note(request, take)
+        if was_recorded or not step_runner.history.was_begun(branch.following):
+            await step_runner.note(request, take)
         if was_recorded and not self._is_catching_up:  # That turn has passed unused.
-            with journal.scheduler.in_one_turn():
+            with step_runner.scheduler.in_one_turn():
                 await take_turn()
 
     async def _granted(self, kind: str, label: str, body: msgspec.Raw) -> tuple[KeptStep, float]:

@@ -65,7 +65,7 @@ from mesh.agent.workflow.history import Request
 from mesh.agent.workflow.kept_blobs import KeptBlobs
 from mesh.agent.workflow.scheduler import After, Function, Host, Leave, Patience, Wait
 from mesh.agent.workflow.step_positions import LANE, STEP, first_try
-from mesh.agent.workflow.step_runner import SHORT_SLEEP_S, Journal
+from mesh.agent.workflow.step_runner import SHORT_SLEEP_S, StepRunner
 from mesh.agent.workflow.undo_functions import UNDOING, check_undo
 from mesh.agent.workflow.workflow_run import WorkflowRun
 from mesh.limits import CLOSING_BYTES
@@ -104,7 +104,7 @@ class Steps(Shared):
     _port: Asking
     _options: Options
     _clock: Callable[[], float]
-    _journal: Journal | None = None
+    _step_runner: StepRunner | None = None
     _run: WorkflowRun | None = None
     _handler: Callable[..., Any] | None = None
     _in_thread: InThread | None = None
@@ -145,11 +145,11 @@ class Steps(Shared):
             OutcomeUnknown: The step is not repeatable, and an earlier attempt was lost while
                 running it.
         """
-        journal = self._workflow("step")
+        step_runner = self._workflow("step")
         schema, write, read = returned_by(function)
-        make = self._tries_of(function, args, kwargs, write, journal.pause)
+        make = self._tries_of(function, args, kwargs, write, step_runner.pause)
         fingerprint = self._fingerprint_of(function, args, kwargs, schema)
-        if watch := journal.context_watch if LANE.get() else None:
+        if watch := step_runner.context_watch if LANE.get() else None:
             make = partial(watch.step, function, make)
         step = await self._noted(name_of_function(function), make, fingerprint)
         if watch:
@@ -166,26 +166,28 @@ class Steps(Shared):
         between_tries: Callable[[Wait, int, float, bool], Awaitable[None]],
     ) -> Callable[[Wait], Awaitable[Noted]]:
         """Returns the work of a step, which runs its function under the retry policy."""
-        journal, options = self._workflow("step"), self._options
+        step_runner, options = self._workflow("step"), self._options
         if options.delay or options.at or options.deadline:
-            journal.ignores(
+            step_runner.ignores(
                 "ctx.step", "use `ctx.sleep` before it, and `timeout` for each try",
                 delay=options.delay, at=options.at, deadline=options.deadline,
             )  # fmt: skip
 
         def start(wait: Wait) -> bool:
-            scheduler = journal.scheduler
-            if scheduler.starts_work and not (wait.is_gone or scheduler.error or journal.is_halted):
+            scheduler = step_runner.scheduler
+            if scheduler.starts_work and not (
+                wait.is_gone or scheduler.error or step_runner.is_halted
+            ):
                 wait.runs = "loop" if inspect.iscoroutinefunction(function) else "thread"
             return bool(wait.runs)
 
         async def call(wait: Wait, failures: int) -> Any:
             if failures and not options.repeatable:
-                await journal.begin_try(wait, failures)
+                await step_runner.begin_try(wait, failures)
             call = partial(function, *args, **kwargs)
             value = await self._run_function(call, function, partial(start, wait))
             if value is NOT_STARTED:
-                await journal.scheduler.hang(wait)
+                await step_runner.scheduler.hang(wait)
             # As of `lambda: fetch(url)`, which does not tell that it makes a coroutine.
             return await value if inspect.isawaitable(value) else value
 
@@ -193,7 +195,7 @@ class Steps(Shared):
             (place,) = wait.places
             reset = STEP.set(place)
             try:
-                pause, failures = partial(between_tries, wait), journal.failed_tries(place)
+                pause, failures = partial(between_tries, wait), step_runner.failed_tries(place)
                 return await outcome_of(partial(call, wait), write, options, pause, failures)
             finally:
                 STEP.reset(reset)
@@ -207,11 +209,11 @@ class Steps(Shared):
         kwargs: Mapping[str, Any],
         schema: str,
     ) -> Fingerprint:
-        journal = self._workflow("step")
+        step_runner = self._workflow("step")
         fingerprint = of_function(
             function, args, kwargs, self._handler, not self._options.repeatable,
-            is_strict=journal.history.is_strict,
-            has_portable=journal.mesh_version >= PORTABLE_SINCE,
+            is_strict=step_runner.history.is_strict,
+            has_portable=step_runner.mesh_version >= PORTABLE_SINCE,
         )  # fmt: skip
         return fingerprint._replace(is_sensitive=True) if is_marked(schema) else fingerprint
 
@@ -297,10 +299,10 @@ class Steps(Shared):
         Args:
             types: The types to convert the values to, by the names of the messages.
         """
-        journal, types = self._workflow("close_mailbox"), dict(types or {})
+        step_runner, types = self._workflow("close_mailbox"), dict(types or {})
         fingerprint = Fingerprint(is_sensitive=any(map(is_sensitive_type, types.values())))
         # A refusal is not recorded, so a replay could not follow a handler that has caught one.
-        with journal.fatal(Refused):
+        with step_runner.fatal(Refused):
             step = await self._kept(CLOSE, "mailbox", NIL, "soon", fingerprint)
         messages = messages_in(step.value, types)
         if len(step.value) >= CLOSING_BYTES:
@@ -340,9 +342,9 @@ class Steps(Shared):
             version: The version of this workflow to continue with, or ``"latest"`` for the highest
                 one that is hosted.
         """
-        journal = self._workflow("go_on")
+        step_runner = self._workflow("go_on")
         if version := typed("version", version, str):
-            journal.needs_withdrawal("go_on(version=…)")
+            step_runner.needs_withdrawal("go_on(version=…)")
         if len(version) > VERSION_LIMIT:
             raise ValueError(f"a version can have at most {VERSION_LIMIT} characters")
         return GoOn(state, version)
@@ -466,7 +468,7 @@ class Steps(Shared):
         keeps its slot. A negative duration returns at once. In tests with `LocalMesh`, the time is
         simulated.
         """
-        if self._journal is None or STEP.get():
+        if self._step_runner is None or STEP.get():
             await self._pause(math.inf if seconds == math.inf else seconds_left("seconds", seconds))
             return
         left = seconds_left("seconds", seconds)
@@ -477,7 +479,7 @@ class Steps(Shared):
 
     async def now(self) -> float:
         """Returns the time in seconds since 1970. A workflow gets the same value in each replay."""
-        if self._journal is None or STEP.get():
+        if self._step_runner is None or STEP.get():
             return self._wall()
 
         async def look(wait: Wait) -> Noted:
@@ -492,13 +494,13 @@ class Steps(Shared):
         Each branch of a workflow has its own generator. The seed is derived from the task's id, so
         do not use the numbers for secrets.
         """
-        if self._journal is None or STEP.get():
+        if self._step_runner is None or STEP.get():
             if self._own_random is None:
                 self._own_random = Random(f"{self.task}/{self._job.attempt}")
             return self._own_random
-        branch = self._journal.counting
+        branch = self._step_runner.counting
         if branch.random is None:
-            branch.random = Random(f"{self._journal.seed}/{branch.place}")
+            branch.random = Random(f"{self._step_runner.seed}/{branch.place}")
         return branch.random
 
     _own_random: Random | None = None
@@ -511,8 +513,8 @@ class Steps(Shared):
         inside a framework's tool or node it identifies that call.
         """
         place = STEP.get()
-        if not place and self._journal is not None and LANE.get() is not None:
-            place = self._journal.branch.place.removesuffix(".")
+        if not place and self._step_runner is not None and LANE.get() is not None:
+            place = self._step_runner.branch.place.removesuffix(".")
         return self._key_of(place) if place else self.task
 
     def _key_of(self, place: str) -> str:
@@ -524,17 +526,17 @@ class Steps(Shared):
     @property
     def blobs(self) -> AsyncBlobs:
         """The store for large binary values, for async handlers: ``await ctx.blobs.get(ref)``."""
-        if self._journal is None or STEP.get():
+        if self._step_runner is None or STEP.get():
             return super().blobs
-        return KeptBlobs(super()._asked, self._recorded, self._journal)
+        return KeptBlobs(super()._asked, self._recorded, self._step_runner)
 
     async def _asked(self, asked: BoardAsked, retry: Retry | None = None) -> Any:
-        if self._journal is None:
+        if self._step_runner is None:
             return await super()._asked(asked)
         retry, made = retry or transient_errors.of_request(asked), time.monotonic()
         write = None
-        if self._options.repeatable and needs_identity(asked, self._journal):
-            write = IdentifiedWrite(self._journal, _gone_on(self._job)[0])
+        if self._options.repeatable and needs_identity(asked, self._step_runner):
+            write = IdentifiedWrite(self._step_runner, _gone_on(self._job)[0])
 
         async def ask() -> list[Any]:
             plain = msgspec.structs.replace(asked, read=_as_it_is)
@@ -562,7 +564,7 @@ class Steps(Shared):
 
     def _ask_on_loop(self, asked: BoardAsked) -> Any:
         place = STEP.get()
-        if self._journal is None or not place:
+        if self._step_runner is None or not place:
             return super()._ask_on_loop(asked)
 
         async def ask() -> Any:
@@ -618,17 +620,17 @@ class Steps(Shared):
             self._port.parking(self._job.job), self._clock, self._spawn, self._checkpoint,
             self._run_all, self._loop_deadline, leave, after,
         )  # fmt: skip
-        self._journal = Journal(
+        self._step_runner = StepRunner(
             self._job, self._port.children, host, is_strict=strict, may_leave=self._may_leave
         )
         self._handler = function
-        self._run = WorkflowRun(self._journal)
+        self._run = WorkflowRun(self._step_runner)
         return self._run
 
     @property
     def awaited(self) -> list[str]:
         """The positions of the steps that a suspended workflow is waiting for. Internal."""
-        return [] if self._journal is None else self._journal.scheduler.awaited
+        return [] if self._step_runner is None else self._step_runner.scheduler.awaited
 
     def gone_on(self, state: Any) -> msgspec.Raw:
         """Encodes the state that `go_on` passes to the workflow's next run. Internal.
@@ -655,13 +657,13 @@ class Steps(Shared):
             )
         return raw
 
-    def _workflow(self, member: str) -> Journal:
-        if self._journal is None:
+    def _workflow(self, member: str) -> StepRunner:
+        if self._step_runner is None:
             raise TypeError(
                 f"ctx.{member} is for workflows, whose steps are recorded: write @agent.workflow "
                 "in place of @agent.skill"
             )
-        return self._journal
+        return self._step_runner
 
     def _with_options(self, options: Options) -> Self:
         view = copy.copy(self)
@@ -669,8 +671,8 @@ class Steps(Shared):
         return view
 
     def _check_timeout(self, member: str, timeout: Duration | None) -> None:
-        if self._journal is not None and timeout is None:
-            self._journal.ignores(
+        if self._step_runner is not None and timeout is None:
+            self._step_runner.ignores(
                 f"ctx.{member}", f"write `ctx.{member}(…, timeout=60)`",
                 timeout=self._options.timeout, deadline=self._options.deadline,
             )  # fmt: skip
@@ -689,16 +691,16 @@ class Steps(Shared):
     ) -> KeptStep:
         """What `make` came to at this place, now or in an earlier attempt."""
         with self._note_request(label, fingerprint, is_harmless=is_harmless) as request:
-            journal = self._workflow("step")
-            return await journal.note(request, make, is_repeatable=self._options.repeatable)
+            step_runner = self._workflow("step")
+            return await step_runner.note(request, make, is_repeatable=self._options.repeatable)
 
     @contextmanager
     def _note_request(
         self, label: str, fingerprint: Fingerprint, *, is_harmless: bool = False
     ) -> Iterator[Request]:
         """Takes the next place for a step that runs in this worker."""
-        journal, options = self._workflow("step"), self._options
-        with journal.step(
+        step_runner, options = self._workflow("step"), self._options
+        with step_runner.step(
             label, options.key, options.name, is_harmless=is_harmless, may_retry=options.repeatable
         ) as place:
             yield Request(place, NOTE, label, fingerprint, not options.repeatable)
@@ -749,7 +751,7 @@ class Steps(Shared):
         Raises:
             Refused, TimeoutError: as the last try did.
         """
-        journal, options, place = self._workflow("step"), self._options, STEP.get()
+        step_runner, options, place = self._workflow("step"), self._options, STEP.get()
         seconds = min(retry.seconds, options.timeout or math.inf, options.deadline or math.inf)
         ends, misses, is_unconfirmed = self._clock() + seconds, 0, False
         tries = 0
@@ -769,11 +771,15 @@ class Steps(Shared):
                     f"the step {label} could not complete yet and will be retried: {last}"
                 )
                 self._port.send(Log(job=self._job.job, level="warning", text=text, fields=NIL))
-            async with journal.host.parking.waiting():
+            async with step_runner.host.parking.waiting():
                 await self._pause(max(0, min(PAUSES.pause(tries), ends - self._clock())))
-                await journal.confirm_attempt()
+                await step_runner.confirm_attempt()
             # A function in a thread runs on after its step was given up.
-            if self._clock() >= ends or place in journal.abandoned or journal.has_ended(place):
+            if (
+                self._clock() >= ends
+                or place in step_runner.abandoned
+                or step_runner.has_ended(place)
+            ):
                 break
         if isinstance(last, Refused) and is_unconfirmed:
             is_said = may_have_arrived(last, was_unconfirmed=False)
@@ -791,17 +797,17 @@ class Steps(Shared):
         seconds: float = math.inf,
     ) -> KeptStep:
         """How something ended that the custodian sees to."""
-        journal, options = self._journal, self._options
-        if journal is None:
+        step_runner, options = self._step_runner, self._options
+        if step_runner is None:
             async with self._port.parking(self._job.job).waiting():
                 keep = self._port.children.keep
                 return await keep(self._job, "", kind, label, body, fingerprint.text)
         what = f"receive {label}" if kind == RECEIVE else label
-        with journal.step(
+        with step_runner.step(
             what, options.key, options.name, is_harmless=kind in (ASK, SLEEP), may_retry=True
         ) as place:
             request = Request(place, kind, label, fingerprint, is_exact=True)
-            return await journal.kept(request, body, patience, seconds)
+            return await step_runner.kept(request, body, patience, seconds)
 
     def _value_of(self, step: KeptStep, kind: Any) -> Any:
         """The value of a question or a message.
@@ -818,7 +824,7 @@ class Steps(Shared):
         else:
             failure = Unanswered if step.error_kind in UNANSWERED else StepFailed
             error = failure(step.label, step.error_kind, step.error_message)
-        raise error if self._journal is None else self._journal.blame(error, step.place)
+        raise error if self._step_runner is None else self._step_runner.blame(error, step.place)
 
     # What a simulated mesh does in its own way.
 
@@ -875,9 +881,9 @@ class Steps(Shared):
         return True
 
 
-def journal_of(context: Steps | None) -> Journal | None:
-    """For integrations: the journal that takes steps here; None in plain skills and in steps."""
-    return None if context is None or STEP.get() else context._journal  # noqa: SLF001
+def step_runner_of(context: Steps | None) -> StepRunner | None:
+    """For integrations: the step runner of this code; None in plain skills and in steps."""
+    return None if context is None or STEP.get() else context._step_runner  # noqa: SLF001
 
 
 def handler_module_of(context: Steps | None) -> str:

@@ -125,28 +125,28 @@ class StreamingSteps(Steps):
         Raises:
             StepFailed, OutcomeUnknown: As for `step`, after the parts of the last try.
         """
-        journal = self._workflow("stream_step")
+        step_runner = self._workflow("stream_step")
         collector = _Collector(function)
         schema, write, read = collector.output
 
         async def pause(wait: Wait, tries: int, seconds: float, stays: bool) -> None:
-            await journal.pause(wait, tries, seconds, stays)
+            await step_runner.pause(wait, tries, seconds, stays)
             if collector.emit is not None and collector.parts.encoded:
-                await journal.replay_after_pause(wait, tries)
+                await step_runner.replay_after_pause(wait, tries)
 
         async def note(emit: Emit | None) -> KeptStep:
             collector.emit = emit
             work = functools.partial(collector.noted, make)
-            return await journal.note(request, work, is_repeatable=self._options.repeatable)
+            return await step_runner.note(request, work, is_repeatable=self._options.repeatable)
 
         make = self._tries_of(collector.function, args, kwargs, write, pause)
         fingerprint = self._fingerprint_of(function, args, kwargs, schema)
         with self._note_request(name_of_function(function), fingerprint) as request:
-            is_live = journal.is_alone and not journal.has_ended(request.place)
+            is_live = step_runner.is_alone and not step_runner.has_ended(request.place)
             step = None if is_live else await note(None)
         count = 0
         if step is None:
-            feed = LiveBranch(journal, f"the step {request.label}", note, request.place)
+            feed = LiveBranch(step_runner, f"the step {request.label}", note, request.place)
             try:
                 async for encoded in feed:
                     count += 1

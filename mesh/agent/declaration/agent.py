@@ -521,7 +521,7 @@ class Agent:
         """Registers any callable, or an object from another framework, as a skill.
 
         Examples are a graph or chain with ``invoke``, a crew with ``kickoff``, and a pipeline with
-        ``run``; see `adapting`. The results are converted to plain data.
+        ``run``; see `adapters`. The results are converted to plain data.
 
         Args:
             thing: A function, a callable object, or an object with one of those methods.

@@ -95,7 +95,7 @@ def _cancel(call: _Call) -> None:
         call.ended.set()
 
 
-class Asking:
+class BidHealthPolling:
     """The price and the health of one agent, as its peer is told them.
 
     Args:

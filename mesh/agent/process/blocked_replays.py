@@ -10,7 +10,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, NamedTuple
 
 from mesh.agent.process.loop import LoopHost
-from mesh.agent.workflow.step_runner import Journal
+from mesh.agent.workflow.step_runner import StepRunner
 from mesh.local.messages import Stuck
 from mesh.local.workers.handler_slot import JOB
 
@@ -21,7 +21,7 @@ CHECKS_LIMIT = 60
 class UndoReplay(NamedTuple):
     """An attempt that is replaying its handler."""
 
-    journal: Journal
+    step_runner: StepRunner
     handler: Callable[..., Any]
 
 
@@ -51,23 +51,23 @@ class BlockedReplays:
             self._unanswered += 1
             self._loop.post(self._reset)
             return None
-        journal, handler = suspect
-        journal.halt()  # If it wakes just now, it must not be killed in an undo step.
+        step_runner, handler = suspect
+        step_runner.halt()  # If it wakes just now, it must not be killed in an undo step.
         return Stuck(
-            job=journal.job.job,
+            job=step_runner.job.job,
             message=(
                 f"the event loop was blocked for {CHECKS_LIMIT * self._interval_s:g} s"
                 f"{_where(self._loop.stack(), handler)} while the handler was replayed to find "
                 "them. Take the code that blocks out of the handler, deploy that, and run "
-                f"`mesh redrive {journal.job.task}`"
+                f"`mesh redrive {step_runner.job.task}`"
             ),
         )
 
     def _has_loop(self, replay: UndoReplay) -> bool:
-        if replay.journal.scheduler.current is not None:
+        if replay.step_runner.scheduler.current is not None:
             return True
         # The scheduler does not see the tasks that a handler has started by itself.
-        return self._loop.running_context().get(JOB) == replay.journal.job.job
+        return self._loop.running_context().get(JOB) == replay.step_runner.job.job
 
     def _reset(self) -> None:
         self._unanswered = 0

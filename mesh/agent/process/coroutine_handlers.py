@@ -10,7 +10,7 @@ from collections.abc import Callable
 from functools import partial
 
 from mesh.agent.context.context import Context
-from mesh.agent.context.steps import journal_of
+from mesh.agent.context.steps import step_runner_of
 from mesh.agent.current import CURRENT
 from mesh.agent.declaration.agent import Skill
 from mesh.agent.masking.redaction import SENSITIVE, SensitiveValues
@@ -67,17 +67,17 @@ class CoroutineRunner:
 
     def replays(self) -> list[UndoReplay]:
         """Return the workflows that are being replayed to find their undo steps."""
-        journals = [journal_of(context) for context in list(self._contexts.values())]
+        step_runners = [step_runner_of(context) for context in list(self._contexts.values())]
         return [
-            UndoReplay(journal, self._skill.function)
-            for journal in journals
-            if journal is not None and journal.scheduler.is_replay
+            UndoReplay(step_runner, self._skill.function)
+            for step_runner in step_runners
+            if step_runner is not None and step_runner.scheduler.is_replay
         ]
 
     def halt(self, job: int) -> None:
         """Keep a workflow from starting new steps until the loop gets to call `stop`."""
-        if (journal := journal_of(self._contexts.get(job))) is not None:
-            journal.halt()
+        if (step_runner := step_runner_of(self._contexts.get(job))) is not None:
+            step_runner.halt()
 
     def stop_waiting(self, job: int, reason: str) -> JobEnd | None:
         """Take out a job if it has not begun, and return its end."""
@@ -85,8 +85,8 @@ class CoroutineRunner:
 
     def stop(self, job: int, reason: str) -> None:
         """Cancel a job that has begun, unless it has ended."""
-        if (journal := journal_of(self._contexts.get(job))) is not None:
-            journal.is_halted = False  # A step in its cleanup code would wait for ever.
+        if (step_runner := step_runner_of(self._contexts.get(job))) is not None:
+            step_runner.is_halted = False  # A step in its cleanup code would wait for ever.
         if job in self._started:
             self._stops[job] = reason
             if job in self._contexts:

@@ -1,8 +1,8 @@
 """Replays the history of a run against a workflow's code, and finds every difference.
 
-The handler runs as it would on a worker, through the same journal and scheduler, but no function of
-a step and no call is started. It stops where the history ends. What a real attempt would tolerate
-with a warning counts as a difference here.
+The handler runs as it would on a worker, with the same step runner and scheduler, but no function
+of a step and no call is started. It stops where the history ends. What a real attempt would
+tolerate with a warning counts as a difference here.
 """
 
 import re
@@ -135,13 +135,13 @@ class _Replaying(Context):
             timers.append(event_loop.spawn(later))
 
         run = self._begin_run(skill.function, None, after, strict=skill.is_strict)
-        journal = self._workflow("replay")
-        journal.history, history.is_strict = history, skill.is_strict
-        journal.begin_again()
+        step_runner = self._workflow("replay")
+        step_runner.history, history.is_strict = history, skill.is_strict
+        step_runner.begin_again()
         reset = CURRENT.set(lambda: self)
         try:
             inputs = skill.signature.read_input(self._job.input)
-            await journal.begin()
+            await step_runner.begin()
             ended = await run.replay(partial(skill.function, self, **inputs))
             if ended is None:
                 return None

@@ -36,7 +36,7 @@ from mesh.agent.workflow.step_positions import LANE, STEP, TASK_IN_LANE, Branch
 from mesh.local.errors import Refused
 
 if TYPE_CHECKING:
-    from mesh.agent.workflow.step_runner import Journal
+    from mesh.agent.workflow.step_runner import StepRunner
 
 BRANCHES_SINCE = 9
 """In a history that began before this mesh version, a task counts its steps with its creator's."""
@@ -53,7 +53,7 @@ class BranchTask(asyncio.Task[Any]):
     def __init__(self, tasks: "Tasks", branch: Branch, coroutine: Any, **options: Any) -> None:
         self.tasks, self.branch = tasks, branch
         self._hash = crc32(f"{tasks.seed}/{branch.place}".encode())
-        scheduler = tasks.journal.scheduler
+        scheduler = tasks.step_runner.scheduler
         ordered = tasks.run(branch, coroutine)
         watched: Any = scheduler.watch(branch, ordered)
         watched.__qualname__ = coroutine.__qualname__
@@ -77,23 +77,23 @@ class BranchTask(asyncio.Task[Any]):
         # A framework's own time limit also cancels the task in which it runs.
         if LANE.get() is None and not (self.done() or self.branch.is_interrupted or STEP.get()):
             self.branch.is_interrupted = True
-            self.tasks.journal.causes.reopen(self.branch)
+            self.tasks.step_runner.causes.reopen(self.branch)
         return super().cancel(msg)
 
 
 class Tasks:
     """Creates the tasks of one attempt, and tells which of them a branch waits for."""
 
-    def __init__(self, journal: "Journal") -> None:
-        self.journal = journal
-        self._scheduler = journal.scheduler
+    def __init__(self, step_runner: "StepRunner") -> None:
+        self.step_runner = step_runner
+        self._scheduler = step_runner.scheduler
         self._completing: dict[Branch, bool] = {}
         """Whether a branch has passed nothing but branches to `as_completed`."""
 
     @cached_property
     def seed(self) -> str:
         """Keeps the tasks of different runs from having equal hashes."""
-        return self.journal.seed
+        return self.step_runner.seed
 
     @property
     def applies(self) -> bool:
@@ -102,7 +102,7 @@ class Tasks:
 
     def create(self, loop: Any, plain: Any, coroutine: Any, options: dict[str, Any]) -> Any:
         """Create a task, with the loop's `plain` method where it is no branch."""
-        journal, name = self.journal, coroutine.__name__
+        step_runner, name = self.step_runner, coroutine.__name__
         for package, frame in _callers():
             function = frame.f_code.co_qualname
             if frame.f_globals is globals():
@@ -116,12 +116,12 @@ class Tasks:
                 return plain(coroutine, **_with_variable(options, _TASKS, None))
             if (package, function) == ("anyio", "TaskGroup._spawn"):
                 name = getattr(frame.f_locals.get("coro"), "__name__", name)
-        branch = journal.counting.task(name)
-        journal.history.start_task(branch.place)
-        journal.causes.note((), journal.counting)
-        branch.opened_at = len(journal.causes.deeds)
+        branch = step_runner.counting.task(name)
+        step_runner.history.start_task(branch.place)
+        step_runner.causes.note((), step_runner.counting)
+        branch.opened_at = len(step_runner.causes.deeds)
         if LANE.get() is not None:
-            lanes = (journal.branch, branch)
+            lanes = (step_runner.branch, branch)
             return plain(coroutine, **_with_variable(options, TASK_IN_LANE, lanes))
         self._scheduler.joined_by = self._joined_by
         return BranchTask(self, branch, coroutine, loop=loop, **options)
@@ -140,9 +140,9 @@ class Tasks:
         place = f"{task.place}0"
         if self._scheduler.is_over or task.is_cancelled or task.is_interrupted:
             return
-        if place in self.journal.history.steps or (task.is_raced and task.drifts):
+        if place in self.step_runner.history.steps or (task.is_raced and task.drifts):
             task.is_raced = True
-            await self.journal.note_end(Request(place, NOTE, TASK_END, of_values(place)))
+            await self.step_runner.note_end(Request(place, NOTE, TASK_END, of_values(place)))
 
     def _race(self, futures: Iterable[object]) -> None:
         """The caller is about to see in which order these end."""
@@ -157,19 +157,19 @@ class Tasks:
                     "use `ctx.sleep` or `ctx.step` in the task"
                 )
                 with suppress(Refused):  # The attempt ends with it.
-                    self.journal.refuse_or_warn(Refused("Concurrent", text))
+                    self.step_runner.refuse_or_warn(Refused("Concurrent", text))
 
     def in_order(self, awaitables: Iterable[Awaitable[Any]]) -> Sequence[asyncio.Future[Any]]:
         """Start the arguments of `as_completed` in the order in which they were given."""
         futures = [asyncio.ensure_future(each) for each in dict.fromkeys(awaitables)]
-        asking, branches = self.journal.asking, self._branches_of(futures)
+        asking, branches = self.step_runner.asking, self._branches_of(futures)
         self._completing[asking] = branches is not None and self._completing.get(asking, True)
         self._scheduler.join(asking, branches or ())
         self._race(futures)
         return futures
 
     def _joined_by(self, branch: Branch, coroutine: object, future: object) -> list[Branch] | None:
-        if LANE.get() is not None or self.journal.has_deadline():
+        if LANE.get() is not None or self.step_runner.has_deadline():
             return None
         if (branches := self._branches_of([future])) is not None:
             return branches
@@ -208,14 +208,14 @@ _watched: WeakSet[asyncio.AbstractEventLoop] = WeakSet()
 _as_completed: Callable[..., Any] = asyncio.as_completed
 
 
-def watch_tasks(journal: "Journal") -> None:
+def watch_tasks(step_runner: "StepRunner") -> None:
     """Make branches of the tasks that the calling task starts from now on."""
     try:
         loop = asyncio.get_running_loop()
     except RuntimeError:
         return  # It is trio's, which runs its tasks in a random order on purpose.
-    _TASKS.set(Tasks(journal) if journal.mesh_version >= BRANCHES_SINCE else None)
-    watch_locks(journal)
+    _TASKS.set(Tasks(step_runner) if step_runner.mesh_version >= BRANCHES_SINCE else None)
+    watch_locks(step_runner)
     if loop not in _watched:
         _watched.add(loop)
         # A task factory would be replaced by the next library that sets one.

@@ -9,7 +9,7 @@ from typing import Any
 from mesh.agent.records.step_records import BEGIN
 from mesh.agent.workflow.history import Request
 from mesh.agent.workflow.scheduler import Wait
-from mesh.agent.workflow.step_runner import Journal
+from mesh.agent.workflow.step_runner import StepRunner
 from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.requests.board_requests import BoardAsked
@@ -20,9 +20,9 @@ ADDING = ("increment", "append", "deposit")
 REPEATABLE = encode_value(True)
 
 
-def needs_identity(asked: BoardAsked, journal: Journal) -> bool:
+def needs_identity(asked: BoardAsked, step_runner: StepRunner) -> bool:
     """Return whether a request adds to something, in a run that can record its beginning."""
-    if asked.verb != "board.write" or journal.mesh_version < RECEIPTS_VERSION:
+    if asked.verb != "board.write" or step_runner.mesh_version < RECEIPTS_VERSION:
         return False
     return any(edit["action"] in ADDING for edit in asked.arguments["edits"])
 
@@ -34,20 +34,20 @@ class IdentifiedWrite:
         arguments: What to add to the request once the step has begun. No fingerprint includes it.
     """
 
-    def __init__(self, journal: Journal, generation: int) -> None:
-        """Take the run's journal, and how often the run has continued as new."""
-        self._journal = journal
+    def __init__(self, step_runner: StepRunner, generation: int) -> None:
+        """Take the run's step runner, and how often the run has continued as new."""
+        self._step_runner = step_runner
         self._generation = generation
         self._is_first_try = False
         self.arguments: dict[str, Any] = {}
 
     async def begin(self, wait: Wait, request: Request) -> None:
         """Record the step's beginning, unless an earlier attempt has."""
-        journal, job = self._journal, self._journal.job
-        self._is_first_try = request.place not in journal.history.steps
-        step = await journal.record(wait, request._replace(kind=BEGIN), REPEATABLE)
+        step_runner, job = self._step_runner, self._step_runner.job
+        self._is_first_try = request.place not in step_runner.history.steps
+        step = await step_runner.record(wait, request._replace(kind=BEGIN), REPEATABLE)
         if isinstance(begun_ms := decode_value(step.value), int):
-            settled = journal.children.settled_writes
+            settled = step_runner.children.settled_writes
             self.arguments["once"] = {
                 # A task's id is used again when its idempotency key has been forgotten.
                 "id": f"{job.task}/{self._generation}/{request.place}@{begun_ms}",
@@ -60,7 +60,7 @@ class IdentifiedWrite:
         """Let a later write replace the receipts, if no other attempt can have tried the step."""
         if (once := self.arguments.get("once")) is None:
             return
-        settled = self._journal.children.settled_writes
+        settled = self._step_runner.children.settled_writes
         if was_written and self._is_first_try:
             settled.append(once["id"])
         elif once["settled"]:  # The peer may have had no use for it.

@@ -1,4 +1,4 @@
-"""A workflow's calls of other skills, as steps of its journal.
+"""A workflow's calls of other skills, as steps of its history.
 
 A child that has ended answers from record. Any other is submitted, which joins it where an earlier
 attempt made it. That a submission was refused is recorded too, so that a replay is refused alike.
@@ -14,7 +14,7 @@ from mesh.agent.records.step_records import CALL, DONE, LABEL_LIMIT, NOTE, OPEN,
 from mesh.agent.workflow.history import History, Request
 from mesh.agent.workflow.scheduler import AT_ONCE, Wait
 from mesh.agent.workflow.step_positions import UNDO, is_in_lane
-from mesh.agent.workflow.step_runner import Journal
+from mesh.agent.workflow.step_runner import StepRunner
 from mesh.local.errors import Refused
 from mesh.local.messages import KeptStep
 
@@ -22,7 +22,7 @@ Submit = Callable[[list[int], list[Request]], Awaitable[list[Child]]]
 """Submits the calls with these indexes."""
 
 
-class Calls:
+class ChildCalls:
     """The calls that one step makes of one skill: a single one, or those of a `map`.
 
     Attributes:
@@ -31,7 +31,7 @@ class Calls:
 
     def __init__(
         self,
-        journal: Journal,
+        step_runner: StepRunner,
         place: str,
         skill: str,
         inputs: Mapping[str, Mapping[str, Any]],
@@ -44,7 +44,7 @@ class Calls:
         Raises:
             WorkflowChanged: something else is on record at one of the places.
         """
-        self._journal = journal
+        self._step_runner = step_runner
         self._place = place
         self._skill = skill
         self._submit = submit
@@ -53,31 +53,31 @@ class Calls:
         self._found: list[Child | None] = [None] * len(inputs)
         self._left: Wait | None = None
         """The wait that ended early, because a child failed."""
-        attempt = journal.job.attempt
-        if is_fresh and inputs and journal.scheduler.is_replay:
-            attempt = _attempt_to_replay(journal.history, list(inputs), attempt)
+        attempt = step_runner.job.attempt
+        if is_fresh and inputs and step_runner.scheduler.is_replay:
+            attempt = _attempt_to_replay(step_runner.history, list(inputs), attempt)
         self.places = [f"{at}!{attempt}" if is_fresh else at for at in inputs]
         self._refusal = next(filter(self._is_refusal, (place, *inputs)), "")
         if self._refusal:
             # Some calls of a large map may have been accepted before one was refused.
-            journal.history.skip((place, *inputs))
+            step_runner.history.skip((place, *inputs))
         elif not is_fresh:
             for request in self._requests:
-                journal.check_not_abandoned(request)
-                journal.claim(request)
+                step_runner.check_not_abandoned(request)
+                step_runner.claim(request)
             self._take_records()
 
     @property
     def children(self) -> list[Child]:
         """In the order of the inputs. One that this attempt has not joined yet never ends."""
-        steps = self._journal.history.steps
+        steps = self._step_runner.history.steps
         return [
             child or Child(steps[place].task, self._skill, _Happened())
             for place, child in zip(self.places, self._found, strict=True)
         ]
 
     def _is_refusal(self, place: str) -> bool:
-        step = self._journal.history.steps.get(place)
+        step = self._step_runner.history.steps.get(place)
         return step is not None and (step.kind, step.label) == (NOTE, self._refusal_label)
 
     @property
@@ -90,18 +90,18 @@ class Calls:
         Raises:
             Refused: they were not accepted.
         """
-        journal = self._journal
-        wait = journal.waiting_for((self._refusal,) if self._refusal else self.places)
+        step_runner = self._step_runner
+        wait = step_runner.waiting_for((self._refusal,) if self._refusal else self.places)
         wait.withdraws, wait.outlives_race = (CALL, self._skill), True
-        is_known = bool(self._refusal) or all(map(journal.history.steps.get, self.places))
+        is_known = bool(self._refusal) or all(map(step_runner.history.steps.get, self.places))
         # An acceptance has no position in the history, so it comes before all ends.
-        if is_known or journal.scheduler.starts_work:
+        if is_known or step_runner.scheduler.starts_work:
             wait.position, wait.is_started = AT_ONCE, True
-        await journal.wait(wait, None if is_known else self._accept_in_order)
+        await step_runner.wait(wait, None if is_known else self._accept_in_order)
         self._finish()
 
     async def _accept_in_order(self, wait: Wait) -> None:
-        await self._journal.finish_chores()
+        await self._step_runner.finish_chores()
         await self.accept(wait)
 
     async def run(self, *, fail_fast: bool = False) -> None:
@@ -114,38 +114,40 @@ class Calls:
             Refused: they were not accepted.
         """
         if self._refusal:
-            await self._journal.answered(self._refusal)
+            await self._step_runner.answered(self._refusal)
         elif self.places:
             await self._wait(fail_fast=fail_fast, is_handle=False)
         self._finish()
 
     async def join(self) -> None:
         """Wait for a child that was started before. It goes on if that wait loses a race."""
-        journal, place = self._journal, self.places[0]
-        journal.check_open(f"the wait for {self._skill}")
-        if place not in journal.abandoned:
+        step_runner, place = self._step_runner, self.places[0]
+        step_runner.check_open(f"the wait for {self._skill}")
+        if place not in step_runner.abandoned:
             await self._wait(fail_fast=False, is_handle=True)
             return
 
         async def withdrawn(wait: Wait) -> None:
-            await journal.finish_chores()
+            await step_runner.finish_chores()
 
-        wait = journal.waiting_for(())
+        wait = step_runner.waiting_for(())
         wait.position, wait.is_started = AT_ONCE, True
-        await journal.wait(wait, withdrawn)
+        await step_runner.wait(wait, withdrawn)
         self._take_records()
 
     def cancel_others(self) -> None:
         """Cancel the children that were left when one failed."""
         if self._left is not None:
-            journal, steps = self._journal, self._journal.history.steps
+            step_runner, steps = self._step_runner, self._step_runner.history.steps
             failed = [each for each in self._left.places if steps[each].state not in (OPEN, DONE)]
-            journal.causes.note([*failed, *journal.withdraw(self._left)], journal.asking)
+            step_runner.causes.note(
+                [*failed, *step_runner.withdraw(self._left)], step_runner.asking
+            )
 
     async def _wait(self, *, fail_fast: bool, is_handle: bool) -> None:
-        journal = self._journal
+        step_runner = self._step_runner
         self._take_records()
-        wait = journal.waiting_for(self.places)
+        wait = step_runner.waiting_for(self.places)
         wait.withdraws, wait.outlives_race = (CALL, self._skill), is_handle
         wait.ends_on_failure = wait.needs_order = fail_fast
         if fail_fast:
@@ -155,11 +157,11 @@ class Calls:
         is_over = not self._unsettled() or (fail_fast and self._first_failure() is not None)
         self._mind_undo(wait)
         try:
-            await journal.wait(wait, None if is_over else self._work)
+            await step_runner.wait(wait, None if is_over else self._work)
         except BaseException:
-            if journal.job.workflow is None or is_in_lane(self._place):  # It is not withdrawn.
+            if step_runner.job.workflow is None or is_in_lane(self._place):  # It is not withdrawn.
                 for child in filter(None, self._found):
-                    journal.cancel(child)
+                    step_runner.cancel(child)
             raise
         self._take_records()
         if wait.ends_on_failure and (failed := self._first_failure()) is not None:
@@ -172,20 +174,20 @@ class Calls:
     def _take_records(self) -> None:
         """Take the ends that the history has: these are what a replay is shown."""
         for index, place in enumerate(self.places):
-            if self._journal.has_ended(place):
+            if self._step_runner.has_ended(place):
                 child = self._found[index] or Child("", self._skill, _Happened())
-                child.settle_as(self._journal.history.steps[place])
+                child.settle_as(self._step_runner.history.steps[place])
                 self._found[index] = child
 
     def _mind_undo(self, wait: Wait) -> None:
         """Only the history tells whether a child was cancelled because the undo steps are due."""
-        if self._journal.may_be_undone and any(
+        if self._step_runner.may_be_undone and any(
             each.has_failed for each in filter(None, self._found)
         ):
             wait.needs_order = True
 
     def _first_failure(self) -> int | None:
-        history = self._journal.history
+        history = self._step_runner.history
         failures = [
             (history.positions[place], index)
             for index, place in enumerate(self.places)
@@ -200,15 +202,15 @@ class Calls:
         return [place for place, child in pairs if child is None or not child.is_settled]
 
     async def _work(self, wait: Wait) -> None:
-        self._journal.check_new(() if self._is_fresh else self._requests)
+        self._step_runner.check_new(() if self._is_fresh else self._requests)
         await self.accept(wait)
         if self._refusal:
             return
-        journal = self._journal
+        step_runner = self._step_runner
         children = [child for child in self._found if child is not None]
-        journal.scheduler.set_patience(wait, "here" if self._is_fresh else "tasks")
+        step_runner.scheduler.set_patience(wait, "here" if self._is_fresh else "tasks")
         if wait.ends_on_failure:
-            await _first_failure_or_all(children, journal)
+            await _first_failure_or_all(children, step_runner)
         else:
             for child in children:
                 if not child.is_settled:
@@ -217,22 +219,22 @@ class Calls:
 
     async def accept(self, wait: Wait) -> None:
         """As the work of a wait: submit or join the children whose ends are not known."""
-        journal = self._journal
+        step_runner = self._step_runner
         new = [index for index, child in enumerate(self._found) if child is None]
         if not new:
             return
         try:
             children = await self._submit(new, [self._requests[index] for index in new])
         except Refused as error:
-            await journal.refused(wait, error)
+            await step_runner.refused(wait, error)
             if error.kind == "Withdrawn":  # It has lost a race, or the undo steps are due.
-                await journal.scheduler.hang(wait)
+                await step_runner.scheduler.hang(wait)
             if 0 <= error.index < len(new):
                 error.index = new[error.index]
             self._refusal = self._place
-            journal.scheduler.retarget(wait, self._place)
+            step_runner.scheduler.retarget(wait, self._place)
             request = Request(self._place, NOTE, self._refusal_label)
-            await journal.record(wait, request, refused(error).body())
+            await step_runner.record(wait, request, refused(error).body())
             return
         for index, child in zip(new, children, strict=True):
             self._found[index] = self._found[index] or child
@@ -240,12 +242,12 @@ class Calls:
                 place=self.places[index], kind=CALL, label=self._skill, state=OPEN, task=child.id,
                 fingerprint=self._requests[index].fingerprint.text,
             )  # fmt: skip
-            journal.history.steps.setdefault(step.place, step)
+            step_runner.history.steps.setdefault(step.place, step)
 
     def _finish(self) -> None:
         if self._refusal:
-            step = self._journal.history.steps[self._refusal]
-            raise self._journal.blame(refusal_of(step), self._refusal)
+            step = self._step_runner.history.steps[self._refusal]
+            raise self._step_runner.blame(refusal_of(step), self._refusal)
 
 
 def _attempt_to_replay(history: History, places: list[str], newest: int) -> int:
@@ -260,8 +262,8 @@ def _attempt_to_replay(history: History, places: list[str], newest: int) -> int:
     return next(seen, made[0] if made else newest)
 
 
-async def _first_failure_or_all(children: Sequence[Child], journal: Journal) -> None:
-    over = journal.host.parking.make_event()
+async def _first_failure_or_all(children: Sequence[Child], step_runner: StepRunner) -> None:
+    over = step_runner.host.parking.make_event()
     left = {child for child in children if not child.is_settled}
 
     def arrived(child: Child) -> None:

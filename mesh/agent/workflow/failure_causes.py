@@ -35,7 +35,7 @@ class Deed(NamedTuple):
     effect: str
 
 
-class Causes:
+class FailureCauses:
     """The failures that one attempt has shown its handler, and what the handler did afterwards."""
 
     def __init__(self) -> None:

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from mesh.agent.failures.transient_errors import NEVER, OF_BLOBS, Retry
-from mesh.agent.workflow.step_runner import Journal
+from mesh.agent.workflow.step_runner import StepRunner
 from mesh.local.api.async_blobs import AsyncBlobs
 from mesh.local.blob_requests import (
     PATIENCE_S,
@@ -39,12 +39,12 @@ class KeptBlobs(AsyncBlobs):
         self,
         ask: Callable[[BoardAsked], Awaitable[Any]],
         recorded: Recorded,
-        journal: Journal,
+        step_runner: StepRunner,
     ) -> None:
-        """Takes the functions that send a request and record a step, and the run's journal."""
+        """Takes the functions that send a request and record a step, and the run's step runner."""
         super().__init__(ask)
         self._recorded = recorded
-        self._journal = journal
+        self._step_runner = step_runner
 
     async def put(self, content: Content, *, min_copies: int = 1) -> BlobRef:
         """Stores bytes or a file as a blob, as a recorded step. See `AsyncBlobs.put`."""
@@ -95,12 +95,12 @@ class KeptBlobs(AsyncBlobs):
 
     async def _read_again(self, read: Callable[..., Awaitable[T]]) -> T:
         """The first run had these bytes, so the handler must not be shown an error."""
-        with self._journal.scheduler.in_one_turn():
+        with self._step_runner.scheduler.in_one_turn():
             while True:
                 try:
                     return await read(wait=PATIENCE_S)
                 except TimeoutError:
-                    await self._journal.confirm_attempt()
+                    await self._step_runner.confirm_attempt()
                 except Refused as error:
                     text = f"a replay cannot read a blob that the run has read before: {error}"
-                    self._journal.fail(ConnectionError(text))
+                    self._step_runner.fail(ConnectionError(text))

@@ -37,14 +37,14 @@ def check_recorded() -> None:
     """
     if STEP.get() or (context := current_context()) is None:
         return
-    if (journal := context._journal) is None:  # noqa: SLF001
+    if (step_runner := context._step_runner) is None:  # noqa: SLF001
         return
     if (lanes := UNRECORDED.get()) is not None:
-        lanes.add(lane := journal.branch)
-        if journal.history.was_begun(lane.following):
-            journal.refuse_or_warn(repeated_request("a tool or node", "a step"))
+        lanes.add(lane := step_runner.branch)
+        if step_runner.history.was_begun(lane.following):
+            step_runner.refuse_or_warn(repeated_request("a tool or node", "a step"))
     elif context.actor is None or not context.actor.is_query:
-        journal.refuse_or_warn(
+        step_runner.refuse_or_warn(
             Refused(
                 "NotDurable",
                 "a model request is not recorded, so a replay would get another answer: use "

@@ -23,7 +23,7 @@ from weakref import WeakKeyDictionary
 from mesh.agent.workflow.step_positions import STEP
 
 if TYPE_CHECKING:
-    from mesh.agent.workflow.step_runner import Journal
+    from mesh.agent.workflow.step_runner import StepRunner
 
 RECHECK_S = 1.0
 """How often a replay that stands still looks for a deadlock."""
@@ -58,9 +58,9 @@ class Locks:
         serial: is higher for a younger attempt.
     """
 
-    def __init__(self, journal: "Journal") -> None:
-        self._history, self._host = journal.history, journal.host
-        self._scheduler = journal.scheduler
+    def __init__(self, step_runner: "StepRunner") -> None:
+        self._history, self._host = step_runner.history, step_runner.host
+        self._scheduler = step_runner.scheduler
         self.loop = asyncio.get_running_loop()
         self.waiting: Counter[Any] = Counter()
         self.stands_still = self._will_recheck = False
@@ -177,10 +177,10 @@ _usages: WeakKeyDictionary[Any, Usage] = WeakKeyDictionary()
 _serials = count()
 
 
-def watch_locks(journal: "Journal") -> None:
+def watch_locks(step_runner: "StepRunner") -> None:
     """Count the locks that the calling task and its tasks take as those of this attempt."""
     _wrap_locks()
-    _LOCKS.set(Locks(journal))
+    _LOCKS.set(Locks(step_runner))
 
 
 @cache

@@ -1,6 +1,6 @@
 """The steps of one attempt at a workflow: what is on record answers, and the rest is recorded.
 
-The handler runs from its top in every attempt (docs/protocols/runs.md). For each step the journal
+The handler runs from its top in every attempt (docs/protocols/runs.md). For each step the runner
 finds its place (`places`), compares it with the record (`history`), does the work where there is
 none, and lets the handler go on in its turn (`scheduler`). A step that the handler stops waiting
 for is withdrawn, so that no replay runs it or is shown its end.
@@ -33,7 +33,7 @@ from mesh.agent.records.step_records import (
 )
 from mesh.agent.workflow.deferred_steps import DeferredSteps
 from mesh.agent.workflow.event_loop import time_until
-from mesh.agent.workflow.failure_causes import Causes
+from mesh.agent.workflow.failure_causes import FailureCauses
 from mesh.agent.workflow.forked_undo import SharedWork
 from mesh.agent.workflow.history import History, Request
 from mesh.agent.workflow.loop_timeouts import LoopTimeouts, canceller
@@ -97,7 +97,7 @@ class ContextWatch(Protocol):
         """Restores the changes of the recorded steps at some places."""
 
 
-class Journal:
+class StepRunner:
     """The steps of one attempt. Confined to the loop that runs the handler.
 
     Attributes:
@@ -141,7 +141,7 @@ class Journal:
         is_redriven = progress is not None and progress.is_redriven
         self.history = History(job.task, is_strict=is_strict, is_redriven=is_redriven)
         self.mesh_version = progress.mesh_version if progress else 0
-        self.causes = Causes()
+        self.causes = FailureCauses()
         self._listener = Listener(
             self._read_ends, self._abandoned, self._send_withdrawals, self._stuck, may_leave,
             lambda: self.is_halted,

@@ -27,7 +27,7 @@ from mesh.agent.records.step_records import (
 )
 from mesh.agent.workflow.forked_undo import SharedWork
 from mesh.agent.workflow.step_positions import UNDO, is_added
-from mesh.agent.workflow.step_runner import IN_VAIN_S, Journal
+from mesh.agent.workflow.step_runner import IN_VAIN_S, StepRunner
 from mesh.agent.workflow.undo_functions import may_compensate
 from mesh.local.errors import Refused
 from mesh.local.ipc.codec import encode_value
@@ -57,8 +57,8 @@ class Compensated(NamedTuple):
 class WorkflowRun:
     """Runs the handler of one attempt at a workflow."""
 
-    def __init__(self, journal: Journal) -> None:
-        self._journal = journal
+    def __init__(self, step_runner: StepRunner) -> None:
+        self._step_runner = step_runner
         self._undos: list[Undo] = []
         self._is_compensating = False
         self._causes: list[str] = []
@@ -67,34 +67,38 @@ class WorkflowRun:
 
     async def run(self, handler: Handler, function: Callable[..., Any]) -> Any:
         """Run the handler, or its undo steps where these are due."""
-        journal = self._journal
-        await journal.begin()
-        if journal.has_ended(UNDO):
+        step_runner = self._step_runner
+        await step_runner.begin()
+        if step_runner.has_ended(UNDO):
             self._is_compensating = True
             return await self._compensate(handler)
-        if UNDO in journal.history.steps or (journal.job.workflow and may_compensate(function)):
+        if UNDO in step_runner.history.steps or (
+            step_runner.job.workflow and may_compensate(function)
+        ):
             self._announce()
         try:
-            value = await journal.scheduler.follow(handler())
+            value = await step_runner.scheduler.follow(handler())
         except BaseException as error:
-            is_own = isinstance(error, Exception) and journal.scheduler.error is None
+            is_own = isinstance(error, Exception) and step_runner.scheduler.error is None
             if is_own:
-                causes, self._objection = journal.causes.of(error)
+                causes, self._objection = step_runner.causes.of(error)
                 # An error that is not on record may not come again, and then these go on.
-                spared = () if journal.causes.is_on_record(error) else journal.spare_abandoned()
+                spared = (
+                    () if step_runner.causes.is_on_record(error) else step_runner.spare_abandoned()
+                )
                 self._causes = [place for place in causes if place not in spared]
-                await journal.finish_chores()
-            journal.scheduler.close(Cancelled("the handler has ended with an error"))
-            if journal.failure is not None and journal.failure is not error:
-                raise journal.failure from None
+                await step_runner.finish_chores()
+            step_runner.scheduler.close(Cancelled("the handler has ended with an error"))
+            if step_runner.failure is not None and step_runner.failure is not error:
+                raise step_runner.failure from None
             raise
-        _stop_receiving(journal)
-        self._deferred = journal.take_deferred()
-        journal.scheduler.let_go()
-        await journal.finish_chores()
-        if journal.failure is not None:
-            raise journal.failure
-        journal.history.check_all_read()
+        _stop_receiving(step_runner)
+        self._deferred = step_runner.take_deferred()
+        step_runner.scheduler.let_go()
+        await step_runner.finish_chores()
+        if step_runner.failure is not None:
+            raise step_runner.failure
+        step_runner.history.check_all_read()
         return value
 
     async def replay(
@@ -111,8 +115,8 @@ class WorkflowRun:
         Raises:
             WorkflowChanged: the history was made by other code.
         """
-        journal = self._journal
-        scheduler, host = journal.scheduler, journal.host
+        step_runner = self._step_runner
+        scheduler, host = step_runner.scheduler, step_runner.host
         stop = host.parking.make_event()
         ends: list[tuple[Any, Exception | None]] = []
 
@@ -122,7 +126,7 @@ class WorkflowRun:
                 stop.set()
 
         def stuck() -> None:
-            has_unread = journal.history.has_unread
+            has_unread = step_runner.history.has_unread
             may_go_on = scheduler.is_unwatched or scheduler.awaits_deadline
             if host.after is None or not (may_go_on or (is_patient and has_unread)):
                 finish(scheduler.activity)
@@ -141,10 +145,10 @@ class WorkflowRun:
                 finish(scheduler.activity)
 
         scheduler.starts_work, scheduler.is_replay = False, True
-        journal.on_stuck = stuck
+        step_runner.on_stuck = stuck
         await host.run_all([forward], stop)
-        failure, journal.failure = journal.failure, None
-        if failure is not None and failure is journal.refusal:
+        failure, step_runner.failure = step_runner.failure, None
+        if failure is not None and failure is step_runner.refusal:
             return None, failure  # The first run ended there, too.
         if failure is not None:
             raise failure
@@ -152,23 +156,23 @@ class WorkflowRun:
 
     def report(self) -> WorkflowReport:
         """What the custodian is told with the end of this attempt."""
-        journal = self._journal
-        causes = journal.revived or self._causes
+        step_runner = self._step_runner
+        causes = step_runner.revived or self._causes
         return WorkflowReport(
-            journal.history.warnings, causes, self._objection, self._is_compensating,
-            recording_us=int(journal.recording_s * 1_000_000), deferred=self._deferred,
+            step_runner.history.warnings, causes, self._objection, self._is_compensating,
+            recording_us=int(step_runner.recording_s * 1_000_000), deferred=self._deferred,
         )  # fmt: skip
 
     # Undo steps.
 
     def register(self, undo: Undo, call: partial[Any], undoes: str) -> None:
         """The handler registers an undo step, which makes this call and may name its step."""
-        self._journal.check_open("ctx.compensate")
-        self._journal.needs_withdrawal("ctx.compensate")
+        self._step_runner.check_open("ctx.compensate")
+        self._step_runner.needs_withdrawal("ctx.compensate")
         self._undos.append(undo)
-        if self._journal.shared_work is not None:
-            self._journal.shared_work.register(undo, call, undoes, self._journal.branch)
-        if self._journal.scheduler.starts_work:
+        if self._step_runner.shared_work is not None:
+            self._step_runner.shared_work.register(undo, call, undoes, self._step_runner.branch)
+        if self._step_runner.scheduler.starts_work:
             self._announce()
 
     def forget_undo_steps(self) -> None:
@@ -177,35 +181,37 @@ class WorkflowRun:
 
     def _announce(self) -> None:
         """Tell the custodian that there may be undo steps, and listen for when they are due."""
-        journal = self._journal
-        if journal.may_be_undone:
+        step_runner = self._step_runner
+        if step_runner.may_be_undone:
             return
-        journal.may_be_undone = True
-        journal.on_ends = self._look_at_history
-        if UNDO in journal.history.steps:
-            journal.beside(self._listen)
+        step_runner.may_be_undone = True
+        step_runner.on_ends = self._look_at_history
+        if UNDO in step_runner.history.steps:
+            step_runner.beside(self._listen)
         else:
-            journal.chore(self._begin_listening)
+            step_runner.chore(self._begin_listening)
 
     async def _begin_listening(self) -> None:
-        journal = self._journal
-        await journal.children.keep(journal.job, UNDO, BEGIN, LABEL)
-        journal.beside(self._listen)
+        step_runner = self._step_runner
+        await step_runner.children.keep(step_runner.job, UNDO, BEGIN, LABEL)
+        step_runner.beside(self._listen)
 
     async def _listen(self) -> None:
-        journal = self._journal
+        step_runner = self._step_runner
         with suppress(Refused):  # The attempt has ended.
-            await journal.children.keep(journal.job, UNDO, AWAIT, LABEL, on_read=journal.halt)
+            await step_runner.children.keep(
+                step_runner.job, UNDO, AWAIT, LABEL, on_read=step_runner.halt
+            )
             self._wind_down()
 
     def _look_at_history(self) -> None:
-        if self._journal.has_ended(UNDO):
+        if self._step_runner.has_ended(UNDO):
             self._wind_down()
 
     def _wind_down(self) -> None:
         """The undo steps are due: start nothing more, and suspend once no function runs."""
-        journal = self._journal
-        scheduler, after = journal.scheduler, journal.host.after
+        step_runner = self._step_runner
+        scheduler, after = step_runner.scheduler, step_runner.host.after
         if not scheduler.starts_work or scheduler.error is not None:
             return
 
@@ -214,48 +220,48 @@ class WorkflowRun:
             if scheduler.error is not None or any(wait.runs in unless for wait in running):
                 return
             for wait in running:
-                journal.history.warn(_not_undone(wait.places[0]))
+                step_runner.history.warn(_not_undone(wait.places[0]))
             scheduler.suspend((UNDO,))
 
         scheduler.starts_work = False
-        journal.on_stuck = partial(leave, ("loop", "thread"))
+        step_runner.on_stuck = partial(leave, ("loop", "thread"))
         if after is not None:
             after(COROUTINE_GRACE_S, partial(leave, ("thread",)))
             after(THREAD_GRACE_S, partial(leave, ()))
         scheduler.dispatch()
 
     async def _compensate(self, handler: Handler) -> Compensated:
-        journal = self._journal
-        if children := list(journal.history.open_calls()):
+        step_runner = self._step_runner
+        if children := list(step_runner.history.open_calls()):
             # They have been cancelled, and run their own undo steps first.
-            journal.scheduler.suspend(children)
-            assert journal.scheduler.error is not None, "it is suspended"
-            await journal.host.checkpoint()
-            raise journal.scheduler.error
-        shared = SharedWork(journal.history, (journal.job.input, journal.job.state))
-        journal.shared_work = shared if shared.places else None
+            step_runner.scheduler.suspend(children)
+            assert step_runner.scheduler.error is not None, "it is suspended"
+            await step_runner.host.checkpoint()
+            raise step_runner.scheduler.error
+        shared = SharedWork(step_runner.history, (step_runner.job.input, step_runner.job.state))
+        step_runner.shared_work = shared if shared.places else None
         await self.replay(handler, is_patient=True)
         skipped = shared.skipped(self._undos) if shared.places else set()
         troubles: list[str] = []
-        if unread := journal.history.unread():
+        if unread := step_runner.history.unread():
             troubles.append(f"its undo steps may be incomplete, because {unread}")
             self._causes.append(f"{UNDO}.0")  # A redrive may find them, with the code put back.
-        journal.begin_again()
+        step_runner.begin_again()
         await self._let_stopped_work_end()
         try:
-            troubles += await journal.scheduler.follow(self._undo_all(skipped))
+            troubles += await step_runner.scheduler.follow(self._undo_all(skipped))
             return Compensated("; ".join(troubles))
         finally:
-            journal.scheduler.let_go()
+            step_runner.scheduler.let_go()
 
     async def _let_stopped_work_end(self) -> None:
         """A function or a child that was told to stop may still run, and must not be overtaken."""
-        history, host = self._journal.history, self._journal.host
+        history, host = self._step_runner.history, self._step_runner.host
         steps = history.steps
         if any(place.startswith(f"{UNDO}.") for place in steps):
             return
         # A function that an error of the handler cut short has no record.
-        unfinished = sorted(self._journal.abandoned_functions - steps.keys())
+        unfinished = sorted(self._step_runner.abandoned_functions - steps.keys())
         unfinished += [step.place for step in steps.values() if _is_unfinished_function(step)]
         for place in unfinished:
             history.warn(_not_undone(place))
@@ -268,7 +274,7 @@ class WorkflowRun:
 
     async def _undo_all(self, skipped: set[int]) -> list[str]:
         """Run the undo steps, the last first. One that fails does not keep the others back."""
-        root = self._journal.scheduler.root
+        root = self._step_runner.scheduler.root
         root.place = f"{UNDO}."
         troubles: list[str] = []
         for index, undo in reversed(list(enumerate(self._undos))):
@@ -278,11 +284,11 @@ class WorkflowRun:
             try:
                 await undo()
             except Exception as error:
-                if self._journal.scheduler.error is not None:
+                if self._step_runner.scheduler.error is not None:
                     raise
                 troubles.append(f"the undo step {index + 1} failed: {error}")
                 if not isinstance(error, OutcomeUnknown):
-                    self._causes += self._journal.causes.of(error)[0] or [f"{UNDO}.{index + 1}"]
+                    self._causes += self._step_runner.causes.of(error)[0] or [f"{UNDO}.{index + 1}"]
         return troubles
 
 
@@ -307,12 +313,14 @@ def _not_undone(place: str) -> str:
     )
 
 
-def _stop_receiving(journal: Journal) -> None:
+def _stop_receiving(step_runner: StepRunner) -> None:
     """Withdraw the receives that a handler has left behind, which would swallow a message each."""
 
     async def withdraw(place: str, kind: str, label: str) -> None:
-        await journal.children.keep(journal.job, place, WITHDRAW, label, encode_value((kind, ())))
+        await step_runner.children.keep(
+            step_runner.job, place, WITHDRAW, label, encode_value((kind, ()))
+        )
 
-    for wait in journal.scheduler.waits if journal.job.workflow is not None else ():
+    for wait in step_runner.scheduler.waits if step_runner.job.workflow is not None else ():
         if wait.withdraws is not None and wait.withdraws[0] in (RECEIVE, CLOSE):
-            journal.chore(partial(withdraw, wait.places[0], *wait.withdraws))
+            step_runner.chore(partial(withdraw, wait.places[0], *wait.withdraws))

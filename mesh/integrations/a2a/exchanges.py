@@ -18,7 +18,7 @@ from a2a import types
 from a2a.client import Client, ClientConfig, ClientFactory
 
 from mesh.agent import Context
-from mesh.agent.context.steps import journal_of
+from mesh.agent.context.steps import step_runner_of
 from mesh.agent.outcome import NoRetry, RetryAfter
 from mesh.integrations.a2a import values
 from mesh.integrations.a2a.card import TRANSPORTS
@@ -87,9 +87,9 @@ class Exchanges:
     """The requests of one attempt, and the stream of the parts that they have seen."""
 
     def __init__(self, ctx: Context, remote: RemoteSkill) -> None:
-        journal = journal_of(ctx)
-        assert journal is not None, "the skill is a workflow"
-        self.journal = journal
+        step_runner = step_runner_of(ctx)
+        assert step_runner is not None, "the skill is a workflow"
+        self.step_runner = step_runner
         self._ctx = ctx
         self._remote = remote
         self._stream = ctx.begin_stream()
@@ -271,7 +271,9 @@ class Exchanges:
             running = asyncio.create_task(request())
             while not (await asyncio.wait([running], timeout=STOP_CHECK_S))[0]:
                 # A run that is being cancelled still wants the reply that names its remote task.
-                if self._ctx.cancelled or (is_stream and not self.journal.scheduler.starts_work):
+                if self._ctx.cancelled or (
+                    is_stream and not self.step_runner.scheduler.starts_work
+                ):
                     raise RequestFailed("the attempt was stopped")
             return running.result()
 

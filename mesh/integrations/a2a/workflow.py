@@ -146,7 +146,7 @@ class RemoteCall:
         """Waits without a slot until the task ends, or asks something other than `answered`."""
         ctx, pauses = self._ctx, _pauses(self._remote.poll_s)
         count, outage_s = -1, 0.0
-        async with self._exchanges.journal.host.parking.waiting():
+        async with self._exchanges.step_runner.host.parking.waiting():
             while True:
                 reply = await ctx.step(self._exchanges.watch_task, task, answered, count)
                 pause_s = max(next(pauses), reply.wait_s)

@@ -29,8 +29,8 @@ async def approved(calls: Sequence[ToolCall], who: str, *, blocks: bool = False)
         blocks: Whether this runs in a framework's own task while the handler waits for nothing
             else, so that the workflow may be suspended meanwhile.
     """
-    ctx, journal = units.workflow()
-    waiting = journal.asking
+    ctx, step_runner = units.workflow()
+    waiting = step_runner.asking
 
     async def ask(call: ToolCall, lane: Branch) -> bool:
         about = {"tool": call.tool, "arguments": call.arguments}
@@ -40,13 +40,13 @@ async def approved(calls: Sequence[ToolCall], who: str, *, blocks: bool = False)
             about["metadata"] = call.metadata
         waiting.blocked += blocks
         try:
-            with journal.in_lane(lambda: lane):
+            with step_runner.in_lane(lambda: lane):
                 text = f"May {call.agent} call {call.tool}?"
                 answer: str = await ctx.ask(text, options=["yes", "no"], about=about, who=who)
         finally:
             waiting.blocked -= blocks
         return answer == "yes"
 
-    lanes = [journal.branch.lane(json.dumps(call._replace(metadata=None))) for call in calls]
+    lanes = [step_runner.branch.lane(json.dumps(call._replace(metadata=None))) for call in calls]
     with units.lane("approvals"):
         return await ctx.gather(*map(ask, calls, lanes))

@@ -53,12 +53,12 @@ class Transcript:
         """Appends messages in one step. Inside a run, `identity` tells its appends apart."""
         if not messages:
             return
-        _, journal = units.workflow()
+        _, step_runner = units.workflow()
         with self._lane(f"append/{identity}"):
-            step = journal.history.steps.get(journal.branch.following)
+            step = step_runner.history.steps.get(step_runner.branch.following)
             if units.in_run() and step is not None and step.state == DONE:
                 # A framework puts the time into its messages, so a replay cannot compare them.
-                await journal.answered(step.place)
+                await step_runner.answered(step.place)
             else:
                 await self._batch().append(self._name, *messages).commit()
 
@@ -127,14 +127,14 @@ async def steering_messages(steer: Steer | None) -> list[Any]:
     """
     if steer is None:
         return []
-    ctx, journal = units.workflow()
+    ctx, step_runner = units.workflow()
     if ctx.actor is None:
         raise Refused("InvalidOption", 'steer= needs an actor\'s handler with busy="steer"')
     with units.lane("steering"):
         calls = await ctx.actor.steering()
     if calls:
         # A retry that asked the model anew might end before it comes to these messages.
-        current_answers().settle(journal.branch)
+        current_answers().settle(step_runner.branch)
     if callable(steer):
         return [steer(inputs) for inputs in calls]
     if any(steer not in inputs for inputs in calls):

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from mesh.agent import StepFailed, current_context
-from mesh.agent.context.steps import journal_of
+from mesh.agent.context.steps import step_runner_of
 from mesh.agent.failures.error_text import text_of
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.records.step_records import Noted, failed
@@ -72,8 +72,8 @@ def rebuilt(details: Any) -> Exception | None:
 def marked(error: Exception, place: str) -> Exception:
     """Tags an exception with the position of the step that records it, and returns it."""
     vars(error)[PLACE] = place
-    journal = journal_of(current_context())
-    return error if journal is None else journal.blame(error, place)
+    step_runner = step_runner_of(current_context())
+    return error if step_runner is None else step_runner.blame(error, place)
 
 
 def causes_of(error: BaseException) -> Iterator[BaseException]:

@@ -16,7 +16,7 @@ from mesh.agent.failures.error_text import name_of, shortened, text_of
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.records.step_records import NOTE, Noted
 from mesh.agent.workflow.step_positions import Branch
-from mesh.agent.workflow.step_runner import Journal
+from mesh.agent.workflow.step_runner import StepRunner
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import ANSWERS, Answers, current_answers
 from mesh.integrations.durable.contexts.watching import current_watch
@@ -33,14 +33,14 @@ REASON_LIMIT = 1000
 class _Failure:
     """The steps of the next failure of a run."""
 
-    def __init__(self, journal: Journal, run: Branch) -> None:
-        self._journal, self._lane = journal, run.lane(FAILURE)
+    def __init__(self, step_runner: StepRunner, run: Branch) -> None:
+        self._step_runner, self._lane = step_runner, run.lane(FAILURE)
 
     def recorded(self, label: str) -> KeptStep | None:
-        return self._journal.recorded(self._place(label), NOTE, label)
+        return self._step_runner.recorded(self._place(label), NOTE, label)
 
     async def keep(self, label: str, noted: Noted) -> KeptStep:
-        return await self._journal.keep(self._place(label), NOTE, label, noted.body())
+        return await self._step_runner.keep(self._place(label), NOTE, label, noted.body())
 
     def _place(self, label: str) -> str:
         return f"{self._lane.place}{_LABELS.index(label) + 1}"
@@ -59,18 +59,18 @@ async def durable_run(
         runs_nodes: Whether the run can fail in code that is not a step, so that replaying its steps
             need not lead to the same error.
     """
-    _, journal = units.workflow()
-    outer, is_nested = journal.branch, units.in_run()
+    _, step_runner = units.workflow()
+    outer, is_nested = step_runner.branch, units.in_run()
     with (
         units.run(name, prompt) as lane,
-        current_watch().run(lane.place, contexts or {}, has_gone_on=journal.has_gone_on(outer)),
+        current_watch().run(lane.place, contexts or {}, has_gone_on=step_runner.has_gone_on(outer)),
     ):
         if is_nested:
             current_answers().settle(outer)
             yield lane
             return
         answers = Answers()
-        failure, caught = await _recall(journal, lane, answers, journal.has_gone_on(outer))
+        failure, caught = await _recall(step_runner, lane, answers, step_runner.has_gone_on(outer))
         if caught is not None and runs_nodes and not isinstance(caught, StepFailed):
             raise caught
         reset = ANSWERS.set(answers)
@@ -78,7 +78,7 @@ async def durable_run(
             yield lane
         except Exception as error:
             if caught is None:
-                await _record(journal, failure, answers, error, runs_nodes=runs_nodes)
+                await _record(step_runner, failure, answers, error, runs_nodes=runs_nodes)
             else:
                 marked(error, vars(caught)[PLACE])
             raise
@@ -86,17 +86,17 @@ async def durable_run(
             ANSWERS.reset(reset)
         if caught is not None:
             raise caught
-        await journal.end_in_order(lane)
+        await step_runner.end_in_order(lane)
 
 
 async def _recall(
-    journal: Journal, lane: Branch, answers: Answers, has_gone_on: bool
+    step_runner: StepRunner, lane: Branch, answers: Answers, has_gone_on: bool
 ) -> tuple[_Failure, Exception | None]:
     """Applies earlier failures. Returns the next one, and its error if the handler acted on it."""
-    while blamed := (failure := _Failure(journal, lane)).recorded(BLAMED):
+    while blamed := (failure := _Failure(step_runner, lane)).recorded(BLAMED):
         if failure.recorded(RETRY) is None:
             if has_gone_on and (step := failure.recorded(FAILURE)):
-                await journal.answered(step.place)
+                await step_runner.answered(step.place)
                 return failure, error_of(step)
             await failure.keep(RETRY, units.noted_plain(None))
         reason, ids = decode_value(blamed.value)
@@ -105,7 +105,12 @@ async def _recall(
 
 
 async def _record(
-    journal: Journal, failure: _Failure, answers: Answers, error: Exception, *, runs_nodes: bool
+    step_runner: StepRunner,
+    failure: _Failure,
+    answers: Answers,
+    error: Exception,
+    *,
+    runs_nodes: bool,
 ) -> None:
     causes: list[Any] = list(causes_of(error))
     if any(isinstance(each, MeshError) for each in causes):
@@ -113,7 +118,7 @@ async def _record(
     ids = [
         id
         for blame in answers.blamed
-        if any(blame.error is each for each in causes) and not journal.has_gone_on(blame.lane)
+        if any(blame.error is each for each in causes) and not step_runner.has_gone_on(blame.lane)
         for id in blame.answers
     ]
     if ids or (runs_nodes and not any(PLACE in vars(each) for each in causes)):

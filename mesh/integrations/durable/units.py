@@ -20,14 +20,14 @@ from anyio import sleep
 
 from mesh.agent import Cancelled, Context, Refused, WorkflowChanged, current_context
 from mesh.agent.context.live_feeds import Emit, Feed, Producer
-from mesh.agent.context.steps import journal_of
+from mesh.agent.context.steps import step_runner_of
 from mesh.agent.context.streaming_steps import StepParts
 from mesh.agent.functions import BACKOFF, RETRIES, noted_value
 from mesh.agent.records.step_records import DONE, LABEL_LIMIT, NOTE, Noted
 from mesh.agent.signatures.signature import returned_by
 from mesh.agent.workflow.model_requests import UNRECORDED
 from mesh.agent.workflow.step_positions import LANE, STEP, Branch, below
-from mesh.agent.workflow.step_runner import Journal
+from mesh.agent.workflow.step_runner import StepRunner
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.clients import retry_after
 from mesh.integrations.durable.contexts.watching import current_watch
@@ -51,8 +51,8 @@ def in_workflow() -> bool:
 
     Code in another thread cannot, even if that thread runs its own event loop.
     """
-    journal = journal_of(current_context())
-    return journal is not None and journal.thread == get_ident()
+    step_runner = step_runner_of(current_context())
+    return step_runner is not None and step_runner.thread == get_ident()
 
 
 def in_run() -> bool:
@@ -62,27 +62,27 @@ def in_run() -> bool:
 
 def refusal(kind: str, message: str) -> Refused:
     """Returns the error for what a replay could get wrong, which a strict run cannot catch."""
-    error, journal = Refused(kind, message), journal_of(current_context())
-    if journal is not None:
-        journal.refuse_or_warn(error)
+    error, step_runner = Refused(kind, message), step_runner_of(current_context())
+    if step_runner is not None:
+        step_runner.refuse_or_warn(error)
     return error
 
 
-def workflow() -> tuple[Context, Journal]:
-    """Returns the context and the step journal of the running workflow.
+def workflow() -> tuple[Context, StepRunner]:
+    """Returns the context and the step runner of the running workflow.
 
     Raises:
         Refused: No workflow is running, or the caller is inside one of its steps or threads.
     """
     ctx = current_context()
-    journal = journal_of(ctx)
-    if ctx is None or journal is None or not in_workflow():
+    step_runner = step_runner_of(ctx)
+    if ctx is None or step_runner is None or not in_workflow():
         raise refusal(
             "NoWorkflow",
             "a durable run needs a workflow to record its steps: pass the graph or agent to "
             "`agent.add`, or run it in an `@agent.workflow`, outside of `ctx.step`",
         )
-    return ctx, journal
+    return ctx, step_runner
 
 
 @contextmanager
@@ -98,19 +98,19 @@ def run(name: str, prompt: str = "") -> Iterator[Branch]:
         with lane(f"{name}/{prompt}") as inner:
             yield inner
         return
-    _, journal = workflow()
-    with journal.step(f"the run of {name}") as place:
+    _, step_runner = workflow()
+    with step_runner.step(f"the run of {name}") as place:
         own = below(place)
-        with journal.in_lane(lambda: own):
+        with step_runner.in_lane(lambda: own):
             yield own
 
 
 @contextmanager
 def lane(name: str) -> Iterator[Branch]:
     """Numbers the steps inside a ``with`` block separately from those of concurrent code."""
-    _, journal = workflow()
-    own = journal.branch.lane(name)
-    with journal.in_lane(lambda: own):
+    _, step_runner = workflow()
+    own = step_runner.branch.lane(name)
+    with step_runner.in_lane(lambda: own):
         yield own
 
 
@@ -158,16 +158,16 @@ def kept_stream(
     Chunks cannot be taken back. So a transient error after the first one fails the attempt without
     a record, and the workflow's retry sends the request again.
     """
-    _, journal = workflow()
+    _, step_runner = workflow()
     chunks, shown = StepParts(_write_plain), 0
 
     def add(emit: Emit, chunk: Any) -> None:
         nonlocal shown
         chunks.add(chunk)
-        if not journal.scheduler.waits and current_answers().running.issubset(_WITHIN.get()):
+        if not step_runner.scheduler.waits and current_answers().running.issubset(_WITHIN.get()):
             for each in chunks.encoded[shown:]:
                 emit(decode_value(each))
-            shown, journal.asking.reads = len(chunks.encoded), feed
+            shown, step_runner.asking.reads = len(chunks.encoded), feed
 
     async def send_once(emit: Emit) -> Any:
         nonlocal chunks
@@ -176,7 +176,7 @@ def kept_stream(
             return {"answer": await send(partial(add, emit))}
         except Exception as error:
             if shown and retries and is_transient(error):
-                journal.fail(error)
+                step_runner.fail(error)
             raise
 
     def with_chunks(noted: Noted) -> Noted:
@@ -193,7 +193,7 @@ def kept_stream(
             emit(chunk)
         return _value_of(step, raised)["answer"]
 
-    feed = Feed(journal, request)
+    feed = Feed(step_runner, request)
     return feed
 
 
@@ -201,8 +201,8 @@ async def _requested(
     label: str, identity: str, details: str, body: Body, amend: Amend | None = None
 ) -> tuple[KeptStep, Exception | None]:
     """As `_ended`, for a model request, whose rejected answers are skipped."""
-    _, journal = workflow()
-    branch, answers = journal.branch, current_answers()
+    _, step_runner = workflow()
+    branch, answers = step_runner.branch, current_answers()
 
     def next_lane(name: str) -> Branch:
         while (own := branch.lane(name)).place in answers.rejected:
@@ -229,14 +229,14 @@ async def _ended(
     own: Branch, label: str, body: Body, *, keeps_errors: bool, amend: Amend | None = None
 ) -> tuple[KeptStep, Exception | None]:
     """The step that ends a unit, and the error if `body` raised one just now."""
-    _, journal = workflow()
+    _, step_runner = workflow()
     place, watch = f"{own.place}0", current_watch()
-    with journal.in_lane(lambda: own):
+    with step_runner.in_lane(lambda: own):
         if step := _recorded(own, label):
-            await journal.answered(step.place)
+            await step_runner.answered(step.place)
             watch.skip(place.__eq__)
             return step, None
-        await journal.until_new_work()
+        await step_runner.until_new_work()
         raised: Exception | None = None
         try:
             with _running(own), watch.unit(place, label):
@@ -247,7 +247,7 @@ async def _ended(
             raised, noted = error, noted_error(error)
         if amend is not None:
             noted = amend(noted)
-        return await journal.keep(place, NOTE, label[-LABEL_LIMIT:], noted.body()), raised
+        return await step_runner.keep(place, NOTE, label[-LABEL_LIMIT:], noted.body()), raised
 
 
 @contextmanager
@@ -275,15 +275,15 @@ def _value_of(step: KeptStep, raised: Exception | None) -> Any:
 
 
 async def _sent(send: Body, retries: int) -> Any:
-    _, journal = workflow()
-    reset = STEP.set(f"{journal.branch.place}0")
+    _, step_runner = workflow()
+    reset = STEP.set(f"{step_runner.branch.place}0")
     try:
         for failures in range(1, retries + 1):
             try:
                 return await send()
             except Exception as error:
                 asked_s = retry_after(error) if is_transient(error) else math.inf
-                if asked_s > RETRY_AFTER_LIMIT_S or journal.failure is not None:
+                if asked_s > RETRY_AFTER_LIMIT_S or step_runner.failure is not None:
                     raise
             await sleep(max(asked_s, BACKOFF.pause(failures)))
         return await send()

@@ -48,7 +48,7 @@ LOOP_CONSTRUCTORS = [
 TASK_CALL = _graph.patch("langgraph.func:_TaskFunction.__call__", "...")
 TASK_ACCEPT = _graph.patch(f"{_LOOP}.accept_push", "self task write_idx call")
 
-# tasks.py and left_over.py: a checkpointer hears of an end only when the graph may have gone on.
+# tasks.py and skipped_calls.py: a checkpointer may hear of an end only after the graph has gone on.
 TASK_WRITES = _graph.patch(f"{_LOOP}.put_writes", "task_id writes ...")
 NODE_END = _graph.patch("langgraph.pregel._runner:PregelRunner.commit", "self task exception")
 

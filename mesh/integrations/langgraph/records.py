@@ -92,12 +92,12 @@ class RecordSteps:
 
     def __init__(self, label: str, what: str, apply: Callable[[str], None]) -> None:
         self._label, self._what, self._apply = label, what, apply
-        _, self._journal = units.workflow()
-        self._lane = self._journal.branch.lane(label)
+        _, self._step_runner = units.workflow()
+        self._lane = self._step_runner.branch.lane(label)
 
     def recall(self) -> None:
         """Applies the records of earlier attempts."""
-        while step := self._journal.recorded(self._lane.following, NOTE, self._label):
+        while step := self._step_runner.recorded(self._lane.following, NOTE, self._label):
             self._take(decode_value(step.value))
 
     async def offer(self, record: str) -> bool:
@@ -111,7 +111,7 @@ class RecordSteps:
             raise Refused(
                 noted.error_kind, f"{self._what} could not be saved: {noted.error_message}"
             )
-        step = await self._journal.keep(self._lane.following, NOTE, self._label, noted.body())
+        step = await self._step_runner.keep(self._lane.following, NOTE, self._label, noted.body())
         self._take(found := decode_value(step.value))
         return bool(found == record)
 

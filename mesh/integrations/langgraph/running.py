@@ -122,14 +122,14 @@ class Run:
     async def invoke(self) -> Any:
         """Runs the graph, and returns its output."""
         actors, thread_id = self._saver.actors, self._actors_thread()
-        _, journal = units.workflow()
-        outer = journal.branch
+        _, step_runner = units.workflow()
+        outer = step_runner.branch
         # LangGraph would turn a dict into another instance of the schema for each leg.
         context = coerce_context(self._graph.context_schema, self._options.get("context"))
         self._options["context"] = context
         name, contexts = self._graph.get_name(), contexts_of(context, self._config)
         async with durable_run(name, repr(self._input), contexts, runs_nodes=True) as lane:
-            has_gone_on = journal.has_gone_on(outer)
+            has_gone_on = step_runner.has_gone_on(outer)
             thread = ThreadRun(actors, thread_id, lane, has_gone_on=has_gone_on) if actors else None
             async with thread.held() if thread else nullcontext():
                 with (log := Log(self._serde, thread, self._chunks)).current():
@@ -206,14 +206,14 @@ class Run:
     async def _leg(
         self, given: Input, log: Log, interrupts: Interrupts, subgraphs: Subgraphs, calls: TaskCalls
     ) -> str:
-        nodes, (_, journal) = interrupts.nodes, units.workflow()
+        nodes, (_, step_runner) = interrupts.nodes, units.workflow()
         log.left_over.clear()
         calls.begin_leg()
         subgraphs.begin_leg()
         reset, reset_subgraphs = INTERRUPTS.set(interrupts), SUBGRAPHS.set(subgraphs)
         reset_calls = TASK_CALLS.set(calls)
         try:
-            with journal.in_lane(nodes.lane):
+            with step_runner.in_lane(nodes.lane):
                 output = await self._output_of(*given.for_leg())
         except Exception:
             for (node, call), own in nodes.lanes.items():

@@ -87,8 +87,8 @@ class LiveModel(patches.OutermostModel):
             ) as recorded:
                 return recorded
 
-        _, journal = units.workflow()
-        async with aclosing(Feed(journal, request)) as feed:
+        _, step_runner = units.workflow()
+        async with aclosing(Feed(step_runner, request)) as feed:
             first = await anext(feed, None)
             if first is None:  # An earlier release recorded answers without their events.
                 yield feed.value
@@ -97,7 +97,7 @@ class LiveModel(patches.OutermostModel):
                 yield _LiveResponse(self, model_request_parameters, first, feed)
             finally:
                 # A handler that has left early acts on what it saw, so that must be recorded.
-                if journal.scheduler.error is None and not journal.asking.is_cancelled:
+                if step_runner.scheduler.error is None and not step_runner.asking.is_cancelled:
                     await feed.finish()
 
 

@@ -98,7 +98,7 @@ from mesh.runtime.process.launcher import LOOPBACK, PROBE, prepare_stores
 from mesh.runtime.process.metrics_process import MetricsProcess
 from mesh.runtime.process.own_health import OwnHealth
 from mesh.runtime.process.serve_file import AS_UP, Serving
-from mesh.runtime.question_notifier import Teller, teller_of
+from mesh.runtime.question_notifier import QuestionNotifier, teller_of
 from mesh.runtime.remote.inviting import invite_workers
 from mesh.runtime.remote.service import Host, WorkerService, doors_of
 from mesh.runtime.remote.wire import Doors
@@ -426,7 +426,7 @@ class PeerProcess:
             self._driver, self._views, lambda: self._membership.credential
         )
         tell = teller_of(self._entry.notify) if self._entry.notify else None
-        self._teller = Teller(
+        self._teller = QuestionNotifier(
             tell, self._core.tasks, self._driver, self._questions.shown, self._show
         )
         self._surveys = Surveys(self._driver, self._core)

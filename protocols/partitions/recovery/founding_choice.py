@@ -11,7 +11,7 @@ from protocols.partitions.routes import Route, peer_of
 from protocols.partitions.storage.layout import Founding
 
 
-class Following:
+class FoundingChoice:
     """The routes of other foundings that a peer without the right to hold replicas has heard."""
 
     def __init__(self) -> None:

@@ -15,7 +15,7 @@ import msgspec
 from protocols.partitions.membership.lost_majority import best_of, best_readable, by_partition
 from protocols.partitions.membership.members import Members
 from protocols.partitions.parameters import PartitionParameters
-from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.replica.status import held_replica
 from protocols.partitions.replica.stored_replica import StoredReplica
 from protocols.partitions.routes import Generation, peer_of
@@ -51,7 +51,7 @@ def refound(
     founding = next(filter(None, map(read_founding, stores.values())), None)
     if founding is None:
         return None
-    peers = {peer: _surroundings(peer, store, rng) for peer, store in stores.items()}
+    peers = {peer: _context(peer, store, rng) for peer, store in stores.items()}
     stored = [
         StoredReplica(record, peer)
         for peer in peers.values()
@@ -93,6 +93,6 @@ def _undamaged_best(replicas: list[StoredReplica]) -> set[bytes]:
     return {best.replica for best, ahead in choices if best is not None and not ahead}
 
 
-def _surroundings(peer: bytes, store: Store, rng: random.Random) -> Surroundings:
+def _context(peer: bytes, store: Store, rng: random.Random) -> ReplicaContext:
     parameters = PartitionParameters()
-    return Surroundings.of(peer, parameters, store, rng, Members(()))
+    return ReplicaContext.of(peer, parameters, store, rng, Members(()))

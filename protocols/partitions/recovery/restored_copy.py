@@ -16,7 +16,7 @@ from collections.abc import Iterable
 
 from protocols.partitions.events import BackupSuperseded
 from protocols.partitions.replica.local_replicas import LocalReplicas
-from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.routes import NO_GENERATION, Route, peer_of
 from protocols.partitions.storage.layout import (
     FOUNDING_KEY,
@@ -33,13 +33,13 @@ from protocols.wire import encode
 class RestoredCopy:
     """Whether this peer's partitions are a copy that nobody shares, and what it was a copy of."""
 
-    def __init__(self, surroundings: Surroundings) -> None:
-        self._surroundings = surroundings
-        self._origin = read_origin(surroundings.store)
+    def __init__(self, context: ReplicaContext) -> None:
+        self._context = context
+        self._origin = read_origin(context.store)
 
     def note_route(self, route: Route) -> None:
         """Take a route of this peer's own founding. A copy that others share is the mesh."""
-        me = self._surroundings.me
+        me = self._context.me
         if self._origin is not None and any(peer_of(each) != me for each in route.replicas):
             self._forget_origin()
 
@@ -63,16 +63,16 @@ class RestoredCopy:
 
     def give_way(self, replicas: LocalReplicas, founding: Founding, peer: bytes) -> None:
         """Retire all replicas and take the founding that `peer` announced, in one write."""
-        self._surroundings.writes.keep_copy()
+        self._context.writes.keep_copy()
         for stored in list(replicas.stored.values()):
             replicas.retire(stored, "its store is an old backup, and the mesh has gone on since")
             stored.record.generation = NO_GENERATION
             stored.retire()  # This saves the record even if it had been retired before.
         replicas.founding = founding
         change = Change(FOUNDING_KEY, encode(founding))
-        self._surroundings.writes.add(ChangeRows(PEER_SPACE, (change,)))
+        self._context.writes.add(ChangeRows(PEER_SPACE, (change,)))
         self._forget_origin()
-        self._surroundings.outbox.emit(BackupSuperseded(peer))
+        self._context.outbox.emit(BackupSuperseded(peer))
 
     def _later(self, founding: Founding, routes: Iterable[Route]) -> list[Route]:
         """Return the routes that belong to the copied mesh, and rank above the origin."""
@@ -90,8 +90,8 @@ class RestoredCopy:
 
     def _forget_origin(self) -> None:
         self._origin = None
-        self._surroundings.writes.add(ChangeRows(PEER_SPACE, (Change(ORIGIN_KEY, None),)))
-        self._surroundings.writes.require_sync()
+        self._context.writes.add(ChangeRows(PEER_SPACE, (Change(ORIGIN_KEY, None),)))
+        self._context.writes.require_sync()
 
 
 def are_related(one: Founding, other: Founding) -> bool:

@@ -17,7 +17,7 @@ from protocols.machine import MILLISECOND_NS, Instant
 from protocols.partitions.commands import Commit
 from protocols.partitions.events import Committed
 from protocols.partitions.parameters import COMMIT_BYTES_LIMIT
-from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.routes import peer_of
 from protocols.partitions.storage.layout import RowChanges, entry_decoder
 from protocols.partitions.storage.leader_rows import LeaderRows
@@ -61,12 +61,12 @@ class Commits:
     """
 
     def __init__(
-        self, partition: int, raft: Replica, rows_space: int, surroundings: Surroundings
+        self, partition: int, raft: Replica, rows_space: int, context: ReplicaContext
     ) -> None:
         self._partition = partition
         self._raft = raft
-        self._surroundings = surroundings
-        self.rows = LeaderRows(surroundings.store, rows_space)
+        self._context = context
+        self.rows = LeaderRows(context.store, rows_space)
         self._queued: deque[Pending] = deque()
         self._uncommitted: deque[Pending] = deque()
         self._unapplied: deque[Pending] = deque()
@@ -100,7 +100,7 @@ class Commits:
                     text = f"a key is longer than {KEY_LIMIT} bytes; use its hash"
                     raise Refused("TooLarge", text) from None
                 raise Refused("Invalid", f"keys and values must be bytes: {error}") from None
-        is_full = self._backlog_bytes >= self._surroundings.parameters.backlog_bytes
+        is_full = self._backlog_bytes >= self._context.parameters.backlog_bytes
         if is_full and not commit.is_throttled:
             raise Refused(
                 "Busy",
@@ -164,7 +164,7 @@ class Commits:
             peers = {peer_of(each) for each, at in followers if at.match_index >= last.index}
             if raft.synced_index >= last.index:
                 peers.add(peer_of(raft.id))
-            self._surroundings.outbox.emit(Committed(self._partition, last.number, len(peers)))
+            self._context.outbox.emit(Committed(self._partition, last.number, len(peers)))
         while self._unapplied and self._unapplied[0].index <= raft.applied_index:
             applied = self._unapplied.popleft()
             self.rows.release(applied.number, applied.changes)

@@ -3,7 +3,7 @@
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Instant
 from protocols.partitions.events import ReplicasCompared
-from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.storage.layout import ChecksumRequest
 from protocols.raft.events import Refusal
 from protocols.raft.replica import Replica
@@ -13,10 +13,10 @@ from protocols.wire import encode
 class Comparison:
     """Collects checksums at the leader, for one comparison at a time."""
 
-    def __init__(self, partition: int, raft: Replica, surroundings: Surroundings) -> None:
+    def __init__(self, partition: int, raft: Replica, context: ReplicaContext) -> None:
         self._partition = partition
         self._raft = raft
-        self._surroundings = surroundings
+        self._context = context
         self._index: int | None = None
         self._until = 0
         self._awaited: list[bytes] = []
@@ -39,7 +39,7 @@ class Comparison:
                 SECOND_NS,
             )
         self._index, self._awaited, self._checksums = index, replicas, []
-        self._until = now + self._surroundings.parameters.replace_ns
+        self._until = now + self._context.parameters.replace_ns
 
     def reported(self, replica: bytes, index: int, digest: bytes) -> None:
         """Take the checksum of a replica."""
@@ -60,5 +60,5 @@ class Comparison:
         if self._index is not None:
             checksums = tuple(sorted(self._checksums))
             self.last = ReplicasCompared(self._partition, self._index, checksums)
-            self._surroundings.outbox.emit(self.last)
+            self._context.outbox.emit(self.last)
             self._index = None

@@ -7,7 +7,7 @@ that a large replica does not keep its peer from answering.
 
 from protocols.errors import StorageCorrupt
 from protocols.partitions.membership.lost_majority import Condition
-from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.storage.layout import PAGE_BYTES, ReplicaRecord, decode_stored, log_key
 from protocols.partitions.storage.store import LAST_KEY, Row
 from protocols.raft.storage import Entry
@@ -20,11 +20,11 @@ ROW_COST_BYTES = 128
 class Inspection:
     """How far the log and then the rows of one replica have been read. A change outdates it."""
 
-    def __init__(self, record: ReplicaRecord, surroundings: Surroundings, write: int) -> None:
+    def __init__(self, record: ReplicaRecord, context: ReplicaContext, write: int) -> None:
         """`write` is the number of the last write that may change the replica."""
         self.condition = Condition.UNCHECKED
         self._record = record
-        self._surroundings = surroundings
+        self._context = context
         self._write = write
         self._next_index = record.log.start_index + 1
         self._end_index = self._next_index + sum([each.entries for each in record.log.segments])
@@ -33,7 +33,7 @@ class Inspection:
     def advance(self, max_bytes: float) -> int:
         """Read on until the condition is known or about this much is read. Return how much was."""
         read = 0
-        is_stored = self._surroundings.writes.written >= self._write
+        is_stored = self._context.writes.written >= self._write
         while is_stored and self.condition is Condition.UNCHECKED and read < max_bytes:
             try:
                 rows = self._read_log() if self._next_index < self._end_index else self._read_rows()
@@ -61,4 +61,4 @@ class Inspection:
         return rows
 
     def _read(self, space: int, start: bytes, end: bytes) -> list[Row]:
-        return self._surroundings.store.inspect(space, start, end, PAGE_ROWS, PAGE_BYTES)
+        return self._context.store.inspect(space, start, end, PAGE_ROWS, PAGE_BYTES)

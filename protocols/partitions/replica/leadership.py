@@ -6,7 +6,7 @@ from protocols.partitions.membership.placement import leader_order
 from protocols.partitions.replica.commits import Commits
 from protocols.partitions.replica.comparison import Comparison
 from protocols.partitions.replica.replacement import Replacement
-from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.replica.snapshots import SnapshotSender
 from protocols.partitions.replica.stored_replica import StoredReplica
 from protocols.partitions.reports import ReplicaReport, Report
@@ -29,7 +29,7 @@ class Leadership:
         stored: StoredReplica,
         raft: Replica,
         founding: Founding,
-        surroundings: Surroundings,
+        context: ReplicaContext,
         now: Instant,
         predecessor: bytes | None,
     ) -> None:
@@ -37,22 +37,20 @@ class Leadership:
         self._record = stored.record
         self._raft = raft
         self._count = founding.partitions
-        self._surroundings = surroundings
+        self._context = context
         self.term = raft.term
-        self.snapshots = SnapshotSender(stored, raft, surroundings)
-        self.replacement = Replacement(raft, founding, surroundings, now)
-        self.comparison = Comparison(stored.record.partition, raft, surroundings)
+        self.snapshots = SnapshotSender(stored, raft, context)
+        self.replacement = Replacement(raft, founding, context, now)
+        self.comparison = Comparison(stored.record.partition, raft, context)
         self.commits: Commits | None = None
         self.route: Route | None = None
         self._announced = Configuration()
-        self._balance_at = now + surroundings.parameters.balance_ns
-        me = surroundings.members.up.get(surroundings.me)
+        self._balance_at = now + context.parameters.balance_ns
+        me = context.members.up.get(context.me)
         # A preferred voter that has just given up the leadership is stopping, or has failed.
         is_stand_in = self._preferred() not in (raft.id, predecessor)
         self._hurries_until = (
-            (now if me is None else me.since) + surroundings.parameters.starting_ns
-            if is_stand_in
-            else 0
+            (now if me is None else me.since) + context.parameters.starting_ns if is_stand_in else 0
         )
 
     def advance(self, now: Instant) -> None:
@@ -63,9 +61,9 @@ class Leadership:
         if self.commits is None:
             if raft.applied_index < raft.term_start_index:
                 return
-            self.commits = Commits(record.partition, raft, record.rows_space, self._surroundings)
+            self.commits = Commits(record.partition, raft, record.rows_space, self._context)
             started = LeadershipStarted(record.partition, record.generation, self.term, self._count)
-            self._surroundings.outbox.emit(started)
+            self._context.outbox.emit(started)
         self.commits.report()
         configuration = raft.committed_configuration
         if configuration != self._announced:
@@ -90,12 +88,12 @@ class Leadership:
             self.hand_over(now)
         elif self.route is not None:
             if now >= self._balance_at:
-                self._give_way(now, up_since=now - self._surroundings.parameters.balance_ns)
+                self._give_way(now, up_since=now - self._context.parameters.balance_ns)
             self.replacement.tick(self.route, now)
 
     def hand_over(self, now: Instant) -> None:
         """Transfer leadership to the best voter that can take it."""
-        raft, members = self._raft, self._surroundings.members
+        raft, members = self._raft, self._context.members
         if raft.transfer_target is not None:
             return
         able = [
@@ -148,14 +146,14 @@ class Leadership:
         self.comparison.end()
         if self.commits is not None:
             ended = LeadershipEnded(self._record.partition, self.commits.proposed)
-            self._surroundings.outbox.emit(ended)
+            self._context.outbox.emit(ended)
 
     def _preferred(self) -> bytes:
         return leader_order(self._record.partition, self._raft.configuration.voters)[0]
 
     def _give_way(self, now: Instant, up_since: Instant) -> None:
         """Give way to the voter that should lead, so that the peers share the work."""
-        raft, members = self._raft, self._surroundings.members
+        raft, members = self._raft, self._context.members
         if raft.change_pending or self.snapshots.streams:
             return
         preferred = self._preferred()
@@ -165,7 +163,7 @@ class Leadership:
             and not members.is_evacuated(peer_of(preferred))
             and self.replacement.is_caught_up(preferred, now)
         ):
-            self._balance_at = now + self._surroundings.parameters.balance_ns
+            self._balance_at = now + self._context.parameters.balance_ns
             self._hurries_until = 0
             self._transfer(now, preferred)
 

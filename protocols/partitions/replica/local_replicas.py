@@ -21,7 +21,7 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, NEVER, Instant
 from protocols.partitions.events import ReplicaRetired
 from protocols.partitions.membership.lost_majority import Condition
-from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.replica.running_replica import RunningReplica
 from protocols.partitions.replica.stored_replica import StoredReplica
 from protocols.partitions.routes import Generation, Route
@@ -47,10 +47,10 @@ class LocalReplicas:
         propose_at: Since when commits have been ready to be proposed, or `NEVER`.
     """
 
-    def __init__(self, founding: Founding, surroundings: Surroundings, now: Instant) -> None:
+    def __init__(self, founding: Founding, context: ReplicaContext, now: Instant) -> None:
         """Read the replicas from the store, and start those that are not retired."""
         self.founding = founding
-        self._surroundings = surroundings
+        self._context = context
         self.stored: dict[bytes, StoredReplica] = {}
         self.running: dict[int, RunningReplica] = {}
         self._starting: dict[int, tuple[int, StoredReplica]] = {}
@@ -66,20 +66,20 @@ class LocalReplicas:
         """The write that records the end of the replica that stopped last."""
         self.propose_at = self._apply_at = NEVER
         used = {PEER_SPACE}
-        for record in read_replicas(surroundings.store):
-            stored = self.stored[record.replica] = StoredReplica(record, surroundings)
+        for record in read_replicas(context.store):
+            stored = self.stored[record.replica] = StoredReplica(record, context)
             used |= {record.log.space, record.rows_space}
             if not record.is_retired:
                 self._run(stored, now)
         # These were being received or deleted when the peer stopped.
-        for space in surroundings.store.spaces():
+        for space in context.store.spaces():
             if space not in used:
-                surroundings.writes.add(DropSpace(space))
+                context.writes.add(DropSpace(space))
 
     @property
     def are_stops_synced(self) -> bool:
         """Whether every replica that has stopped would also be gone after a power cut."""
-        return self._stopped_in <= self._surroundings.writes.written
+        return self._stopped_in <= self._context.writes.written
 
     def touch(self, partition: int) -> RunningReplica | None:
         """Return the running replica of a partition, which is processed when this step ends."""
@@ -103,7 +103,7 @@ class LocalReplicas:
         replica = self.running.get(partition)
         if replica is None:
             return partition in self._starting
-        is_heard = now - replica.heard_at < self._surroundings.parameters.election_ns
+        is_heard = now - replica.heard_at < self._context.parameters.election_ns
         return replica.leadership is not None or (replica.raft.leader is not None and is_heard)
 
     def generation_of(self, partition: int) -> Generation:
@@ -116,9 +116,7 @@ class LocalReplicas:
         replica = self.running.get(route.partition)
         if replica is None:
             if route.partition not in self._starting:
-                created = StoredReplica.create(
-                    route.partition, route.generation, self._surroundings
-                )
+                created = StoredReplica.create(route.partition, route.generation, self._context)
                 self._start(created)
             return None
         if replica.stored.is_listed or replica.stored.record.generation != route.generation:
@@ -149,7 +147,7 @@ class LocalReplicas:
         if stored.record.is_retired:
             return True
         replica = self.running.get(stored.record.partition)
-        replace_ns = self._surroundings.parameters.replace_ns
+        replace_ns = self._context.parameters.replace_ns
         return replica is not None and now - replica.heard_at >= replace_ns
 
     def retire(self, stored: StoredReplica, reason: str) -> None:
@@ -158,7 +156,7 @@ class LocalReplicas:
             return
         self._stop(stored)
         stored.retire()
-        self._surroundings.outbox.emit(ReplicaRetired(stored.record.partition, reason))
+        self._context.outbox.emit(ReplicaRetired(stored.record.partition, reason))
         if not (stored.is_listed or stored.is_complete):
             self._delete(stored)
 
@@ -185,7 +183,7 @@ class LocalReplicas:
         if best is None and is_empty:
             for other in self._of(partition):
                 self._delete(other)
-            self._start(StoredReplica.create_sole_voter(partition, generation, self._surroundings))
+            self._start(StoredReplica.create_sole_voter(partition, generation, self._context))
             return False
         if best is None:
             raise Refused(
@@ -224,7 +222,7 @@ class LocalReplicas:
 
     def deadline(self) -> Instant:
         """Return when `wake` is wanted."""
-        apply_at = NEVER if self._surroundings.writes.is_writing else self._apply_at
+        apply_at = NEVER if self._context.writes.is_writing else self._apply_at
         return min([self.propose_at, apply_at, *[replica.due for replica in self.running.values()]])
 
     def written(self, now: Instant) -> None:
@@ -234,7 +232,7 @@ class LocalReplicas:
             if self.running.get(replica.partition) is replica and replica.after_write(now):
                 self._touched[replica.partition] = None
         for partition, (write, stored) in list(self._starting.items()):
-            if write <= self._surroundings.writes.written:
+            if write <= self._context.writes.written:
                 del self._starting[partition]
                 self._run(stored, now)
 
@@ -264,7 +262,7 @@ class LocalReplicas:
 
     def write(self, now: Instant) -> None:
         """Start the next write, if one is wanted and none is under way."""
-        writes = self._surroundings.writes
+        writes = self._context.writes
         if writes.is_writing or not (writes.is_wanted or self._apply_at <= now):
             return
         if self._proposing:
@@ -281,7 +279,7 @@ class LocalReplicas:
             if stored.is_changed:
                 stored.save()
         if writes.is_wanted:
-            self._surroundings.outbox.perform(writes.start())
+            self._context.outbox.perform(writes.start())
         else:
             self._writing.clear()
 
@@ -309,12 +307,12 @@ class LocalReplicas:
 
     def _start(self, stored: StoredReplica) -> None:
         self.stored[stored.record.replica] = stored
-        self._starting[stored.record.partition] = (self._surroundings.writes.collecting, stored)
+        self._starting[stored.record.partition] = (self._context.writes.collecting, stored)
 
     def _run(self, stored: StoredReplica, now: Instant) -> None:
         partition = stored.record.partition
         assert partition not in self.running, "one-replica-per-partition"
-        self.running[partition] = RunningReplica(stored, self.founding, self._surroundings, now)
+        self.running[partition] = RunningReplica(stored, self.founding, self._context, now)
 
     def _stop(self, stored: StoredReplica) -> None:
         if stored.record.is_retired:
@@ -322,8 +320,8 @@ class LocalReplicas:
         partition = stored.record.partition
         if self._starting.pop(partition, None) is None:
             self.running.pop(partition).stop()
-        self._surroundings.writes.require_sync()
-        self._stopped_in = self._surroundings.writes.collecting
+        self._context.writes.require_sync()
+        self._stopped_in = self._context.writes.collecting
 
     def _delete(self, stored: StoredReplica) -> None:
         if self.stored.pop(stored.record.replica, None) is not None:

@@ -18,7 +18,7 @@ from protocols.machine import Instant
 from protocols.partitions.membership.placement import Placement, Site, Situation, place
 from protocols.partitions.membership.reconfiguration import Replicas, next_configuration
 from protocols.partitions.messages import ReplicaOffered, ReplicaWanted
-from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.routes import Route, peer_of
 from protocols.partitions.storage.layout import Founding
 from protocols.raft.configuration import Configuration
@@ -50,13 +50,13 @@ class Replacement:
     """Watches the replicas of a partition for its leader, and changes its configuration."""
 
     def __init__(
-        self, raft: Replica, founding: Founding, surroundings: Surroundings, now: Instant
+        self, raft: Replica, founding: Founding, context: ReplicaContext, now: Instant
     ) -> None:
         self._started_at = now
         self._raft = raft
         self._founding = founding
-        self._surroundings = surroundings
-        self._patience_ns = PATIENT_ANNOUNCEMENTS * surroundings.parameters.announce_ns
+        self._context = context
+        self._patience_ns = PATIENT_ANNOUNCEMENTS * context.parameters.announce_ns
         self._watched_since: dict[bytes, Instant] = {}
         self._lost: set[bytes] = set()
         self._requests: dict[bytes, Request] = {}
@@ -81,7 +81,7 @@ class Replacement:
         if replica == self._raft.id:
             return True
         heard = self._raft.followers[replica].last_heard_ns
-        is_recent = heard is not None and now - heard < self._surroundings.parameters.election_ns
+        is_recent = heard is not None and now - heard < self._context.parameters.election_ns
         return is_recent and replica not in self._lost
 
     def is_caught_up(self, replica: bytes, now: Instant) -> bool:
@@ -110,14 +110,14 @@ class Replacement:
         self._earlier_commit_index = raft.commit_index
         is_changing = raft.change_pending or self._requests or raft.configuration.learners
         is_at_rest = is_steady and not (is_changing or self._plan) and self._are_all_healthy(now)
-        self._rests_until = now + self._surroundings.parameters.announce_ns if is_at_rest else 0
-        self._members_seen = self._surroundings.members.changes
+        self._rests_until = now + self._context.parameters.announce_ns if is_at_rest else 0
+        self._members_seen = self._context.members.changes
 
     def _may_rest(self, now: Instant) -> bool:
         """Return whether the last look found nothing to do, and nothing has happened since."""
         return (
             now < self._rests_until
-            and self._members_seen == self._surroundings.members.changes
+            and self._members_seen == self._context.members.changes
             and self._are_all_healthy(now)
         )
 
@@ -183,11 +183,11 @@ class Replacement:
         return {peer: held[peer] for peer in placement.peers if peer in held}
 
     def _may_hold(self, peer: bytes) -> bool:
-        members = self._surroundings.members
+        members = self._context.members
         return peer not in members.revoked and not members.is_evacuated(peer)
 
     def _situation(self, now: Instant) -> Situation:
-        members, configuration = self._surroundings.members, self._raft.configuration
+        members, configuration = self._context.members, self._raft.configuration
         voters = [each for each in configuration.voters if not members.is_evacuated(peer_of(each))]
         learners = [
             each
@@ -213,23 +213,23 @@ class Replacement:
 
     def _settled(self, now: Instant) -> frozenset[bytes]:
         """Return the peers that may keep or get replicas which are healthy where they are."""
-        members, space = self._surroundings.members, self._surroundings.space
-        since = now - self._surroundings.parameters.balance_ns
+        members, space = self._context.members, self._context.space
+        since = now - self._context.parameters.balance_ns
         # A move that has begun goes on. Taking it back would free the space for the same move.
         holders = set(map(peer_of, self._raft.configuration.members))
         with_room = [peer for peer in members.up if peer in holders or peer not in space.scarce]
         return frozenset([peer for peer in with_room if members.is_up_since(peer, since)])
 
     def _sites(self, replicas: Iterable[bytes]) -> list[Site]:
-        return [self._surroundings.members.site_of(peer_of(each)) for each in replicas]
+        return [self._context.members.site_of(peer_of(each)) for each in replicas]
 
     def _candidates(self, now: Instant) -> dict[bytes, bool]:
         """Return the peers that could get a voter, each with whether it is known to be able to."""
-        members, configuration = self._surroundings.members, self._raft.configuration
+        members, configuration = self._context.members, self._raft.configuration
         peers = {
             peer: member.is_available
             and peer not in self._passed_over_until
-            and self._surroundings.space.level_at(peer) != "full"
+            and self._context.space.level_at(peer) != "full"
             for peer, member in members.up.items()
             if member.is_available or now < max(member.since, self._started_at) + self._patience_ns
         }
@@ -245,17 +245,17 @@ class Replacement:
 
     def _request(self, peers: list[bytes], route: Route, now: Instant) -> list[bytes]:
         """Ask these peers for replicas. Return the replicas that have been offered."""
-        surroundings = self._surroundings
+        context = self._context
         earlier, self._requests = self._requests, {}
         offered = []
         for peer in peers:
-            request = earlier.get(peer) or Request(surroundings.rng.getrandbits(62), now)
+            request = earlier.get(peer) or Request(context.rng.getrandbits(62), now)
             if request.offered is not None:
                 offered.append(request.offered)
                 continue
             self._requests[peer] = request
-            surroundings.outbox.send(peer, ReplicaWanted(self._founding, route, request.number))
-            if now - request.since > REQUEST_ELECTIONS * surroundings.parameters.election_ns:
+            context.outbox.send(peer, ReplicaWanted(self._founding, route, request.number))
+            if now - request.since > REQUEST_ELECTIONS * context.parameters.election_ns:
                 self._pass_over(peer, now)
         return offered
 
@@ -265,11 +265,11 @@ class Replacement:
     def _has_failed(self, replica: bytes, now: Instant) -> bool:
         if replica == self._raft.id:
             return False
-        if replica in self._lost or peer_of(replica) in self._surroundings.members.revoked:
+        if replica in self._lost or peer_of(replica) in self._context.members.revoked:
             return True
         heard = self._raft.followers[replica].last_heard_ns
         since = self._watched_since[replica] if heard is None else heard
-        return now - since >= self._surroundings.parameters.replace_ns
+        return now - since >= self._context.parameters.replace_ns
 
     def _has_majority(self, now: Instant) -> bool:
         voters = self._raft.configuration.voters

@@ -12,7 +12,7 @@ from protocols.partitions.storage.store import Store
 from protocols.partitions.storage.write_queue import WriteQueue
 
 
-class Surroundings(msgspec.Struct, frozen=True):
+class ReplicaContext(msgspec.Struct, frozen=True):
     """The peer's id, settings, disk, randomness, outgoing effects and view of the other peers."""
 
     me: bytes
@@ -32,8 +32,8 @@ class Surroundings(msgspec.Struct, frozen=True):
         store: Store,
         rng: random.Random,
         members: Members,
-    ) -> "Surroundings":
-        """Return the surroundings of a peer that has written and sent nothing yet."""
+    ) -> "ReplicaContext":
+        """Return the context of a peer that has written and sent nothing yet."""
         outbox = RaftOutbox()
         space = Space(me, parameters, members, outbox)
         return cls(me, parameters, store, WriteQueue(), rng, outbox, members, space)

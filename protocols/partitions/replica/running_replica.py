@@ -15,7 +15,7 @@ from protocols.partitions.membership.placement import leader_order
 from protocols.partitions.messages import ChecksumReport, ChunkQuery, SnapshotChunk
 from protocols.partitions.parameters import COMMIT_BYTES_LIMIT
 from protocols.partitions.replica.leadership import Leadership
-from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.replica.snapshots import SnapshotReceiver
 from protocols.partitions.replica.stored_replica import StoredReplica
 from protocols.partitions.routes import nonce_of, peer_of
@@ -49,12 +49,12 @@ class RunningReplica:
     """
 
     def __init__(
-        self, stored: StoredReplica, founding: Founding, surroundings: Surroundings, now: Instant
+        self, stored: StoredReplica, founding: Founding, context: ReplicaContext, now: Instant
     ) -> None:
         self.stored = stored
         self._founding = founding
-        self._surroundings = surroundings
-        record, parameters = stored.record, surroundings.parameters
+        self._context = context
+        record, parameters = stored.record, context.parameters
         self.partition = record.partition
         settings = RaftSettings(
             election_timeout_ns=parameters.election_ns,
@@ -69,14 +69,14 @@ class RunningReplica:
             record.hard_state,
             record.applied,
             settings,
-            surroundings.rng,
+            context.rng,
             now,
         )
         self.leadership: Leadership | None = None
         self.heard_at = now
         self.failure = ""
         self.due: Instant = now
-        self._receiver = SnapshotReceiver(record.partition, record.replica, surroundings)
+        self._receiver = SnapshotReceiver(record.partition, record.replica, context)
         self._unapplied: deque[Entry] = deque()
         self._raft_write = 0
         """The last write of Raft's that waits for the store's next write."""
@@ -120,7 +120,7 @@ class RunningReplica:
 
     def process(self, now: Instant, should_propose: bool) -> None:
         """Carry out what Raft asks for, and propose the commits that are ready if asked."""
-        raft, outbox = self.raft, self._surroundings.outbox
+        raft, outbox = self.raft, self._context.outbox
         while True:
             self._follow_role(now)
             if self.leadership is not None:
@@ -153,14 +153,14 @@ class RunningReplica:
         if self._early_vote_at > now:
             return
         self._early_vote_at = NEVER
-        if raft.leader is None or peer_of(raft.leader) not in self._surroundings.members.up:
+        if raft.leader is None or peer_of(raft.leader) not in self._context.members.up:
             raft.forget_leader()
             raft.campaign(now)
         # The tries go on if there is a leader, because a rival's late campaign may still depose it.
         self._early_votes += 1
         if self._early_votes < EARLY_VOTES:
             pause = EARLY_VOTE_NS << self._early_votes
-            self._early_vote_at = now + self._surroundings.rng.randint(pause, 2 * pause)
+            self._early_vote_at = now + self._context.rng.randint(pause, 2 * pause)
 
     def tick(self, now: Instant, is_stopping: bool) -> None:
         """Do what is done with every heartbeat."""
@@ -168,7 +168,7 @@ class RunningReplica:
         self._follow_role(now)
         if self.leadership is not None:
             self.leadership.tick(now, is_stopping)
-        if now - self._marked_at >= self._surroundings.parameters.log_age_ns:
+        if now - self._marked_at >= self._context.parameters.log_age_ns:
             self._old, self._marked, self._marked_at = self._marked, self.raft.applied_index, now
 
     def expire_log(self, now: Instant) -> bool:
@@ -186,7 +186,7 @@ class RunningReplica:
         Pre-votes change no term, and replicas that hear a leader ignore them. So gossip can speed
         an election up, and can never disturb a healthy leader or affect safety.
         """
-        up = self._surroundings.members.up
+        up = self._context.members.up
         order = leader_order(self.partition, self.raft.configuration.voters)
         order = [voter for voter in order if voter == self.raft.id or peer_of(voter) in up]
         if self.raft.id in order:
@@ -198,7 +198,7 @@ class RunningReplica:
         raft = self.raft
         if type(message) is Append and message.entries:
             waiting = self.stored.log.size_between(raft.applied_index, raft.commit_index)
-            if waiting > self._surroundings.parameters.backlog_bytes:
+            if waiting > self._context.parameters.backlog_bytes:
                 return
         raft.receive(now, sender, message)
         if self._missed_index is None and type(message) is Append and raft.leader == sender:
@@ -288,9 +288,9 @@ class RunningReplica:
         if len(self._checksums) >= CHECKSUMS_LIMIT:
             self._report_checksum(index, b"")
         else:
-            request = self._surroundings.rng.getrandbits(62)
+            request = self._context.rng.getrandbits(62)
             self._checksums[request] = index
-            self._surroundings.writes.add(ComputeChecksum(record.rows_space, request))
+            self._context.writes.add(ComputeChecksum(record.rows_space, request))
 
     def _report_checksum(self, index: int, digest: bytes) -> None:
         raft = self.raft
@@ -298,7 +298,7 @@ class RunningReplica:
             self.leadership.comparison.reported(raft.id, index, digest)
         elif raft.leader is not None:
             report = ChecksumReport(self.partition, nonce_of(raft.id), index, digest)
-            self._surroundings.outbox.send(peer_of(raft.leader), report)
+            self._context.outbox.send(peer_of(raft.leader), report)
 
     def _install(self, snapshot: Snapshot) -> None:
         space, self._receiver.space = self._receiver.space, None
@@ -316,14 +316,14 @@ class RunningReplica:
             self.leadership = None
         if is_leader and self.leadership is None:
             self.leadership = Leadership(
-                self.stored, raft, self._founding, self._surroundings, now, self._last_leader
+                self.stored, raft, self._founding, self._context, now, self._last_leader
             )
 
     def _on_event(self, event: Event, now: Instant) -> None:
         leadership = self.leadership
         match event:
             case InvalidMessage():
-                self._surroundings.outbox.blame(peer_of(event.sender), event.reason)
+                self._context.outbox.blame(peer_of(event.sender), event.reason)
             case EntriesLost() if event.replica == self.raft.id:
                 self.failure = (
                     f"it acknowledged entries up to index {event.acknowledged_index} that its "

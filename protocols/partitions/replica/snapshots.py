@@ -11,7 +11,7 @@ import msgspec
 
 from protocols.machine import Instant
 from protocols.partitions.messages import ChunkAnswered, ChunkId, ChunkQuery, SnapshotChunk
-from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.replica.stored_replica import StoredReplica
 from protocols.partitions.routes import nonce_of, peer_of
 from protocols.partitions.storage.layout import RowChanges, entry_decoder, new_space
@@ -49,10 +49,10 @@ class Stream(msgspec.Struct):
 class SnapshotSender:
     """The snapshots that one leader sends."""
 
-    def __init__(self, stored: StoredReplica, raft: Replica, surroundings: Surroundings) -> None:
+    def __init__(self, stored: StoredReplica, raft: Replica, context: ReplicaContext) -> None:
         self._stored = stored
         self._raft = raft
-        self._surroundings = surroundings
+        self._context = context
         self._started = 0
         self.streams: dict[bytes, Stream] = {}
 
@@ -80,7 +80,7 @@ class SnapshotSender:
 
     def tick(self, now: Instant) -> None:
         """Ask after unanswered chunks, and give up on followers that are silent."""
-        election_ns = self._surroundings.parameters.election_ns
+        election_ns = self._context.parameters.election_ns
         for follower, stream in list(self.streams.items()):
             progress, sent = self._raft.followers.get(follower), stream.sent
             heard = None if progress is None else progress.last_heard_ns
@@ -92,7 +92,7 @@ class SnapshotSender:
                 query = ChunkQuery(
                     sent.partition, sent.sender, sent.receiver, sent.chunk, stream.sends
                 )
-                self._surroundings.outbox.send_in_order(peer_of(follower), query)
+                self._context.outbox.send_in_order(peer_of(follower), query)
 
     def _send_next(self, follower: bytes, sequence: int, now: Instant) -> None:
         stream, record = self.streams[follower], self._stored.record
@@ -115,8 +115,8 @@ class SnapshotSender:
         self._send(follower, chunk, now)
 
     def _read_rows(self, stream: Stream) -> list[Change]:
-        record, size = self._stored.record, self._surroundings.parameters.snapshot_chunk_bytes
-        store = self._surroundings.store
+        record, size = self._stored.record, self._context.parameters.snapshot_chunk_bytes
+        store = self._context.store
         rows = store.scan(record.rows_space, stream.key, LAST_KEY, CHUNK_ROWS, size)
         if rows:
             stream.key = rows[-1].key + b"\0"
@@ -127,7 +127,7 @@ class SnapshotSender:
 
     def _read_entries(self, stream: Stream, end: int) -> list[Change]:
         changes: list[Change] = []
-        room = self._surroundings.parameters.snapshot_chunk_bytes
+        room = self._context.parameters.snapshot_chunk_bytes
         if stream.index == end:
             return changes
         for entry in self._stored.log.entries(stream.index + 1, end + 1, room):
@@ -143,8 +143,8 @@ class SnapshotSender:
     def _send(self, follower: bytes, chunk: SnapshotChunk, now: Instant) -> None:
         stream = self.streams[follower]
         stream.sent, stream.sends = chunk, stream.sends + 1
-        stream.query_at = now + self._surroundings.parameters.election_ns // 2
-        self._surroundings.outbox.send_in_order(peer_of(follower), chunk)
+        stream.query_at = now + self._context.parameters.election_ns // 2
+        self._context.outbox.send_in_order(peer_of(follower), chunk)
 
     def _end(self, follower: bytes, index: int | None) -> None:
         del self.streams[follower]
@@ -158,10 +158,10 @@ class SnapshotReceiver:
         space: Where the rows are collected, or None while no snapshot is coming in.
     """
 
-    def __init__(self, partition: int, replica: bytes, surroundings: Surroundings) -> None:
+    def __init__(self, partition: int, replica: bytes, context: ReplicaContext) -> None:
         self._partition = partition
         self._replica = replica
-        self._surroundings = surroundings
+        self._context = context
         self.space: int | None = None
         self._last = ChunkId(0, 0, 0)
         """The last chunk that was taken."""
@@ -178,10 +178,10 @@ class SnapshotReceiver:
         if chunk.sequence == 0:
             self.discard()
         if self.space is None:
-            self.space = new_space(self._surroundings.rng)
-        self._surroundings.writes.add(ChangeRows(self.space, message.changes))
+            self.space = new_space(self._context.rng)
+        self._context.writes.add(ChangeRows(self.space, message.changes))
         self._last, self._taken_at, self._leader = chunk, now, leader
-        self._write = self._surroundings.writes.collecting
+        self._write = self._context.writes.collecting
         return True
 
     def queried(self, leader: bytes, query: ChunkQuery) -> None:
@@ -193,20 +193,20 @@ class SnapshotReceiver:
 
     def written(self) -> None:
         """Answer the last chunk once it is stored, so that the disk sets the leader's pace."""
-        if self._write is not None and self._write <= self._surroundings.writes.written:
+        if self._write is not None and self._write <= self._context.writes.written:
             self._answer(self._leader, self._last, self._last.sequence + 1, 0)
             self._write = None
 
     def tick(self, term: int, now: Instant) -> None:
         """Discard a snapshot that cannot be finished."""
-        stalled_ns = STALLED_ELECTIONS * self._surroundings.parameters.election_ns
+        stalled_ns = STALLED_ELECTIONS * self._context.parameters.election_ns
         if term != self._last.term or now - self._taken_at > stalled_ns:
             self.discard()
 
     def discard(self) -> None:
         """Delete the rows that have been collected."""
         if self.space is not None:
-            self._surroundings.writes.add(DropSpace(self.space))
+            self._context.writes.add(DropSpace(self.space))
             self.space = None
 
     def _wanted(self, chunk: ChunkId) -> int:
@@ -216,4 +216,4 @@ class SnapshotReceiver:
 
     def _answer(self, leader: bytes, chunk: ChunkId, wanted: int, sends: int) -> None:
         answer = ChunkAnswered(self._partition, nonce_of(self._replica), chunk, wanted, sends)
-        self._surroundings.outbox.send(peer_of(leader), answer)
+        self._context.outbox.send(peer_of(leader), answer)

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 from itertools import islice
 
 from protocols.errors import StorageCorrupt
-from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.storage.layout import LogRecord, Segment, decode_stored, log_key
 from protocols.partitions.storage.store import LAST_KEY, Change, ChangeRows, DeleteRows, DropSpace
 from protocols.raft.storage import Entry, entry_size
@@ -29,12 +29,12 @@ class StoredLog:
         cache_bytes: The size of the entries that it keeps in memory.
     """
 
-    def __init__(self, record: LogRecord, surroundings: Surroundings) -> None:
+    def __init__(self, record: LogRecord, context: ReplicaContext) -> None:
         self._record = record
-        self._store = surroundings.store
-        self._writes = surroundings.writes
-        self._parameters = surroundings.parameters
-        self._space = surroundings.space
+        self._store = context.store
+        self._writes = context.writes
+        self._parameters = context.parameters
+        self._space = context.space
         self._last = record.start_index + sum(segment.entries for segment in record.segments)
         self._cache: deque[Entry] = deque()
         self.cache_bytes = 0

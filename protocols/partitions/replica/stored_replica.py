@@ -14,7 +14,7 @@ from mesh.limits import UNDECODABLE
 from protocols.errors import StorageCorrupt
 from protocols.partitions.membership.lost_majority import Condition
 from protocols.partitions.replica.inspection import Inspection
-from protocols.partitions.replica.replica_context import Surroundings
+from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.replica.stored_log import StoredLog
 from protocols.partitions.routes import NONCE_BYTES, Generation, Route
 from protocols.partitions.storage.layout import (
@@ -41,11 +41,11 @@ class StoredReplica:
         inspection: The search for damage, if one has begun since its log or rows last changed.
     """
 
-    def __init__(self, record: ReplicaRecord, surroundings: Surroundings) -> None:
+    def __init__(self, record: ReplicaRecord, context: ReplicaContext) -> None:
         self.record = record
-        self._surroundings = surroundings
-        self._writes = surroundings.writes
-        self.log = StoredLog(record.log, surroundings)
+        self._context = context
+        self._writes = context.writes
+        self.log = StoredLog(record.log, context)
         self.is_changed = False
         self.inspection: Inspection | None = None
         self._last_write = 0
@@ -64,26 +64,24 @@ class StoredReplica:
 
     @classmethod
     def create(
-        cls, partition: int, generation: Generation, surroundings: Surroundings
+        cls, partition: int, generation: Generation, context: ReplicaContext
     ) -> "StoredReplica":
         """Create an empty replica with an id that has never been used."""
-        rng = surroundings.rng
-        replica = surroundings.me + rng.randbytes(NONCE_BYTES)
+        rng = context.rng
+        replica = context.me + rng.randbytes(NONCE_BYTES)
         log = LogRecord(new_space(rng))
-        stored = cls(
-            ReplicaRecord(partition, replica, generation, log, new_space(rng)), surroundings
-        )
+        stored = cls(ReplicaRecord(partition, replica, generation, log, new_space(rng)), context)
         stored._sync()
         return stored
 
     @classmethod
     def create_sole_voter(
-        cls, partition: int, generation: Generation, surroundings: Surroundings
+        cls, partition: int, generation: Generation, context: ReplicaContext
     ) -> "StoredReplica":
         """Create the only voter of a new generation that has no rows."""
-        stored = cls.create(partition, generation, surroundings)
+        stored = cls.create(partition, generation, context)
         start = Snapshot(1, 1, Configuration.of([stored.record.replica]))
-        stored.install(start, new_space(surroundings.rng))
+        stored.install(start, new_space(context.rng))
         stored.append(HardState(1), ())
         return stored
 
@@ -134,7 +132,7 @@ class StoredReplica:
 
         Their absence is not known during a write, because the store does not show the write yet.
         """
-        store, space = self._surroundings.store, self.record.rows_space
+        store, space = self._context.store, self.record.rows_space
         if any(store.get(space, key) is not None for key in keys):
             return True
         if self._last_write > self._writes.written:
@@ -151,7 +149,7 @@ class StoredReplica:
     def inspect(self, max_bytes: float) -> int:
         """Check about this much more of it for damage, and return how much was read."""
         if self.inspection is None:
-            self.inspection = Inspection(self.record, self._surroundings, self._last_write)
+            self.inspection = Inspection(self.record, self._context, self._last_write)
         return self.inspection.advance(max_bytes)
 
     # What Raft has written.
@@ -161,7 +159,7 @@ class StoredReplica:
         record = self.record
         self._writes.add(DropSpace(record.rows_space))
         record.rows_space, record.applied = rows_space, snapshot
-        self.log.reset(snapshot.index, snapshot.term, new_space(self._surroundings.rng))
+        self.log.reset(snapshot.index, snapshot.term, new_space(self._context.rng))
         self._configurations.clear()
         self._note(snapshot.configuration, snapshot.term, snapshot.index)
         self._note_change()
@@ -216,7 +214,7 @@ class StoredReplica:
         The whole log is kept. Entries that this replica has not seen committed may have been.
         """
         self._save(None)
-        replica = self._surroundings.me + self._surroundings.rng.randbytes(NONCE_BYTES)
+        replica = self._context.me + self._context.rng.randbytes(NONCE_BYTES)
         self.record = msgspec.structs.replace(
             self.record, replica=replica, generation=generation, is_retired=False, retired_with=None
         )

@@ -7,7 +7,7 @@ import pytest
 
 from mesh import Context, Edits, OutcomeUnknown
 from mesh.agent.workflow import board_writes
-from mesh.agent.workflow.step_runner import Journal
+from mesh.agent.workflow.step_runner import StepRunner
 from mesh.runtime.local_server.data.board import BoardService
 from protocols.blackboard.writes import local_writes
 from tests.support.local_mesh.workflow_rig import ended, local_mesh, result
@@ -29,14 +29,14 @@ def writes(monkeypatch):
 @pytest.fixture
 def lost_record(monkeypatch):
     """The first attempt fails between its write and the record of that step."""
-    record, errors = Journal.record, [ConnectionError("lost")]
+    record, errors = StepRunner.record, [ConnectionError("lost")]
 
     async def fail_once(self, wait, request, *body):
         if errors and (request.kind, request.label) == ("note", "board.write"):
             self.fail(errors.pop())
         return await record(self, wait, request, *body)
 
-    monkeypatch.setattr(Journal, "record", fail_once)
+    monkeypatch.setattr(StepRunner, "record", fail_once)
 
 
 @pytest.mark.parametrize("fault", ["kill", "cut off"])

@@ -18,7 +18,7 @@ from mesh.agent.masking.credential_guessing import has_credential
 from mesh.agent.records.fingerprints import SENSITIVE_VALUE
 from mesh.agent.records.step_records import DONE, NOTE, Noted
 from mesh.agent.workflow.step_positions import Branch
-from mesh.agent.workflow.step_runner import COMPENSATING, Journal
+from mesh.agent.workflow.step_runner import COMPENSATING, StepRunner
 from mesh.integrations.durable.contexts.authors import Author
 from mesh.integrations.durable.contexts.snapshots import Edit, overlap
 from mesh.integrations.durable.contexts.values import Path
@@ -71,14 +71,17 @@ class Changes:
         unsaved_size: bytes of the edits that wait for `save`.
     """
 
-    def __init__(self, journal: Journal) -> None:
-        self._journal, self._lane = journal, Branch(journal.scheduler.root.place).lane(LABEL)
+    def __init__(self, step_runner: StepRunner) -> None:
+        self._step_runner, self._lane = (
+            step_runner,
+            Branch(step_runner.scheduler.root.place).lane(LABEL),
+        )
         self._saved: list[Change] = []
         self.of_hooks: dict[str, list[Edit]] = {}
-        while step := journal.recorded(self._lane.following, NOTE, LABEL):
+        while step := step_runner.recorded(self._lane.following, NOTE, LABEL):
             self._lane.count += 1
             if not self._take(step.value):
-                journal.stop(Refused("InvalidStep", f"the record of {LABEL} is malformed"))
+                step_runner.stop(Refused("InvalidStep", f"the record of {LABEL} is malformed"))
         self._saved_hooks = len(self.of_hooks)
         self.made: list[Change] = []
         self.pending = list(self._saved)
@@ -90,7 +93,7 @@ class Changes:
 
     def save(self) -> None:
         """Has what is new recorded before any later step, without waiting for that."""
-        order, scheduler = self.made + self.pending, self._journal.scheduler
+        order, scheduler = self.made + self.pending, self._step_runner.scheduler
         has_news = self.unsaved_size or len(order) != len(self._saved)
         if not has_news or scheduler.error is not None or not scheduler.starts_work:
             return
@@ -103,13 +106,15 @@ class Changes:
             # As bytes, its other texts, such as "context", are not masked in the run's errors.
             value, mark = msgspec.Raw(msgspec.msgpack.encode(bytes(value))), SENSITIVE_VALUE
         body = Noted(DONE, value).body()
-        self._journal.chore(partial(self._keep, self._lane.following, body, mark))
+        self._step_runner.chore(partial(self._keep, self._lane.following, body, mark))
         self._lane.count += 1
         self._saved, self._saved_hooks, self.unsaved_size = order, len(self.of_hooks), 0
 
     async def _keep(self, place: str, body: msgspec.Raw, mark: str) -> None:
         try:
-            await self._journal.children.keep(self._journal.job, place, NOTE, LABEL, body, mark)
+            await self._step_runner.children.keep(
+                self._step_runner.job, place, NOTE, LABEL, body, mark
+            )
         except Refused as error:
             if error.kind != COMPENSATING:  # The unit's outcome is then refused as well.
                 raise

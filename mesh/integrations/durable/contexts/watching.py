@@ -16,12 +16,12 @@ from threading import RLock, get_ident
 from typing import Any
 
 from mesh.agent import Refused, current_context
-from mesh.agent.context.steps import handler_module_of, journal_of
+from mesh.agent.context.steps import handler_module_of, step_runner_of
 from mesh.agent.functions import name_of_function
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.records.step_records import Noted
 from mesh.agent.workflow.scheduler import Wait
-from mesh.agent.workflow.step_runner import Journal
+from mesh.agent.workflow.step_runner import StepRunner
 from mesh.integrations.durable.contexts.authors import AUTHOR, Author, observed
 from mesh.integrations.durable.contexts.changes import RECORD_LIMIT, Change, Changes
 from mesh.integrations.durable.contexts.objects import PLAIN, UNRECORDED, Objects
@@ -72,10 +72,10 @@ class Watch:
         logs: functions that say whether a unit has finished whose name is not a step's place.
     """
 
-    def __init__(self, journal: Journal, handler_module: str) -> None:
-        self.scheduler, self._handler_module = journal.scheduler, handler_module
-        self._journal, self._lock = journal, RLock()
-        self._changes = Changes(journal)
+    def __init__(self, step_runner: StepRunner, handler_module: str) -> None:
+        self.scheduler, self._handler_module = step_runner.scheduler, handler_module
+        self._step_runner, self._lock = step_runner, RLock()
+        self._changes = Changes(step_runner)
         self._restorer = Restorer(self._changes, self)
         self._objects: Objects | None = None
         self._snapshot: Snapshot | None = None
@@ -135,7 +135,7 @@ class Watch:
         ):
             noted = await make(wait)
         if self._changes.made:  # This step has begun, so nothing else holds its outcome back.
-            await self._journal.finish_chores()
+            await self._step_runner.finish_chores()
         return noted
 
     @contextmanager
@@ -179,7 +179,7 @@ class Watch:
         with self._lock:
             self._look()
             self._restorer.check_restored(run)
-            if self._hooks[run].own and self._journal.mesh_version >= RECORDED_SINCE:
+            if self._hooks[run].own and self._step_runner.mesh_version >= RECORDED_SINCE:
                 self._settle(place, self._hooks[run])
             self._hooks[run] = _Hooks(self._latest)
             self._guessed.clear()
@@ -192,7 +192,7 @@ class Watch:
             Refused: The run is strict, and a change could not be recorded or restored.
         """
         self._report()
-        if get_ident() == self._journal.thread:
+        if get_ident() == self._step_runner.thread:
             with self._lock:
                 self._changes.save()
 
@@ -228,7 +228,7 @@ class Watch:
     @contextmanager
     def _scope(self, name: str) -> Iterator[None]:
         outer, is_unit = AUTHOR.get(), name in self._labels
-        author, is_on_loop = (*outer, name), get_ident() == self._journal.thread
+        author, is_on_loop = (*outer, name), get_ident() == self._step_runner.thread
         lists = [self._running] * is_unit + [self._threads] * (not is_on_loop)
         with self._lock:
             self._look(is_thorough=True)
@@ -278,7 +278,7 @@ class Watch:
             self._users = users
             return
         self._look()
-        if not self._users and get_ident() == self._journal.thread:
+        if not self._users and get_ident() == self._step_runner.thread:
             self._observation.enter_context(observed(self))
         self._users, self._lasting = users, None
         self._snapshot = self._copy() if users else None
@@ -332,7 +332,7 @@ class Watch:
             is_set = edit.action == "set" and edit.values[1] is True
             is_flag = is_set and edit.path in self._connected and _READY_FLAG.search(edit.step)
             if is_flag or edit.location in clients:
-                self._journal.history.warn(
+                self._step_runner.history.warn(
                     f"{_shown(edit.location)} is not recorded, so a replay has to create its "
                     f"client again. If it does, list the attribute in `{UNRECORDED}` of its class"
                 )
@@ -345,7 +345,7 @@ class Watch:
             text = f"{who} changed {_shown(location)}, which a replay cannot restore: {reason}"
             self._problems.setdefault(location, f"{text}. {instead}")
 
-        if self._journal.mesh_version < RECORDED_SINCE:
+        if self._step_runner.mesh_version < RECORDED_SINCE:
             instead = "Runs that begin after `mesh upgrade finalize` record such changes"
             refuse(change.locations[0], "the run began in an older mesh version", instead)
             return
@@ -396,7 +396,7 @@ class Watch:
                 if recorded != hooks.start.written([edit], _ignore):
                     with self._restoring(recorded):
                         hooks.start.read(recorded)[0].make()
-            elif not self._journal.has_ended(place) and at not in hooks.raced:
+            elif not self._step_runner.has_ended(place) and at not in hooks.raced:
                 written = self._written(hooks.start, [edit], _ignore)
                 if written:
                     self._changes.of_hooks[key] = written
@@ -408,13 +408,13 @@ class Watch:
         with self._lock:
             problems, self._problems = self._problems, {}
         for text in problems.values():
-            self._journal.refuse_or_warn(Refused("ContextNotRecorded", text))
+            self._step_runner.refuse_or_warn(Refused("ContextNotRecorded", text))
 
     # Restoring.
 
     def has_finished(self, name: str) -> bool:
         """Returns whether a unit's outcome is recorded."""
-        return self._journal.has_ended(name) or any(has(name) for has in self.logs)
+        return self._step_runner.has_ended(name) or any(has(name) for has in self.logs)
 
     def is_watched(self, change: Change) -> bool:
         """Returns whether the runs whose contexts a change belongs to are under way."""
@@ -447,7 +447,7 @@ class Watch:
         if (is_first or change.may_be_repeated) and not has_waited and bound.is_made:
             return
         if not bound.fits_exactly and self._is_lasting(self._latest, bound.edit.path):
-            self._journal.history.warn(
+            self._step_runner.history.warn(
                 f"a replay left {_shown(at)} as it was, because it outlives the run and has "
                 f"changed since. If that is intended, list it in `{UNRECORDED}` of its class"
             )
@@ -488,11 +488,11 @@ class Watch:
 
 def current_watch() -> Watch:
     """Returns the watch of the running workflow's attempt."""
-    journal = journal_of(ctx := current_context())
-    assert journal is not None, "a durable run is in a workflow"
-    watch = journal.context_watch
-    if not isinstance(watch, Watch) or watch.scheduler is not journal.scheduler:
-        watch = journal.context_watch = Watch(journal, handler_module_of(ctx))
+    step_runner = step_runner_of(ctx := current_context())
+    assert step_runner is not None, "a durable run is in a workflow"
+    watch = step_runner.context_watch
+    if not isinstance(watch, Watch) or watch.scheduler is not step_runner.scheduler:
+        watch = step_runner.context_watch = Watch(step_runner, handler_module_of(ctx))
     return watch
 
 

@@ -91,7 +91,7 @@ class Chunks:
         self._is_tapped = False
         self._error: Exception | None = None
         self._lock = asyncio.Lock()
-        self._journal = units.workflow()[1]
+        self._step_runner = units.workflow()[1]
         self._steps = RecordSteps("chunks", "the graph's stream", self._apply)
         self._steps.recall()
 
@@ -106,7 +106,7 @@ class Chunks:
         rejected = current_answers().rejected
 
         def is_finished(owner: str) -> bool:
-            if self._journal.has_ended(owner):
+            if self._step_runner.has_ended(owner):
                 return owner.removesuffix("0") not in rejected
             return has_begun if owner == START else owner in finished
 
@@ -163,7 +163,7 @@ class Chunks:
             await self.flush()
             # Only a new attempt takes back the tokens that the handler has seen.
             if is_transient(error) and self._counts[STEP.get()]:
-                self._journal.fail(error)
+                self._step_runner.fail(error)
             raise
         await self.flush()
         return result

@@ -10,7 +10,7 @@ from typing import Any, Literal
 from langgraph.errors import ParentCommand
 
 from mesh.agent import WorkflowChanged
-from mesh.agent.workflow.step_runner import Journal
+from mesh.agent.workflow.step_runner import StepRunner
 from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.history.current_node import Started, id_of_node, name_of_node
 from mesh.patching import Function
@@ -25,8 +25,8 @@ INSTEAD = (
 class LeftOver:
     """Tracks the recorded task calls and subgraphs that re-executed nodes have not repeated yet."""
 
-    def __init__(self, journal: Journal) -> None:
-        self._journal = journal
+    def __init__(self, step_runner: StepRunner) -> None:
+        self._step_runner = step_runner
         self._expected: dict[str, dict[tuple[Kind, int], Started]] = {}
         """By the namespace of a node, and by their numbers in it."""
         self._ended: list[str] = []
@@ -74,8 +74,8 @@ class LeftOver:
         for (kind, _), (its_call, name, _) in tuple(self._expected.get(node, {}).items()):
             if call in ("", its_call):
                 difference = f"{name_of_node(node)} ends without {kind} {name}, which is on record"
-                with self._journal.fatal(WorkflowChanged):
-                    self._journal.history.differs(f"{difference} ({INSTEAD})")
+                with self._step_runner.fatal(WorkflowChanged):
+                    self._step_runner.history.differs(f"{difference} ({INSTEAD})")
 
 
 def wrap_node_ends() -> None:

@@ -16,7 +16,7 @@ from langgraph.errors import GraphInterrupt
 from langgraph.types import Interrupt
 
 from mesh.agent import Refused, current_context
-from mesh.agent.context.steps import journal_of
+from mesh.agent.context.steps import step_runner_of
 from mesh.agent.failures.error_text import shortened
 from mesh.agent.workflow.model_requests import UNRECORDED, repeated_request
 from mesh.integrations.durable import units
@@ -156,14 +156,14 @@ class Interrupts:
 
     def _check_requests(self, node: str) -> None:
         """Checks the model requests of the code that will run again after an interrupt."""
-        lanes, journal = UNRECORDED.get(), journal_of(current_context())
-        if not lanes or journal is None:
+        lanes, step_runner = UNRECORDED.get(), step_runner_of(current_context())
+        if not lanes or step_runner is None:
             return
         for (other, its_call), lane in tuple(self.nodes.lanes.items()):
             is_around = f"{node}|".startswith(f"{other}|") and its_call in ("", TOOL_CALL.get()[1])
             if is_around and lane in lanes:
                 who = f"the node {name_of_node(other)}"
-                journal.refuse_or_warn(repeated_request(who, "an interrupt"))
+                step_runner.refuse_or_warn(repeated_request(who, "an interrupt"))
 
     def _answered_by_order(self, node: str, asked: str) -> str | None:
         """Finds an answer in a stored run whose interrupts have LangGraph's own, numbered ids."""

@@ -23,7 +23,7 @@ from pydantic import BaseModel
 from pydantic_core import to_jsonable_python
 
 from mesh.agent import Context, Refused, current_context
-from mesh.agent.context.steps import journal_of
+from mesh.agent.context.steps import step_runner_of
 from mesh.integrations.durable import units
 from mesh.integrations.durable.descriptions import fingerprint
 from mesh.integrations.durable.metering import Meter, is_limited
@@ -172,7 +172,7 @@ def _generate(original: Method) -> Method:
             return result
 
         log = LOG.get()
-        if log is None or journal_of(ctx) is None or is_on_loop():
+        if log is None or step_runner_of(ctx) is None or is_on_loop():
             return send()
         # Not in the loop's own threads: nodes that wait here may hold all of them.
         return log.from_thread(request.kept(partial(to_thread.run_sync, send), given))

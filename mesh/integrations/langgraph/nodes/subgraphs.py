@@ -212,15 +212,15 @@ class Subgraphs:
 
     async def _begin(self, node: str, subgraph: Started, choice: _Choice) -> None:
         """Runs on the workflow's loop, before the subgraph reads a checkpoint."""
-        _, journal = units.workflow()
+        _, step_runner = units.workflow()
         where = f"the node {name_of_node(node)} starts the subgraph {subgraph.name}"
-        with journal.fatal(WorkflowChanged):
+        with step_runner.fatal(WorkflowChanged):
             if choice.error:
                 raise WorkflowChanged(f"{where} {choice.error}")
             if choice.warning:
-                journal.history.differs(f"{where} {choice.warning}", CONSEQUENCE)
+                step_runner.history.differs(f"{where} {choice.warning}", CONSEQUENCE)
             if choice.may_have_other_state:
-                journal.history.differs(f"{where} {DOUBT}")
+                step_runner.history.differs(f"{where} {DOUBT}")
         if choice.number not in self._log.subgraphs.get(node, ()):
             await self._log.append("subgraph", node, choice.number, *subgraph)
 

@@ -145,11 +145,11 @@ class TaskCalls:
         """Reports a difference. One without a consequence cannot be tolerated."""
 
         def report() -> None:
-            _, journal = units.workflow()
-            with journal.fatal(WorkflowChanged):
+            _, step_runner = units.workflow()
+            with step_runner.fatal(WorkflowChanged):
                 if not consequence:
                     raise WorkflowChanged(difference)
-                journal.history.differs(difference, consequence)
+                step_runner.history.differs(difference, consequence)
 
         async def on_loop() -> None:
             report()

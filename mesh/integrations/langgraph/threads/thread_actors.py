@@ -19,7 +19,7 @@ from msgspec.msgpack import decode, encode
 
 from mesh.agent import Context, Refused
 from mesh.agent.declaration.actor import QUERY_RETENTION_S, Actor
-from mesh.agent.workflow.step_runner import Journal
+from mesh.agent.workflow.step_runner import StepRunner
 from mesh.integrations.durable import units
 from mesh.integrations.langgraph.digests import name_digest
 from mesh.integrations.langgraph.threads.actor_memory import OwnMemory, Source
@@ -58,7 +58,7 @@ class Delete(Struct, tag="delete"):
 
 Change = Put | PutWrites | Prune | Copy | Delete
 
-_LOCKS: WeakKeyDictionary[Journal, asyncio.Lock] = WeakKeyDictionary()
+_LOCKS: WeakKeyDictionary[StepRunner, asyncio.Lock] = WeakKeyDictionary()
 _REGISTERED: "WeakKeyDictionary[Actor, ThreadActors]" = WeakKeyDictionary()
 
 

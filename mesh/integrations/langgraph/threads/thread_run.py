@@ -36,13 +36,13 @@ class ThreadRun:
     def __init__(self, actors: ThreadActors, id: str, lane: Branch, *, has_gone_on: bool) -> None:
         """`has_gone_on` says whether an earlier attempt took a step after this run."""
         self.actors, self.id = actors, id
-        self._ctx, self._journal = units.workflow()
+        self._ctx, self._step_runner = units.workflow()
         self._memory = OwnMemory(self._ctx)
         self._first_lane, self._lane = lane.lane("thread"), lane.lane(uuid4().hex)
         self._lock = asyncio.Lock()
         self._unfinished: set[asyncio.Task[Any]] = set()
         self._error: BaseException | None = None
-        self._steps_seen = len(self._journal.history.steps)
+        self._steps_seen = len(self._step_runner.history.steps)
         self._indexed: set[str] = set()
         self._failures, self._has_gone_on = lane.lane(FAILURE), has_gone_on
 
@@ -59,7 +59,9 @@ class ThreadRun:
             await self._recall_failure()
             yield
         except Exception as error:
-            is_stopped = self._journal.scheduler.error is not None or isinstance(error, Cancelled)
+            is_stopped = self._step_runner.scheduler.error is not None or isinstance(
+                error, Cancelled
+            )
             if not (self._has_gone_on or is_stopped):
                 await self._note(noted_error(error))
             raise
@@ -78,17 +80,17 @@ class ThreadRun:
         Raises:
             Refused: Another run has used the thread since this one began.
         """
-        with self._journal.in_lane(lambda: self._first_lane):
+        with self._step_runner.in_lane(lambda: self._first_lane):
             token = await new_token(self._ctx)
-        with self._journal.in_lane(lambda: self._lane):
+        with self._step_runner.in_lane(lambda: self._lane):
             thread = await Thread.open(self._memory)
             self._writer = ThreadWriter(self._memory, thread, token)
             if thread.root.run != token:
-                step = self._journal.history.steps.get(self._first_lane.following)
+                step = self._step_runner.history.steps.get(self._first_lane.following)
                 if step is not None and step.state == DONE:
                     raise self._changed()
                 notes = await first_notes(thread)
-                with self._journal.in_lane(lambda: self._first_lane):
+                with self._step_runner.in_lane(lambda: self._first_lane):
                     await self._writer.begin_run(notes, resumes=resumes)
             return await thread.notes(thread.root.first_note)
 
@@ -99,7 +101,7 @@ class ThreadRun:
             async with self._lock:
                 if self._error is not None:
                     raise self._error
-                with self._journal.in_lane(lambda: self._lane):
+                with self._step_runner.in_lane(lambda: self._lane):
                     return await reader(self._writer.thread)
         finally:
             STEP.reset(reset)
@@ -133,22 +135,22 @@ class ThreadRun:
     async def _recall_failure(self) -> None:
         """Raises the error of an earlier attempt if the handler acted on it, or notes a retry."""
         last = None
-        while step := self._journal.recorded(self._failures.following, NOTE, FAILURE):
+        while step := self._step_runner.recorded(self._failures.following, NOTE, FAILURE):
             last, self._failures.count = step, self._failures.count + 1
         if last is None or last.state == DONE:
             return
         if self._has_gone_on:
-            await self._journal.answered(last.place)
+            await self._step_runner.answered(last.place)
             raise error_of(last)
         await self._note(units.noted_plain(None))
 
     async def _note(self, noted: Noted) -> None:
-        await self._journal.keep(self._failures.following, NOTE, FAILURE, noted.body())
+        await self._step_runner.keep(self._failures.following, NOTE, FAILURE, noted.body())
         self._failures.count += 1
 
     def _has_released(self) -> bool:
         """Whether the turn has released its actor's key since this was last asked."""
-        steps = self._journal.history.steps
+        steps = self._step_runner.history.steps
         new, self._steps_seen = len(steps) - self._steps_seen, len(steps)
         return any(each.kind == RELEASE for each in islice(reversed(steps.values()), new))
 

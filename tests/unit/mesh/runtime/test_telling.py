@@ -12,7 +12,13 @@ from typing import Any
 import pytest
 import trio
 
-from mesh.runtime.question_notifier import AT_ONCE, NotTold, Teller, placed, teller_of
+from mesh.runtime.question_notifier import (
+    AT_ONCE,
+    NotificationFailed,
+    QuestionNotifier,
+    placed,
+    teller_of,
+)
 from protocols.errors import ConfigurationError
 from protocols.tasks.commands import QuestionsTold
 from protocols.tasks.events import QuestionOpened
@@ -77,11 +83,11 @@ async def test_a_command_has_the_question_on_stdin(tmp_path: Path) -> None:
 
 
 async def test_a_command_that_fails_says_why(tmp_path: Path) -> None:
-    with pytest.raises(NotTold, match="ended with status 3: no bell"):
+    with pytest.raises(NotificationFailed, match="ended with status 3: no bell"):
         await teller_of(
             command(tmp_path, "import sys; print('no bell', file=sys.stderr); sys.exit(3)")
         )(b"{}")
-    with pytest.raises(NotTold, match="cannot be run"):
+    with pytest.raises(NotificationFailed, match="cannot be run"):
         await teller_of(str(tmp_path / "missing"))(b"{}")
 
 
@@ -92,7 +98,7 @@ async def test_a_command_that_reads_nothing_is_told_all_the_same(tmp_path: Path)
 async def test_a_command_that_hangs_is_ended(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
-    with pytest.raises(NotTold, match="timed out after 30 s"):
+    with pytest.raises(NotificationFailed, match="timed out after 30 s"):
         await teller_of(command(tmp_path, "import time; time.sleep(3600)"))(b"{}")
 
 
@@ -120,7 +126,7 @@ async def test_a_password_in_a_url_is_sent_as_basic_authentication(server: Serve
 async def test_a_bad_url_is_refused_and_never_quoted(url: str, tmp_path: Path) -> None:
     with pytest.raises(ConfigurationError) as refused:
         placed(url, tmp_path)
-    with pytest.raises((ConfigurationError, NotTold)) as stored_earlier:
+    with pytest.raises((ConfigurationError, NotificationFailed)) as stored_earlier:
         await teller_of(url)(b"{}")
     assert "hidden" not in f"{refused.value} {stored_earlier.value}"
 
@@ -128,7 +134,7 @@ async def test_a_bad_url_is_refused_and_never_quoted(url: str, tmp_path: Path) -
 @pytest.mark.parametrize("status", [302, 307, 404, 500])
 async def test_a_server_that_does_not_take_it_was_not_told(server: Server, status: int) -> None:
     server.statuses.append(status)
-    with pytest.raises(NotTold, match=f"the server answered {status}"):
+    with pytest.raises(NotificationFailed, match=f"the server answered {status}"):
         await teller_of(server.url)(b"{}")
     assert len(server.told) == 1, "no redirection is followed"
 
@@ -137,7 +143,7 @@ async def test_a_server_that_is_down_was_not_told(server: Server) -> None:
     url = server.url
     server.server.shutdown()
     server.server.server_close()
-    with pytest.raises(NotTold, match="refused"):
+    with pytest.raises(NotificationFailed, match="refused"):
         await teller_of(url)(b"{}")
 
 
@@ -177,7 +183,7 @@ class Core:
         self.told: list[str] = []
         self.shown: list[dict[str, Any]] = []
         self.changed = trio.Event()
-        self.teller = Teller(
+        self.teller = QuestionNotifier(
             self.tell, self, self, lambda view: {"id": view.question.text}, self.shown.append
         )
 
@@ -193,7 +199,7 @@ class Core:
         left = self.failures.get(question, 0)
         if left:
             self.failures[question] = left - 1
-            raise NotTold("nobody hears")
+            raise NotificationFailed("nobody hears")
 
     def submit(self, command: Any) -> None:
         assert isinstance(command, QuestionsTold)
@@ -224,7 +230,7 @@ async def test_what_is_no_json_is_left_out_of_what_is_told(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     core = Core("one")
-    core.teller = Teller(
+    core.teller = QuestionNotifier(
         core.tell, core, core, lambda view: {"id": view.question.text, "about": {(1, 2): 3}},
         core.shown.append,
     )  # fmt: skip
@@ -284,5 +290,5 @@ async def test_a_question_that_has_ended_is_told_no_more(
 
 async def test_nobody_is_told_where_nobody_is_named() -> None:
     core = Core("one")
-    await Teller(None, core, core, lambda view: {}, core.shown.append).run()
+    await QuestionNotifier(None, core, core, lambda view: {}, core.shown.append).run()
     assert not core.tried

@@ -8,7 +8,7 @@ import pytest
 
 from mesh.agent import Agent, Bid, Offer
 from mesh.agent.declaration.pricing import Handler
-from mesh.agent.process.bid_health_polling import Asking, Bounded, NoAnswer
+from mesh.agent.process.bid_health_polling import BidHealthPolling, Bounded, NoAnswer
 from mesh.agent.process.loop import LoopHost
 from mesh.local.ipc.codec import pack
 from mesh.local.messages import Health, LocalMessage, Price, SkillPrice
@@ -29,7 +29,7 @@ class Heard:
         self._came = threading.Semaphore(0)
         self.loop = LoopHost(agent.loop)
         threading.Thread(target=self.loop.run, daemon=True).start()
-        self.asking = Asking(agent, self.loop, self._take, lambda skill: 2)
+        self.asking = BidHealthPolling(agent, self.loop, self._take, lambda skill: 2)
 
     def _take(self, message: LocalMessage) -> None:
         self.messages.append(message)

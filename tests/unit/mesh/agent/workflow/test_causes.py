@@ -3,7 +3,7 @@
 import pytest
 import trio
 
-from mesh.agent.workflow.failure_causes import Causes
+from mesh.agent.workflow.failure_causes import FailureCauses
 from mesh.agent.workflow.step_positions import Branch
 
 
@@ -16,6 +16,6 @@ from mesh.agent.workflow.step_positions import Branch
     ],
 )
 def test_only_the_error_of_an_event_loop_stands_for_its_time_limit(kind, places) -> None:
-    causes = Causes()
+    causes = FailureCauses()
     causes.timed_out(["1"], Branch())
     assert causes.of(kind()) == (places, "")

@@ -17,7 +17,7 @@ from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.runtime import get_runtime
 
 from mesh.agent import Refused, current_context
-from mesh.agent.context.steps import journal_of
+from mesh.agent.context.steps import step_runner_of
 from mesh.agent.masking.redaction import Redactor
 from mesh.integrations.durable.contexts import watching
 from mesh.integrations.durable.contexts.changes import LABEL
@@ -75,7 +75,7 @@ def yes(*_):
 
 def workflow_of(use, *, is_strict=True):
     async def body(ctx):
-        workflow.warnings = journal_of(ctx).history.warnings
+        workflow.warnings = step_runner_of(ctx).history.warnings
         await use(trip := Trip())
         return trip
 

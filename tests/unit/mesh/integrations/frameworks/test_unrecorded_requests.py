@@ -15,7 +15,7 @@ from pydantic_ai.models.openai import OpenAIChatModel
 from pydantic_ai.providers.openai import OpenAIProvider
 
 from mesh.agent import Refused, current_context
-from mesh.agent.context.steps import journal_of
+from mesh.agent.context.steps import step_runner_of
 from mesh.integrations.langgraph import MeshSaver, run_graph
 from mesh.integrations.openai_agents import run_agent
 from tests.support.frameworks.attempts import Workflow
@@ -60,7 +60,7 @@ def outcome(body, *, is_strict=True, mesh_version=9):
     """The result and the warnings of a workflow whose questions are answered with yes."""
 
     async def with_warnings(ctx):
-        history = journal_of(ctx).history
+        history = step_runner_of(ctx).history
         history.is_strict = is_strict
         return await body(ctx), history.warnings
 
@@ -157,7 +157,7 @@ def test_a_tool_is_stopped_only_if_it_repeats_a_request_that_a_step_has_followed
         return draft
 
     async def body(ctx):
-        journal_of(ctx).history.is_strict = True
+        step_runner_of(ctx).history.is_strict = True
         agent = agents.Agent("a", model=Calling(("write", {})), tools=[write])
         return (await run_agent(agent, "go")).final_output
 
