@@ -4,10 +4,7 @@ import pytest
 
 from mesh import Context
 from tests.behaviour.actors.desk import ending, said, waiting_turn
-from tests.behaviour.actors.test_actors import desk, steer
 from tests.support.local_mesh.workflow_rig import answer, ended, local_mesh, restart_all
-
-__all__ = ["desk", "steer"]
 
 
 def test_a_delivery_is_not_interrupted_and_only_the_newest_call_waits_for_it(agent, desk):
