@@ -1,14 +1,8 @@
 """Follows tasks that somebody at this peer awaits, wherever they are, until they have ended.
 
-Each task is asked for at the peer that last said that it has it. While that peer is silent, or
-after it has denied having the task, the leader of the task's partition is asked. If the leader does
-not know the task either, the keepers that its id names are asked for their local stores, and then
-the other members. After each search the leader is asked once more, because the task may have been
-imported meanwhile. Only then is it unknown. A task with a local id is awaited for as long as its
-keeper is away, even if this peer has never met that one, unless the keeper is known to be drained.
-
-Questions carry a round number. A leader's "unknown" counts only if it was asked for after the last
-thing that was learnt about the task.
+`routing/locator.py` says whom to ask. The peer that has a task reports its end. That report may be
+lost, so all tasks are asked for again now and then. Questions about many tasks travel together, and
+carry the number of their round.
 
 Invariants:
     followed-until-told: a task is followed until its end has come, and each awaiter is told once.
@@ -23,11 +17,25 @@ from protocols.machine import MILLISECOND_NS
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import AttachTasks, TaskSpec
 from protocols.tasks.events import ChildrenSettled, Settled, TasksAttached
-from protocols.tasks.ids import LOCAL, was_drawn_for_local_store
+from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
-from protocols.tasks.messages import BATCH_LIMIT, LATER, NIL, OPEN, FollowTasks, TaskEnd, TasksEnded
+from protocols.tasks.messages import (
+    BATCH_LIMIT,
+    LATER,
+    NIL,
+    OPEN,
+    UNKNOWN,
+    FollowTasks,
+    TaskEnd,
+    TasksEnded,
+)
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.routing.locator import Locator, Search
+from protocols.tasks.routing.resender import (
+    Pace,
+    Resender,
+)
 from protocols.tasks.state.task import CANCELLED, FAILED, SETTLED
 
 AWAITED_LIMIT = 262_144
@@ -44,29 +52,22 @@ LEFT = "Left"
 """The kind of error of a task that goes on, while nobody here awaits it any more."""
 
 
-class _Followed:
+class _Followed(Search):
     """One task.
 
     Attributes:
         awaiters: How many calls of each awaiter wait for it.
-        peer: Who last said that it has the task, or no bytes.
-        claimed_by: The partition that has claimed its id, or `LOCAL` if none is known to have.
-        round: Answers to earlier rounds say nothing of whether it exists.
         spec: What it takes to submit it again, and when it was first submitted.
-        searched: How many searches have begun since anybody last had it: of keepers, then others.
         serial: A number that distinguishes it from earlier tasks with the same key and id.
     """
 
-    __slots__ = ("awaiters", "claimed_by", "peer", "round", "searched", "serial", "spec")
+    __slots__ = ("awaiters", "serial", "spec")
 
-    def __init__(self, round_: int, serial: int) -> None:
+    def __init__(self, task: str, pace: Pace, serial: int) -> None:
+        super().__init__(task, pace)
         self.serial = serial
         self.awaiters: dict[bytes, int] = {}
-        self.peer = b""
-        self.claimed_by = LOCAL
-        self.round = round_
         self.spec: tuple[TaskSpec, int] | None = None
-        self.searched = 0
 
 
 class _Attaching(msgspec.Struct):
@@ -91,19 +92,16 @@ class Following:
         self, parameters: TaskParameters, catalogue: Catalogue, leaders: Leaders, outbox: TaskOutbox
     ) -> None:
         self._parameters = parameters
-        self._catalogue = catalogue
-        self._leaders = leaders
         self._outbox = outbox
         self._tasks: dict[str, _Followed] = {}
-        self._to_ask: dict[str, None] = {}
-        self._unanswered: dict[str, None] = {}
-        self._searches: dict[str, set[bytes]] = {}
-        """By task: the keepers that have not answered yet."""
+        pause = parameters.resend_first_ns
+        self._pace = Pace(pause, pause, grid_ns=pause // 2)
+        self._resender: Resender[_Followed] = Resender(leaders, outbox)
+        self._locator = Locator(catalogue, leaders, self._resender, pause, is_patient=True)
         self._attaching: list[_Attaching] = []
         self._round = 1
         self._serial = 0
         self._specs_bytes = 0
-        self._retry_at = self._poll_at = NEVER
         self.for_custodian: list[Settled] = []
         self.lost: list[tuple[TaskSpec, int]] = []
 
@@ -122,25 +120,32 @@ class Following:
         self, awaiter: bytes, tasks: Iterable[str], peer: bytes, now: int, is_known: bool = False
     ) -> None:
         """Await tasks that a peer has, if any is known to. `is_known`: it knows that already."""
+        due = self._next_poll(now) if is_known else now
         for task in tasks:
-            followed = self._tasks.get(task)
-            if followed is None:
-                self._serial += 1
-                followed = self._tasks[task] = _Followed(self._round, self._serial)
-            followed.awaiters[awaiter] = followed.awaiters.get(awaiter, 0) + 1
-            followed.peer = peer or followed.peer
-            if not is_known:
-                self._to_ask[task] = None
-        if self._poll_at == NEVER:
-            self._poll_at = now + self._parameters.resend_most_ns
+            self._resender.hurry(self._follow(awaiter, task, peer), due)
 
     def expect(self, tasks: list[str], peer: bytes, now: int) -> None:
         """Await clients' tasks whose leader will report their ends, and ask only if it is slow."""
-        self.add(CLIENTS, tasks, peer, now, is_known=True)
-        if not self._unanswered:
-            self._retry_at = now + self._parameters.resend_first_ns
-        self._retry_at = min(self._retry_at, now + self._parameters.resend_first_ns)
-        self._unanswered |= dict.fromkeys(tasks)
+        for task in tasks:
+            followed = self._follow(CLIENTS, task, peer)
+            followed.is_confirmed = False
+            if followed.due > now + self._pace.first_ns:
+                self._resender.await_answer(followed, now)
+
+    def _follow(self, awaiter: bytes, task: str, peer: bytes) -> _Followed:
+        followed = self._tasks.get(task)
+        if followed is None:
+            self._serial += 1
+            followed = self._tasks[task] = _Followed(task, self._pace, self._serial)
+            followed.due = NEVER
+        followed.awaiters[awaiter] = followed.awaiters.get(awaiter, 0) + 1
+        followed.peer = peer or followed.peer
+        return followed
+
+    def _next_poll(self, now: int) -> int:
+        """Return when all tasks that have been found are next asked for together."""
+        period = self._parameters.resend_most_ns
+        return (now // period + 1) * period
 
     def keep_spec(self, task: str, spec: TaskSpec, submitted_at: int) -> None:
         """Have a task that is awaited submitted again if its leader is lost with it."""
@@ -191,8 +196,7 @@ class Following:
 
     def _forget(self, task: str) -> _Followed:
         followed = self._tasks.pop(task)
-        for waiting in (self._to_ask, self._unanswered, self._searches):
-            waiting.pop(task, None)
+        self._resender.finish(followed)
         if followed.spec is not None:
             self._specs_bytes -= len(followed.spec[0].input)
         return followed
@@ -204,47 +208,31 @@ class Following:
         ends: dict[bytes, list[Settled]] = {}
         for end in message.ends:
             followed = self._tasks.get(end.task)
-            if followed is None or not self._is_asked(link, end.task, followed, now):
+            if followed is None or not self._locator.may_answer(followed, link, now):
                 continue
             if not end.state:
-                self._denied(link, end.task, followed, message.round, ends, now)
+                if self._locator.denied(followed, link, message.round, UNKNOWN, now):
+                    self._not_in_partition(followed, ends, now)
             elif end.state in SETTLED:
                 self._ended(settled_of(end), ends)
             elif end.state in (OPEN, LATER):
-                self._found(link, end.task, followed, end.state == LATER)
+                self._found(link, followed, now if end.state == LATER else self._next_poll(now))
             else:
                 self._outbox.blame(link, "reported an invalid outcome for a task")
-        for task, partition in message.moved:
+        for task, verdict in message.moved:
             followed = self._tasks.get(task)
-            if followed is None or not self._is_asked(link, task, followed, now):
-                continue
-            if partition >= 0 and partition != followed.claimed_by:
-                followed.claimed_by = partition
-                self._ask_anew(task, followed)
-            self._lacks(link, task, followed)
+            if followed is not None and self._locator.may_answer(followed, link, now):
+                self._locator.denied(followed, link, message.round, verdict, now)
         for awaiter, settled in ends.items():
             if awaiter == CUSTODIAN:
                 self.for_custodian += settled
             else:
                 self._outbox.emit(ChildrenSettled(tuple(settled), awaiter))
 
-    def _is_asked(self, link: bytes, task: str, followed: _Followed, now: int) -> bool:
-        if link == followed.peer or task in self._searches:
-            return True
-        return link == self._leaders.of(self._partition(task, followed), now)
-
-    def _partition(self, task: str, followed: _Followed) -> int:
-        is_claimed = followed.claimed_by != LOCAL
-        return followed.claimed_by if is_claimed else self._leaders.partition_of(task)
-
-    def _found(self, link: bytes, task: str, followed: _Followed, has_ended: bool) -> None:
-        followed.peer, followed.searched = link, 0
-        self._unanswered.pop(task, None)
-        self._searches.pop(task, None)
-        if has_ended:
-            self._to_ask[task] = None
+    def _found(self, link: bytes, followed: _Followed, ask_at: int) -> None:
+        self._locator.restart(followed, link, ask_at)
         for attaching in self._attaching:
-            attaching.undecided.pop(task, None)
+            attaching.undecided.pop(followed.task, None)
 
     def _ended(self, end: Settled, ends: dict[bytes, list[Settled]]) -> None:
         awaiters = self._forget(end.task).awaiters
@@ -255,64 +243,14 @@ class Following:
         for awaiter in awaiters:
             ends.setdefault(awaiter, []).append(end)
 
-    def _lacks(self, link: bytes, task: str, followed: _Followed) -> None:
-        """Take note that a peer does not have a task."""
-        if link == followed.peer and task not in self._searches:
-            followed.peer = b""
-            self._ask_anew(task, followed)
-        elif task in self._searches:
-            silent = self._searches[task]
-            silent.discard(link)
-            if not silent:
-                del self._searches[task]
-                self._ask_anew(task, followed)
-
-    def _ask_anew(self, task: str, followed: _Followed) -> None:
-        followed.round = self._round
-        self._to_ask[task] = None
-
-    def _denied(
-        self,
-        link: bytes,
-        task: str,
-        followed: _Followed,
-        round_: int,
-        ends: dict[bytes, list[Settled]],
-        now: int,
+    def _not_in_partition(
+        self, followed: _Followed, ends: dict[bytes, list[Settled]], now: int
     ) -> None:
-        """Take a leader's word that its partition has no such task."""
-        if link == followed.peer or task in self._searches:
-            self._lacks(link, task, followed)
-        elif round_ < followed.round or (followed.peer and self._catalogue.is_here(followed.peer)):
-            return
-        elif followed.spec is not None:
+        if followed.spec is not None:
             self.lost.append(followed.spec)
-            self._forget(task)
-        elif self._may_come_back(task, followed):
-            return
-        elif peers := self._next_search(task, followed):
-            self._searches[task] = set(peers)
-            self._to_ask[task] = None
-        else:
-            self._unknown(task, ends)
-
-    def _next_search(self, task: str, followed: _Followed) -> list[bytes]:
-        """Return the peers whose local stores are to be asked next, or none if all have been."""
-        for whom in (self._leaders.keepers, self._leaders.others)[followed.searched :]:
-            followed.searched += 1
-            if peers := whom(task):
-                return peers
-        return []
-
-    def _may_come_back(self, task: str, followed: _Followed) -> bool:
-        """Return whether a peer that is away may have a task in its local store."""
-        if self._leaders.has_drained_keeper(task):
-            return False
-        if followed.peer and followed.peer not in self._outbox.forsaken:
-            return True
-        if self._leaders.has_unknown_keeper(task):
-            return True
-        return was_drawn_for_local_store(task) and bool(self._leaders.absent_keepers(task))
+            self._forget(followed.task)
+        elif not (self._locator.may_come_back(followed) or self._locator.widen(followed, now)):
+            self._unknown(followed.task, ends)
 
     def _unknown(self, task: str, ends: dict[bytes, list[Settled]]) -> None:
         for attaching in self._attaching:
@@ -328,16 +266,15 @@ class Following:
 
     def ask_again(self, peer: bytes = b"", partition: int = LOCAL) -> None:
         """Ask at once for the tasks of a peer that came or went, or of a new leader's partition."""
-        for task, followed in self._tasks.items():
+        for followed in self._tasks.values():
             is_there = not followed.peer or followed.peer == peer
-            if is_there or self._partition(task, followed) == partition:
-                self._to_ask[task] = self._unanswered[task] = None
+            if is_there or self._locator.partition_of(followed) == partition:
+                followed.is_confirmed = False
+                self._resender.schedule(followed)
 
     def keepers_drained(self) -> None:
-        """Ask anew for the tasks that a drained keeper may have handed over since the last time."""
-        for task, followed in self._tasks.items():
-            if self._leaders.has_drained_keeper(task):
-                self._ask_anew(task, followed)
+        """Ask at once for the tasks that are not known to be anywhere."""
+        self.ask_again()
 
     def moved(self, tasks: Iterable[str], peer: bytes) -> None:
         """Ask a peer for tasks that it has, such as the children of a job that it has adopted."""
@@ -345,14 +282,14 @@ class Following:
             followed = self._tasks.get(task)
             if followed is not None:
                 followed.peer = peer
-                self._to_ask[task] = None
+                self._resender.schedule(followed)
 
     # Asking.
 
     def end_step(self, now: int) -> None:
         """Send the questions that are due, and answer the commands that can be answered."""
-        if self._to_ask:
-            self._ask(now)
+        if self._resender.due <= now:
+            self.wake(now)
         if not self._attaching:
             return
         for done in [each for each in self._attaching if not each.undecided or each.due <= now]:
@@ -361,47 +298,21 @@ class Following:
             if done.ends:
                 self._outbox.emit(ChildrenSettled(tuple(done.ends)))
 
-    def _ask(self, now: int) -> None:
+    def wake(self, now: int) -> None:
+        """Send the questions that are due."""
         questions: dict[tuple[bytes, int], list[str]] = {}
-        for task in self._to_ask:
-            followed = self._tasks[task]
-            for member in sorted(self._searches[task]) if task in self._searches else ():
-                questions.setdefault((member, LOCAL), []).append(task)
-            is_there = self._catalogue.is_here(followed.peer)
-            if is_there:
-                questions.setdefault((followed.peer, LOCAL), []).append(task)
-            if task not in self._searches and (not is_there or task in self._unanswered):
-                partition = self._partition(task, followed)
-                leader = self._leaders.of(partition, now)
-                if leader and leader != followed.peer:
-                    questions.setdefault((leader, partition), []).append(task)
-        self._unanswered |= self._to_ask
-        self._to_ask = {}
+        for followed in self._resender.due_requests(now):
+            for asked in self._locator.ask(followed, self._round, now).items():
+                questions.setdefault(asked, []).append(followed.task)
         for (peer, partition), tasks in questions.items():
             for at in range(0, len(tasks), BATCH_LIMIT):
                 batch = tuple(tasks[at : at + BATCH_LIMIT])
                 self._outbox.send(peer, FollowTasks(batch, partition, self._round))
         self._round += 1
-        self._retry_at = min(self._retry_at, now + self._parameters.resend_first_ns)
-
-    def wake(self, now: int) -> None:
-        """Ask again for what got no answer, and now and then for everything."""
-        if self._retry_at <= now:
-            self._retry_at = NEVER
-            for task, silent in tuple(self._searches.items()):
-                for gone in [peer for peer in silent if not self._catalogue.is_here(peer)]:
-                    self._tasks[task].searched = 0  # It may return before the verdict.
-                    self._lacks(gone, task, self._tasks[task])
-            self._to_ask |= self._unanswered
-        if self._poll_at <= now:
-            self._poll_at = now + self._parameters.resend_most_ns if self._tasks else NEVER
-            self._to_ask |= dict.fromkeys(self._tasks)
 
     def deadline(self) -> int:
-        """Return when `wake` is wanted."""
-        if not self._tasks:
-            return NEVER
-        due = min(self._poll_at, self._retry_at if self._unanswered else NEVER)
+        """Return when `end_step` is wanted."""
+        due = self._resender.due
         return min(due, *[each.due for each in self._attaching]) if self._attaching else due
 
     def check(self) -> None:
@@ -409,6 +320,7 @@ class Following:
         assert all(each.awaiters for each in self._tasks.values()), (
             "followed-until-told: a task is followed for nobody"
         )
+        assert len(self._resender) == len(self._tasks), "followed-until-told: one is not asked for"
         specs = [each.spec[0] for each in self._tasks.values() if each.spec is not None]
         assert self._specs_bytes == sum([len(spec.input) for spec in specs]), (
             "followed-until-told: the bytes are wrong"

@@ -24,7 +24,7 @@ from protocols.tasks.ids import drawn_hint
 from protocols.tasks.lifecycle.submission import KEY_LIMIT
 from protocols.tasks.marks import ALL_MARKED, SENSITIVE_VALUE
 from protocols.tasks.messages import DONE, Selection
-from protocols.tasks.requests.lookups import UNKNOWN_KEEPER
+from protocols.tasks.routing.locator import UNKNOWN_KEEPER
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.wire import NAME_LIMIT
 

@@ -1,23 +1,10 @@
 """Takes a request about one task to whoever has it: a lookup, a cancel, a message or an answer.
 
-The leader of the id's partition is asked, and may redirect to the partition that has claimed the
-id. Only if the partition does not have the task, or has no leader, are the keepers that the id
-names (`ids.py`) asked for their local stores, and if they lack it too, the other members. After
-them the leader is asked once more, because the task may have been imported meanwhile. A task is
-unknown only if all of them have said so; otherwise it is unavailable. The id of a caller's key is
-in no local store, so the leader's answer is final.
-
-This peer may never have met a keeper. A local id shows by itself that one is missing, and a task
-with such an id is unavailable until its keeper has answered, or was drained or revoked. The tags of
-other ids do not show that, so each peer that lacks the task names the keepers that it knows.
-
-Messages may be lost, so each is sent again. All of these requests can be repeated safely. But
-one copy of a change may be refused and another carried out, so a refusal waits for the answers to
-the other copies. If one stays unanswered, the outcome is unknown.
+`routing/locator.py` says whom to ask. A task is unknown only if everybody who may have it has said
+so; otherwise it is unavailable. All of these requests can be repeated safely.
 """
 
 import hashlib
-from collections.abc import Sequence
 
 import msgspec
 from msgspec.structs import replace
@@ -30,10 +17,17 @@ from protocols.tasks.cancelling import cancellation
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
-from protocols.tasks.messages import ANSWER_LIMIT, NOT_HERE, PENDING, UNKNOWN, AboutOne, Redirect
+from protocols.tasks.messages import ANSWER_LIMIT, PENDING, AboutOne, Redirect
 from protocols.tasks.outbox import TaskOutbox
-from protocols.tasks.parameters import LOOKUPS_LIMIT, MEMBERS_LIMIT, NEVER, TaskParameters
-from protocols.tasks.requests.submissions import OTHER_ANSWERS_NS
+from protocols.tasks.parameters import LOOKUPS_LIMIT, TaskParameters
+from protocols.tasks.routing.locator import UNKNOWN_KEEPER, Locator, Search
+from protocols.tasks.routing.resender import (
+    SOON_NS,
+    Outcome,
+    Pace,
+    Resender,
+    why_in_doubt,
+)
 from protocols.tasks.state.mailbox import require_version
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED
@@ -41,22 +35,13 @@ from protocols.tasks.workflows.answers import ANSWERED
 from protocols.versions import ActiveVersion
 from protocols.wire import NAME_LIMIT, encode
 
-AGAIN_NS = 500 * MILLISECOND_NS
-"""What got no answer is sent again after this time."""
-EXPORT_AGAIN_NS = 2 * SECOND_NS
-"""The same for a page of a history, which may be megabytes on their way."""
-SOON_NS = 50 * MILLISECOND_NS
+PACE = Pace(500 * MILLISECOND_NS, 500 * MILLISECOND_NS)
+EXPORT_PACE = Pace(2 * SECOND_NS, 2 * SECOND_NS)
+"""A page of a history may be megabytes on their way."""
 BUSY_NS = 100 * MILLISECOND_NS
 ID_LIMIT = 64
-HERE, LEADER, KEEPERS, OTHERS, LEADER_AGAIN = range(5)
-"""Who is being asked."""
-LOCAL_STORES = (KEEPERS, OTHERS)
 FINAL_REFUSALS = ("Ended", "KeyConflict")
 """These refusals of a message show that no other copy of it is delivered."""
-UNKNOWN_KEEPER = (
-    "it began in the local store of a peer that is not known here; either that peer is away and "
-    "still has it, or that peer was drained long ago and the task has been forgotten"
-)
 
 Command = (
     commands.LookUpTask
@@ -70,47 +55,16 @@ Answer = messages.TaskFound | messages.RunAnswer | messages.GivenTaken
 _view_decoder = msgspec.msgpack.Decoder(events.TaskView)
 
 
-class _Lookup:
-    """One request.
+class _Lookup(Search):
+    """One request. A refusal that is held is the event for the client, with its reason."""
 
-    Attributes:
-        claimed_by: The partition that has claimed the id, or `LOCAL` if none is known to have.
-        numbers: Each phase asks under a new number. Only the last one can say where to go on.
-        leader: The peer that was asked as the leader under the last number, or no bytes.
-        asked: The peers that were asked, which alone may answer.
-        searched: The keepers that were asked for their local stores, and were not lost meanwhile.
-        absent: The keepers that were away when the others were asked.
-        reported: The keepers that the asked peers have named.
-        silent: The peers that have not said yet whether their local stores have the task.
-        was_drained: The keeper was known to have been drained when this phase began.
-        unanswered: How many copies of the request have no answer.
-        refusal: A refusal that waits for these answers, and its reason.
-    """
+    __slots__ = ("command", "message")
 
-    __slots__ = (
-        "absent", "again_at", "asked", "claimed_by", "command", "due", "leader", "message",
-        "numbers", "phase", "phase_ends", "refusal", "reported", "searched", "silent", "task",
-        "unanswered", "was_drained",
-    )  # fmt: skip
-
-    def __init__(self, command: Command, task: str, message: AboutOne, due: int) -> None:
+    def __init__(self, command: Command, task: str, message: AboutOne, ends: int) -> None:
+        is_export = isinstance(message, messages.ExportWanted | messages.DetailsWanted)
+        super().__init__(task, EXPORT_PACE if is_export else PACE, Outcome(ends))
         self.command = command
-        self.task = task
         self.message = message
-        self.due = due
-        self.phase = LEADER
-        self.claimed_by = LOCAL
-        self.numbers: list[int] = []
-        self.leader = b""
-        self.asked: dict[bytes, None] = {}
-        self.searched: set[bytes] = set()
-        self.absent: list[bytes] = []
-        self.reported: set[bytes] = set()
-        self.silent: dict[bytes, None] = {}
-        self.was_drained = False
-        self.unanswered = 0
-        self.refusal: tuple[msgspec.Struct, str] | None = None
-        self.again_at, self.phase_ends = 0, NEVER
 
 
 class Lookups:
@@ -129,12 +83,13 @@ class Lookups:
         self._version = version
         self._keyring = keyring
         self._parameters = parameters
-        self._catalogue = catalogue
         self._leaders = leaders
         self._store = store
         self._outbox = outbox
-        self._lookups: dict[_Lookup, None] = {}
-        self._by_number: dict[int, _Lookup] = {}
+        self._resender: Resender[_Lookup] = Resender(leaders, outbox)
+        self.locator = Locator(
+            catalogue, leaders, self._resender, parameters.lookup_ns, is_patient=False
+        )
 
     # From clients.
 
@@ -144,7 +99,7 @@ class Lookups:
         Raises:
             Refused: Busy, or TooLarge.
         """
-        if len(self._lookups) >= LOOKUPS_LIMIT:
+        if len(self._resender) >= LOOKUPS_LIMIT:
             raise Refused(
                 "Busy",
                 f"this peer already has {LOOKUPS_LIMIT} requests waiting for other peers, "
@@ -193,11 +148,11 @@ class Lookups:
 
     def _begin(self, command: Command, task: str, message: AboutOne, now: int) -> None:
         lookup = _Lookup(command, task, message, now + self._parameters.unavailable_ns)
-        self._lookups[lookup] = None
         if not 0 < len(task) <= ID_LIMIT:
             self._fail(lookup, "")
         else:
-            self._enter(lookup, HERE if self.is_known_here(task, now) else LEADER, now)
+            lookup.peer = self._keyring.peer if self.is_known_here(task, now) else b""
+            self._advance(lookup, now)
 
     def is_known_here(self, task_id: str, now: int) -> bool:
         """Return whether this peer has a task, and need not ask its partition first.
@@ -213,151 +168,63 @@ class Lookups:
 
     # Asking.
 
-    def _renumber(self, lookup: _Lookup, leader: bytes) -> None:
-        number = self._outbox.next_request()
-        lookup.numbers.append(number)
-        self._by_number[number] = lookup
-        lookup.leader = leader
-
-    def _enter(self, lookup: _Lookup, phase: int, now: int, pause: int = 0) -> None:
-        self._renumber(lookup, b"")
-        lookup.phase, lookup.phase_ends, lookup.again_at = phase, NEVER, now + pause
-        lookup.was_drained = self._leaders.has_drained_keeper(lookup.task)
-        if phase == KEEPERS:
-            lookup.silent = dict.fromkeys(self._leaders.keepers(lookup.task))
-            lookup.searched.update(lookup.silent)
-            lookup.absent = self._leaders.absent_keepers(lookup.task)
-        elif phase == OTHERS:
-            lookup.silent |= dict.fromkeys(self._leaders.others(lookup.task))
-        if phase in LOCAL_STORES:
-            lookup.phase_ends = now + self._parameters.lookup_ns
-            if not lookup.silent:
-                self._go_on(lookup, now)
-                return
-        if not pause:
-            self._ask(lookup, now)
-
-    def _go_on(self, lookup: _Lookup, now: int) -> None:
-        """End a phase in which local stores were asked."""
-        has_others = lookup.phase == KEEPERS and self._leaders.others(lookup.task)
-        self._enter(lookup, OTHERS if has_others else LEADER_AGAIN, now)
-
-    def _partition(self, lookup: _Lookup) -> int:
-        is_claimed = lookup.claimed_by != LOCAL
-        return lookup.claimed_by if is_claimed else self._leaders.partition_of(lookup.task)
+    def _advance(self, lookup: _Lookup, now: int) -> None:
+        """End a request that has failed, or send it if it is due."""
+        outcome = lookup.outcome
+        if not outcome.has_failed(now):
+            if lookup.due <= now:
+                self._ask(lookup, now)
+        elif outcome.refusal is None:
+            self._fail(lookup, self._leaders.why_unavailable(self.locator.partition_of(lookup)))
+        elif outcome.is_in_doubt:
+            self._fail(lookup, why_in_doubt(outcome.refusal[1]))
+        else:
+            self._end(lookup, outcome.refusal[0])
 
     def _ask(self, lookup: _Lookup, now: int) -> None:
-        is_export = isinstance(lookup.message, messages.ExportWanted | messages.DetailsWanted)
-        lookup.again_at = now + (EXPORT_AGAIN_NS if is_export else AGAIN_NS)
-        partition, me = LOCAL, self._keyring.peer
-        if lookup.phase == HERE:
-            peers = [me]
-        elif lookup.phase in LOCAL_STORES:
-            peers = list(lookup.silent)
-        elif leader := self._leaders.of(self._partition(lookup), now):
-            peers, partition = [leader], self._partition(lookup)
-            if leader != lookup.leader:
-                self._renumber(lookup, leader)  # It may have been asked for its local store before.
-        else:
-            # One of the replicas may be a leader that this peer has not heard of yet.
-            replicas = self._leaders.replicas(self._partition(lookup))
-            live = filter(self._catalogue.is_here, replicas)
-            peers = list(dict.fromkeys((*self._leaders.keepers(lookup.task), *live)))
-            if lookup.leader:
-                self._renumber(lookup, b"")
-        message = replace(lookup.message, request=lookup.numbers[-1], partition=partition)
-        for peer in peers:
-            lookup.asked[peer] = None
-            lookup.unanswered += 1
-            self._outbox.send(peer, message)
+        number = self._outbox.next_request()
+        is_write = _may_be_refused_and_done(lookup.message)
+        for peer, partition in self.locator.ask(lookup, number, now).items():
+            message = replace(lookup.message, request=number, partition=partition)
+            self._resender.send_copy(lookup, peer, number, message, is_write=is_write)
 
     # What peers say.
 
     def redirected(self, link: bytes, message: Redirect, now: int) -> None:
         """Take a peer's word that it does not have the task."""
-        lookup = self._by_number.get(message.request)
-        if lookup is None or link not in lookup.asked:
+        copy = self._resender.answered(link, message.request)
+        if copy is None:
             return
-        self._count_answer(lookup)
-        if lookup.refusal is not None or message.request != lookup.numbers[-1]:
-            return
-        verdict = message.partition
-        if len(lookup.reported) < MEMBERS_LIMIT:
-            lookup.reported.update(message.keepers)
-        if message.task and isinstance(lookup.message, messages.MessageGiven):
-            lookup.task, lookup.claimed_by = message.task, LOCAL
-            lookup.message = replace(lookup.message, task=message.task)
-            self._enter(lookup, LEADER, now)
-        elif verdict == PENDING:
-            self._enter(lookup, LEADER, now, SOON_NS)
-        elif lookup.phase == HERE:
-            self._enter(lookup, LEADER, now)
-        elif lookup.phase in LOCAL_STORES:
-            lookup.silent.pop(link, None)
-            if not lookup.silent:
-                self._go_on(lookup, now)
-        elif link != lookup.leader or link != self._leaders.of(self._partition(lookup), now):
-            return
-        elif verdict == NOT_HERE:
-            lookup.again_at = min(lookup.again_at, now + SOON_NS)
-            self._leaders.deny(self._partition(lookup), link, now)
-        elif verdict != UNKNOWN:
-            lookup.claimed_by = verdict
-            self._enter(lookup, lookup.phase, now)
-        elif self._has_stores_to_search(lookup):
-            self._enter(lookup, KEEPERS, now)
-        elif self._leaders.has_drained_keeper(lookup.task) and not lookup.was_drained:
-            self._enter(lookup, lookup.phase, now)  # It may have been imported since this answer.
+        lookup = copy.request
+        is_current = lookup.outcome.refusal is None and message.request >= lookup.since
+        if is_current and not self._search_on(lookup, link, message, now):
+            self._fail(lookup, self.locator.why_unsure(lookup))
         else:
-            self._not_found(lookup)
+            self._advance(lookup, now)
 
-    def _has_stores_to_search(self, lookup: _Lookup) -> bool:
-        """Return whether local stores are yet to be asked, also that of a keeper that just came."""
-        keepers = self._leaders.keepers(lookup.task)
-        if lookup.phase == LEADER:
-            return bool(keepers or self._leaders.others(lookup.task))
-        return not lookup.searched.issuperset(keepers)
-
-    def _not_found(self, lookup: _Lookup) -> None:
-        """End the request for a task that its partition does not have, but a keeper may have."""
-        task = lookup.task
-        missing = [*lookup.silent, *lookup.absent, *self._leaders.absent_keepers(task)]
-        if lookup.reported:
-            missing += sorted(lookup.reported - self._leaders.known_peers())
-        has_unknown_keeper = not missing and self._leaders.has_unknown_keeper(task)
-        self._fail(lookup, self._why_unsure(missing, has_unknown_keeper), has_unknown_keeper)
-
-    def why_out_of_reach(self, task: str) -> str:
-        """Return which local store may have a task that was not found, or an empty string."""
-        leaders = self._leaders
-        return self._why_unsure(leaders.absent_keepers(task), leaders.has_unknown_keeper(task))
-
-    def _why_unsure(self, missing: Sequence[bytes], has_unknown_keeper: bool) -> str:
-        if not missing:
-            return UNKNOWN_KEEPER if has_unknown_keeper else ""
-        names = " or ".join(map(self._catalogue.name_of, dict.fromkeys(missing)))
-        return f"it may be in the local store of {names}, which does not answer"
+    def _search_on(self, lookup: _Lookup, link: bytes, told: Redirect, now: int) -> bool:
+        """Follow a redirect. Return False if nobody is left to ask."""
+        if told.task and isinstance(lookup.message, messages.MessageGiven):
+            lookup.task, lookup.claimed_by = told.task, None
+            lookup.message = replace(lookup.message, task=told.task)
+            self.locator.restart(lookup, b"", now)
+        elif told.partition == PENDING:
+            self.locator.restart(lookup, b"", now + SOON_NS)
+        elif self.locator.denied(lookup, link, told.request, told.partition, now, told.keepers):
+            return self.locator.widen(lookup, now)
+        return True
 
     def answered(self, link: bytes, message: Answer, now: int) -> None:
         """Take the answer of the peer that has the task."""
-        lookup = self._by_number.get(message.request)
-        if lookup is None or link not in lookup.asked:
+        lookup = self._resender.asked(link, message.request)
+        if lookup is None or (event := self._event(link, lookup, message)) is None:
             return
-        event = self._event(link, lookup, message)
-        if event is None:
-            return
-        if isinstance(message, messages.TaskFound) or _is_final(lookup.message, message.refusal):
+        self._resender.answered(link, message.request)
+        if isinstance(message, messages.TaskFound) or _is_final(message):
             self._end(lookup, event)
-            return
-        lookup.refusal = (event, message.message)
-        lookup.due = min(lookup.due, now + OTHER_ANSWERS_NS)
-        lookup.again_at = lookup.phase_ends = NEVER
-        self._count_answer(lookup)
-
-    def _count_answer(self, lookup: _Lookup) -> None:
-        lookup.unanswered -= 1
-        if lookup.refusal is not None and lookup.unanswered <= 0:
-            self._end(lookup, lookup.refusal[0])
+        else:
+            self._resender.refused(lookup, (event, message.message), now)
+            self._advance(lookup, now)
 
     def _event(self, link: bytes, lookup: _Lookup, answer: Answer) -> msgspec.Struct | None:
         command, request = lookup.command, lookup.command.request
@@ -381,16 +248,16 @@ class Lookups:
 
     # The end.
 
-    def _fail(self, lookup: _Lookup, unavailable: str, has_unknown_keeper: bool = False) -> None:
+    def _fail(self, lookup: _Lookup, unavailable: str) -> None:
         """Say that a task is unknown, or why nobody can say whether it is."""
         command, request, task = lookup.command, lookup.command.request, lookup.task
         event: msgspec.Struct
         if isinstance(command, commands.LookUpTask):
-            event = events.TaskLookedUp(request, None, unavailable, has_unknown_keeper)
+            event = events.TaskLookedUp(request, None, unavailable, unavailable == UNKNOWN_KEEPER)
         elif isinstance(command, commands.CancelTasks):
             event = events.CancelAnswered(request, task, "", unavailable)
         elif isinstance(command, commands.AskAboutRun):
-            event = events.RunAnswered(request, None, tuple(lookup.silent), unavailable)
+            event = events.RunAnswered(request, None, lookup.silent, unavailable)
         elif unavailable:
             text = (
                 f"it may or may not have reached the task {task}, because {unavailable}; it is "
@@ -406,50 +273,42 @@ class Lookups:
         self._end(lookup, event)
 
     def _end(self, lookup: _Lookup, event: msgspec.Struct) -> None:
-        del self._lookups[lookup]
-        for number in lookup.numbers:
-            del self._by_number[number]
+        self._resender.finish(lookup)
         self._outbox.emit(event)
 
     # Time, and news.
 
     def leaders_changed(self) -> None:
         """Ask again at once, because another peer may have the answers now."""
-        for lookup in self._lookups:
-            if lookup.phase not in LOCAL_STORES and lookup.refusal is None:
-                lookup.again_at = 0
+        for lookup in self._resender:
+            if not lookup.is_at_stores:
+                self._resender.schedule(lookup)
 
     def wake(self, now: int) -> None:
         """Ask again, and give up what was not answered in time."""
-        for lookup in tuple(self._lookups):
-            if lookup.due <= now and lookup.refusal is not None:
-                why = f"one try got no answer, and another was refused: {lookup.refusal[1]}"
-                self._fail(lookup, why)
-            elif lookup.due <= now:
-                self._fail(lookup, self._leaders.why_unavailable(self._partition(lookup)))
-            elif lookup.phase_ends <= now:
-                for gone in [peer for peer in lookup.silent if not self._catalogue.is_here(peer)]:
-                    del lookup.silent[gone]
-                    lookup.searched.discard(gone)  # It may return before the verdict.
-                self._go_on(lookup, now)
-            elif lookup.again_at <= now:
-                self._ask(lookup, now)
+        for lookup in self._resender.due_requests(now):
+            self._advance(lookup, now)
 
     def deadline(self) -> int:
         """Return when `wake` is wanted."""
-        if not self._lookups:
-            return NEVER
-        return min(min(each.due, each.again_at, each.phase_ends) for each in self._lookups)
+        return self._resender.due
+
+    def check(self) -> None:
+        """Assert that nothing is left of requests that have ended."""
+        self._resender.check()
 
 
-def _is_final(asked: AboutOne, refusal: str) -> bool:
+def _may_be_refused_and_done(asked: AboutOne) -> bool:
+    """Return whether one copy of a request may be carried out although another is refused."""
+    if isinstance(asked, messages.MoveWanted | messages.ForkWanted | messages.EraseWanted):
+        return not asked.is_dry_run
+    return isinstance(asked, messages.MessageGiven)
+
+
+def _is_final(answer: messages.RunAnswer | messages.GivenTaken) -> bool:
     """Return whether an answer holds whatever becomes of the other copies of its request."""
-    match asked:
-        case messages.MessageGiven():
-            return not refusal or refusal in FINAL_REFUSALS
-        case messages.MoveWanted() | messages.ForkWanted() | messages.EraseWanted():
-            return not refusal or asked.is_dry_run
-    return True
+    is_of_message = isinstance(answer, messages.GivenTaken)
+    return not answer.refusal or (is_of_message and answer.refusal in FINAL_REFUSALS)
 
 
 def decoded_view(

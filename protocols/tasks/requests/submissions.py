@@ -33,11 +33,20 @@ from protocols.tasks.following import CLIENTS, Following, failure
 from protocols.tasks.ids import HINT_LENGTH, LOCAL, drawn_hint, hint_for, keyed_id, peer_tag
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.submission import Group, Submissions, refusal_of
-from protocols.tasks.messages import BATCH_LIMIT, NOT_HERE, Redirect, SubmitAnswer, SubmitBatch
+from protocols.tasks.messages import BATCH_LIMIT, Redirect, SubmitAnswer, SubmitBatch
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, PARKED_SUBMISSIONS_LIMIT, TaskParameters
 from protocols.tasks.replication.rows import StandbyHas
 from protocols.tasks.replication.tombstones import keys_of_recorded
+from protocols.tasks.routing.agenda import Agenda
+from protocols.tasks.routing.resender import (
+    RETRY_NS,
+    SOON_NS,
+    Outcome,
+    Pace,
+    Request,
+    Resender,
+)
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import FAILED
 from protocols.wire import encode
@@ -48,28 +57,23 @@ ORDERS_BYTES = 256 * 1024 * 1024
 """Submissions that wait for leaders, and the bytes of their inputs."""
 PART_BYTES = 4 * 1024 * 1024
 """Inputs in one message, unless a single one is longer."""
-SOON_NS = 50 * MILLISECOND_NS
-RETRY_NS = 100 * MILLISECOND_NS
 DRAWN_PATIENCE_NS = 2 * SECOND_NS
 """How long work without a caller's key waits for a leader before it may start locally."""
 OVERTIME_NS = 500 * MILLISECOND_NS
 """How long a submission waits for its leaders beyond its deadline. A client waits for longer."""
-OTHER_ANSWERS_NS = 2 * SECOND_NS
-"""How long a submission waits for its other answers after a part of it was refused."""
 LAGGING = ("UnknownSkill", "UnknownPeer", "MissingLabel")
 """Refusals of a leader that may only mean that gossip has not reached it yet."""
 
 
-class _Part:
+class _Part(Request):
     """The tasks of a submission that go to one leader in one message."""
 
-    __slots__ = ("copies", "due", "indexes", "leader", "partition", "pause")
+    __slots__ = ("copies", "indexes", "order")
 
-    def __init__(self, partition: int, indexes: list[int]) -> None:
-        self.partition = partition
-        self.indexes = indexes
-        self.leader = b""
-        self.due = self.pause = 0
+    def __init__(self, order: "_Order", partition: int, pace: Pace) -> None:
+        super().__init__(partition, pace, order.outcome)
+        self.order = order
+        self.indexes: list[int] = []
         self.copies = 0
         """Above zero once the leader has agreed."""
 
@@ -79,46 +83,32 @@ class _Order:
 
     Attributes:
         specs: Its tasks with their ids and versions; empty until it has been checked.
-        sent: The messages without an answer, by receiver and number: their parts, and whether they
-            are real.
+        outcome: That of all its parts. It ends once all deadlines of its tasks have passed.
         since: When it began to wait for its present leaders.
-        due: When it is looked at next.
-        answer_by: When it is given up at the latest, because all its deadlines have passed or a
-            part of it was refused.
-        may_exist: Some of its tasks have been accepted, or may have been before it came here.
         has_callers_keys: Others may submit the same tasks, or call the same actors.
         lacks_host: This peer knows no host for it, so only tasks that exist already are wanted.
         taken: The indexes of the tasks that a leader has reported as accepted.
-        refusal: The refusal of one part, while the answers to other messages are awaited.
     """
 
     __slots__ = (
-        "answer_by", "begun", "command", "due", "has_callers_keys", "ids", "is_dry_run", "is_fast",
-        "lacks_host", "may_exist", "parts", "refusal", "sent", "since", "size", "specs", "taken",
+        "begun", "command", "has_callers_keys", "ids", "is_dry_run", "is_fast", "lacks_host",
+        "outcome", "parts", "since", "size", "specs", "taken",
     )  # fmt: skip
 
     def __init__(self, command: SubmitTasks, begun: int) -> None:
         self.command = command
         self.begun = self.since = begun
-        self.due = self.answer_by = NEVER
+        self.outcome = Outcome(may_have_happened=command.again)
         if command.request and command.tasks and all(spec.deadline_ms for spec in command.tasks):
             longest_ms = max([spec.deadline_ms for spec in command.tasks])
-            self.answer_by = begun + longest_ms * MILLISECOND_NS + OVERTIME_NS
+            self.outcome.ends = begun + longest_ms * MILLISECOND_NS + OVERTIME_NS
         self.size = sum([len(spec.input) for spec in command.tasks])
         self.specs: list[TaskSpec] = []
         self.ids: list[str] = []
         self.parts: list[_Part] = []
-        self.sent: dict[tuple[bytes, int], tuple[_Part, bool]] = {}
         self.is_dry_run = self.is_fast = self.lacks_host = False
-        self.may_exist = command.again
         self.taken: set[int] = set()
-        self.refusal: SubmissionRefused | None = None
         self.has_callers_keys = any(spec.key and not drawn_hint(spec.key) for spec in command.tasks)
-
-    @property
-    def is_in_doubt(self) -> bool:
-        """Whether a leader has some of its tasks, or may have."""
-        return self.may_exist or any(is_real for _, is_real in self.sent.values())
 
     @property
     def is_followed(self) -> bool:
@@ -128,7 +118,7 @@ class _Order:
     @property
     def unanswered(self) -> set[int]:
         """The indexes of the tasks in real messages that have no answer."""
-        return {index for part, is_real in self.sent.values() if is_real for index in part.indexes}
+        return {index for copy in self.outcome.open_writes for index in copy.request.indexes}
 
 
 class ClientSubmissions:
@@ -158,10 +148,11 @@ class ClientSubmissions:
         self._outbox = outbox
         self._may_submit = may_submit
         self._standby_has = standby_has
-        self._orders: dict[_Order, None] = {}
-        self._by_number: dict[tuple[bytes, int], _Order] = {}
+        self._pace = Pace(parameters.resend_first_ns, parameters.resend_most_ns, RETRY_NS)
+        self._resender: Resender[_Part] = Resender(leaders, outbox, local=me)
+        self._orders: Agenda[_Order] = Agenda()
+        """By when their patience ends, or at once after news that may concern them."""
         self._bytes = 0
-        self._due = NEVER
 
     # From clients.
 
@@ -202,7 +193,6 @@ class ClientSubmissions:
             self._begin(order, now)
 
     def _begin(self, order: _Order, now: Now) -> None:
-        self._orders[order] = None
         self._bytes += order.size
         self._send(order, now.monotonic_ns)
 
@@ -253,7 +243,7 @@ class ClientSubmissions:
         order.is_fast = is_fast and self._following.has_room_for(order.size)
         order.parts = self._split(order, range(len(specs)), {})
         if order.is_fast or order.has_callers_keys:
-            is_heard = self._leaders.was_heard(self._leader_of(order.parts[0], mono), mono)
+            is_heard = self._leaders.was_heard(self._resender.leader_of(order.parts[0], mono), mono)
         else:
             is_heard = self._leaders.was_confirmed(order.parts[0].partition, mono)
         # A paused voter would read a real message later, and record a call that was taken over.
@@ -343,7 +333,7 @@ class ClientSubmissions:
             part, size = newest.get(partition, (None, 0))
             more = len(order.specs[index].input)
             if part is None or size + more > PART_BYTES or len(part.indexes) >= BATCH_LIMIT:
-                part, size = _Part(partition, []), 0
+                part, size = _Part(order, partition, self._pace), 0
                 parts.append(part)
             part.indexes.append(index)
             newest[partition] = (part, size + more)
@@ -351,41 +341,28 @@ class ClientSubmissions:
 
     # To the leaders.
 
-    def _leader_of(self, part: _Part, now: int) -> bytes:
-        return self._me if part.partition == LOCAL else self._leaders.of(part.partition, now)
-
     def _send(self, order: _Order, now: int) -> None:
         """Send the parts that are due, and say when the order is to be looked at again."""
         for part in order.parts:
             if part.copies or part.due > now:
                 continue
-            leader = self._leader_of(part, now)
             # Frozen tasks are on their way, and must not be accepted anew before they arrive.
-            if not leader or any(order.ids[index] in self._store.frozen for index in part.indexes):
-                part.leader, part.due = b"", (now // RETRY_NS + 1) * RETRY_NS  # All wake together.
-                continue
-            part.pause = min(2 * part.pause, self._parameters.resend_most_ns)
-            part.pause = part.pause or self._parameters.resend_first_ns
-            part.leader, part.due = leader, now + part.pause
-            number = self._outbox.next_request()
-            order.sent[leader, number] = (part, not order.is_dry_run)
-            self._by_number[leader, number] = order
-            specs = [_as_of(order.specs[index], now - order.begun) for index in part.indexes]
-            # A repeated call may be recorded already, which a deposed leader would not know.
-            is_fast = order.is_fast and (part.partition == LOCAL or not order.command.again)
-            self._outbox.send(
-                leader,
-                SubmitBatch(
-                    number, part.partition, msgspec.Raw(encode(specs)), is_fast,
-                    order.is_dry_run, order.is_followed,
-                ),
-            )  # fmt: skip
-        dues = [part.due for part in order.parts if not part.copies]
-        self._look_by(order, min(self._patience_ends(order), *dues, order.answer_by))
+            if any(order.ids[index] in self._store.frozen for index in part.indexes):
+                self._resender.await_leader(part, now)
+            elif self._resender.try_leader(part, now):
+                self._send_part(order, part, now)
+        self._orders.put(order, min(self._patience_ends(order), order.outcome.ends))
 
-    def _look_by(self, order: _Order, due: int) -> None:
-        order.due = min(order.due, due)
-        self._due = min(self._due, due)
+    def _send_part(self, order: _Order, part: _Part, now: int) -> None:
+        number = self._outbox.next_request()
+        specs = [_as_of(order.specs[index], now - order.begun) for index in part.indexes]
+        # A repeated call may be recorded already, which a deposed leader would not know.
+        is_fast = order.is_fast and (part.partition == LOCAL or not order.command.again)
+        batch = SubmitBatch(
+            number, part.partition, msgspec.Raw(encode(specs)), is_fast, order.is_dry_run,
+            order.is_followed,
+        )  # fmt: skip
+        self._resender.send_copy(part, part.leader, number, batch, is_write=not order.is_dry_run)
 
     def _patience_ends(self, order: _Order) -> int:
         if not order.parts:
@@ -394,46 +371,40 @@ class ClientSubmissions:
             return NEVER  # Its client has had its answer, and waits for the end.
         # A leader that is cut off steps down, so one that still leads has only slow replicas.
         is_led_here = all(part.partition in self._leaders.terms for part in order.parts)
-        is_brief = not (order.has_callers_keys or order.is_in_doubt or is_led_here)
+        is_brief = not (order.has_callers_keys or order.outcome.is_in_doubt or is_led_here)
         return order.since + (DRAWN_PATIENCE_NS if is_brief else self._parameters.unavailable_ns)
 
     # From the leaders.
 
     def _answered(
-        self, link: bytes, number: int, *, is_accepted: bool = False
-    ) -> tuple[_Order, _Part] | None:
+        self, link: bytes, number: int, now: int, *, is_accepted: bool = False
+    ) -> _Part | None:
         """Return the part that an answer is for, unless it was dealt with or sent elsewhere."""
-        order = self._by_number.pop((link, number), None)
-        if order is None:
+        copy = self._resender.answered(link, number, is_accepted=is_accepted)
+        if copy is None:
             return None
-        part, is_real = order.sent.pop((link, number))
-        if is_real and is_accepted:
+        part, order = copy.request, copy.request.order
+        if copy.is_write and is_accepted:
             order.taken.update(part.indexes)
-        if order.refusal is not None:
-            if not order.unanswered:
-                self._conclude(order, order.refusal)
+        if order.outcome.refusal is not None:
+            self._conclude(order, now)
             return None
-        is_current = is_real != order.is_dry_run and part in order.parts and not part.copies
-        return (order, part) if is_current else None
+        is_current = copy.is_write != order.is_dry_run and part in order.parts and not part.copies
+        return part if is_current else None
 
     def redirected(self, link: bytes, message: Redirect, now: Now) -> None:
         """Take a peer's word that it has done nothing, and is not the one to ask just now."""
-        found = self._answered(link, message.request)
-        if found is None:
-            return
-        order, part = found
-        if message.partition == NOT_HERE:
-            self._leaders.deny(part.partition, link, now.monotonic_ns)
-        part.due, part.pause = now.monotonic_ns + SOON_NS, 0
-        self._look_by(order, part.due)
+        part = self._answered(link, message.request, now.monotonic_ns)
+        if part is not None:
+            self._resender.redirected(part, link, message.partition, now.monotonic_ns)
 
     def answered(self, link: bytes, message: SubmitAnswer, now: Now) -> None:
         """Take a leader's answer."""
         is_accepted = not (message.refusal or message.moved)
-        found = self._answered(link, message.request, is_accepted=is_accepted)
-        if found is None:
+        part = self._answered(link, message.request, now.monotonic_ns, is_accepted=is_accepted)
+        if part is None:
             return
-        (order, part), mono = found, now.monotonic_ns
+        order, mono = part.order, now.monotonic_ns
         self._leaders.heard(link, part.partition, mono)
         # The fast path needs no majority, and this peer learns of its own one from its commits.
         if is_accepted and not order.is_fast and link != self._me:
@@ -441,38 +412,39 @@ class ClientSubmissions:
         if message.refusal:
             self._refused(order, part, message, mono)
             return
+        self._resender.stop(part)
         if message.moved:
             moved = {part.indexes[at]: to for at, to in message.moved if at < len(part.indexes)}
             claims = {index: moved.get(index, part.partition) for index in part.indexes}
             parts = self._split(order, claims, {i: to for i, to in claims.items() if to >= 0})
             for each in parts if min(moved.values(), default=0) < 0 else ():
-                each.due = mono + SOON_NS
+                self._resender.schedule(each, mono + SOON_NS)
             if len(order.parts) == 1 and len(parts) > 1:
-                order.may_exist, order.is_dry_run = order.is_in_doubt, True
+                order.is_dry_run = True
             order.parts = [*[each for each in order.parts if each is not part], *parts]
         else:
             part.leader, part.copies = link, max(1, message.copies)
-            order.may_exist = order.may_exist or not order.is_dry_run
         if all(each.copies for each in order.parts):
             if not order.is_dry_run:
                 self._accepted(order, mono)
                 return
             order.is_dry_run = False
             for each in order.parts:
-                each.copies = each.due = each.pause = 0
+                each.copies = 0
         self._send(order, mono)
 
     def _accepted(self, order: _Order, now: int) -> None:
+        parts = order.parts
         self._end(order)
         if order.command.request:
-            copies = min([part.copies for part in order.parts])
+            copies = min([part.copies for part in parts])
             self._outbox.emit(
                 ChildrenAccepted(order.command.request, tuple(order.ids), b"", copies)
             )
         if order.is_followed:
-            self._following.expect(order.ids, order.parts[0].leader, now)
+            self._following.expect(order.ids, parts[0].leader, now)
             return
-        for part in () if order.command.is_detached else order.parts:
+        for part in () if order.command.is_detached else parts:
             self._following.add(CLIENTS, [order.ids[i] for i in part.indexes], part.leader, now)
             for index in part.indexes if order.is_fast and part.copies == 1 else ():
                 self._following.keep_spec(order.ids[index], order.specs[index], order.begun)
@@ -480,31 +452,30 @@ class ClientSubmissions:
     def _refused(self, order: _Order, part: _Part, answer: SubmitAnswer, now: int) -> None:
         is_passing = answer.retry_ms >= 0
         # After the deadline, the refusal counts. Waiting on would end as `Unconfirmed` every time.
-        lag_ends = min(order.begun + self._parameters.describe_ns, order.answer_by - OVERTIME_NS)
+        lag_ends = min(order.begun + self._parameters.describe_ns, order.outcome.ends - OVERTIME_NS)
         is_lagging = answer.refusal in LAGGING and now < lag_ends
-        has_sent_others = len(order.parts) > 1 and not order.is_dry_run
-        if (is_lagging and not order.lacks_host) or (is_passing and order.is_in_doubt):
-            part.due, part.pause = now + max(RETRY_NS, answer.retry_ms * MILLISECOND_NS), 0
-            self._look_by(order, part.due)
+        if is_lagging and not order.lacks_host:
+            self._resender.retry(part, now, answer.retry_ms)
             return
         index = part.indexes[answer.index] if 0 <= answer.index < len(part.indexes) else -1
         retry_ns = max(1, answer.retry_ms) * MILLISECOND_NS if is_passing else 0
         request = order.command.request
         refusal = SubmissionRefused(request, answer.refusal, answer.message, retry_ns, index)
-        if order.command.again and has_sent_others:
-            self._unconfirmed(order, f"a part of it was refused: {answer.message}")
-        elif order.command.again:
-            self._refuse(order, refusal)
-        elif order.unanswered:
-            order.refusal = refusal
-            order.answer_by = min(order.answer_by, now + OTHER_ANSWERS_NS)
-            self._look_by(order, order.answer_by)
-        else:
-            self._conclude(order, refusal)
+        self._resender.refused(part, refusal, now, answer.retry_ms)
+        if order.outcome.refusal is not None:
+            self._conclude(order, now)
 
-    def _conclude(self, order: _Order, refusal: SubmissionRefused) -> None:
-        """Answer a first try of which a part was refused."""
-        if order.taken or order.unanswered:
+    def _conclude(self, order: _Order, now: int) -> None:
+        """Answer a submission of which a part was refused, unless other answers are awaited."""
+        outcome, refusal = order.outcome, order.outcome.refusal
+        if order.command.again:
+            is_unconfirmed = len(order.parts) > 1 and not order.is_dry_run
+        elif outcome.has_failed(now):
+            is_unconfirmed = outcome.is_in_doubt
+        else:
+            self._orders.put(order, outcome.ends)
+            return
+        if is_unconfirmed:
             self._unconfirmed(order, f"a part of it was refused: {refusal.message}")
         else:
             self._refuse(order, refusal)
@@ -533,41 +504,36 @@ class ClientSubmissions:
             self._outbox.emit(ChildrenSettled(tuple(ends)))
 
     def _end(self, order: _Order) -> None:
-        del self._orders[order]
+        self._orders.discard(order)
         self._bytes -= order.size
         self._forget_sent(order)
+        order.parts = []  # They refer to the order, and would be left to the garbage collector.
 
     def _forget_sent(self, order: _Order) -> None:
-        for key in order.sent:
-            del self._by_number[key]
-        order.sent.clear()
+        for part in order.parts:
+            self._resender.finish(part)
 
     # Time, and news.
 
     def leaders_changed(self, now: Now, partition: int = LOCAL) -> None:
         """Send at once what has another leader now, or belongs to a partition with a new term."""
-        for order in self._orders:
-            for part in order.parts:
-                leader = self._leader_of(part, now.monotonic_ns)
-                if part.partition == partition or part.leader != leader:
-                    part.due = part.pause = 0
+        self._resender.leaders_changed(now.monotonic_ns, partition)
         self.specs_changed()
 
     def specs_changed(self) -> None:
         """Look again at what waits, at the end of this step."""
         for order in self._orders:
-            self._look_by(order, 0)
+            self._orders.put(order, 0)
 
     def wake(self, now: Now) -> None:
         """Send again what is due, and give up what has waited for too long."""
-        if self._due > now.monotonic_ns:
+        mono = now.monotonic_ns
+        if self._orders.due > mono and self._resender.due > mono:
             return
-        self._due = NEVER
-        for order in tuple(self._orders):
-            if order.due > now.monotonic_ns:
-                self._look_by(order, order.due)
-                continue
-            order.due = NEVER
+        due = {part.order for part in self._resender.due_requests(mono)}
+        due.update(self._orders.due_items(mono))
+        # Submissions that have waited for the same leader reach it in the order of their arrival.
+        for order in [each for each in self._orders if each in due]:
             try:
                 self._look_at(order, now)
             except Refused as refused:
@@ -575,17 +541,14 @@ class ClientSubmissions:
 
     def _look_at(self, order: _Order, now: Now) -> None:
         mono = now.monotonic_ns
-        if order.refusal is not None:
-            if mono >= order.answer_by:
-                self._conclude(order, order.refusal)
-            else:
-                self._look_by(order, order.answer_by)
+        if order.outcome.refusal is not None:
+            self._conclude(order, mono)
             return
         if order.is_dry_run and mono >= self._patience_ends(order):
-            for part, _ in order.sent.values():
-                self._leaders.silent(part.leader, mono)
+            for copy in order.outcome.unanswered.values():
+                self._leaders.silent(copy.request.leader, mono)
         is_stranded = self._is_stranded(order, mono)
-        may_go_elsewhere = not (order.is_in_doubt or order.has_callers_keys)
+        may_go_elsewhere = not (order.outcome.is_in_doubt or order.has_callers_keys)
         if not order.parts or (is_stranded and may_go_elsewhere):
             self._forget_sent(order)
             if self._prepare(order, now):
@@ -599,14 +562,14 @@ class ClientSubmissions:
         is_hopeless = is_stranded and may_go_elsewhere and not self._may_be_electing(mono)
         waited_ms = (mono - order.begun) // MILLISECOND_NS
         is_overdue = is_stranded and 0 < order.command.wait_ms <= waited_ms
-        if is_hopeless or is_overdue or mono >= min(self._patience_ends(order), order.answer_by):
+        if is_hopeless or is_overdue or mono >= min(self._patience_ends(order), order.outcome.ends):
             self._give_up(order)
         else:
             self._send(order, mono)
 
     def _is_stranded(self, order: _Order, now: int) -> bool:
         """Return whether a part that has yet to be accepted has no leader."""
-        return not all(part.copies or self._leader_of(part, now) for part in order.parts)
+        return not all(part.copies or self._resender.leader_of(part, now) for part in order.parts)
 
     def _accept_without_voter(self, order: _Order, now: Now) -> bool:
         """Accept calls here whose partition's only voter is away, unless it has recorded them."""
@@ -638,19 +601,20 @@ class ClientSubmissions:
             raise Refused("UnknownSkill", text, self._parameters.describe_ns)
         partition = next(part.partition for part in order.parts if not part.copies)
         why = self._leaders.why_unavailable(partition)
-        if order.is_in_doubt:
+        if order.outcome.is_in_doubt:
             self._unconfirmed(order, why)
         else:
             raise Refused(UNAVAILABLE, f"nothing was submitted, because {why}", RETRY_NS)
 
     def deadline(self) -> int:
         """Return when `wake` is wanted."""
-        return self._due if self._orders else NEVER
+        return min(self._orders.due, self._resender.due)
 
     def check(self) -> None:
         """Assert the invariant in the module's docstring."""
-        sent = sum(len(order.sent) for order in self._orders)
-        assert sent == len(self._by_number), "answered-once: a message of no submission"
+        self._resender.check()
+        waiting = {part for order in self._orders for part in order.parts if not part.copies}
+        assert waiting == set(self._resender), "answered-once: the wrong parts are repeated"
         assert self._bytes == sum(order.size for order in self._orders), "answered-once: bytes"
 
 

@@ -30,7 +30,14 @@ from protocols.tasks.events import (
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.redrive import UNKNOWN_HERE
-from protocols.tasks.messages import NIL, QUESTIONS_LIMIT, REDRIVEN_LIMIT, AboutAll, QuestionView
+from protocols.tasks.messages import (
+    ANY_PARTITION,
+    NIL,
+    QUESTIONS_LIMIT,
+    REDRIVEN_LIMIT,
+    AboutAll,
+    QuestionView,
+)
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import (
     LISTED_EVERYWHERE_BYTES,
@@ -41,20 +48,26 @@ from protocols.tasks.parameters import (
     TaskParameters,
 )
 from protocols.tasks.requests.lookups import (
-    AGAIN_NS,
     BUSY_NS,
     ID_LIMIT,
-    SOON_NS,
-    UNKNOWN_KEEPER,
     Lookups,
     check_given,
     decoded_view,
 )
 from protocols.tasks.requests.redrive_rounds import RedriveRounds
+from protocols.tasks.routing.locator import UNKNOWN_KEEPER, Absentees
+from protocols.tasks.routing.resender import (
+    SOON_NS,
+    Pace,
+    Request,
+    Resender,
+)
 from protocols.tasks.state.task import SETTLED, UNDECIDED
 from protocols.versions import ActiveVersion
 from protocols.wire import NAME_LIMIT, encode
 
+AGAIN_NS = 500 * MILLISECOND_NS
+"""A member that has not answered is asked again after this time, except for a redrive."""
 ELECTION_NS = 5 * SECOND_NS
 """How long after the loss of a leader its successor is waited for."""
 PAGES_NS = 10 * SECOND_NS
@@ -74,36 +87,32 @@ Command = ListTasks | RedriveTasks | ListQuestions | AnswerQuestion
 Answer = messages.TasksTold | messages.RedriveTold | messages.QuestionsFound | messages.KeeperFound
 
 
-class _Survey:
+class _Survey(Request):
     """What somebody here wants of all members, and what they have said so far.
+
+    Its outcome ends with the round that is under way, and has no end between rounds.
 
     Attributes:
         waiting: The members that have not answered in this round, and how many tasks each has told.
-        absent: The peers that may have the question, and were away when this round began.
-        known: The peers that this one knew then.
-        unmet: The peers that may have the question according to members, and were not known.
-        has_unknown_keeper: The question's id named an unknown peer when this round began.
+        absentees: The peers that cannot be asked, if the survey is for one question.
         covered: The partitions whose leaders have answered.
         importing: The partitions that members were sending tasks to in this round.
-        unheard: The members that left a round unanswered, and may have done what was asked.
         left: How many more tasks or questions each member has than it has told.
         searched_to: How far each member has searched, if it has older tasks.
         own_page: The next request to this peer itself, which is sent at `own_page_at`.
     """
 
-    def __init__(self, command: Command, message: AboutAll, begun: int) -> None:
+    def __init__(
+        self, command: Command, message: AboutAll, absentees: Absentees, begun: int
+    ) -> None:
+        super().__init__(ANY_PARTITION, Pace(AGAIN_NS, AGAIN_NS))
         self.command = command
         self.message = message
         self.begun = begun
         self.waiting: dict[bytes, int] = {}
-        self.absent: list[bytes] = []
-        self.known: set[bytes] = set()
-        self.unmet: set[bytes] = set()
-        self.has_unknown_keeper = False
+        self.absentees = absentees
         self.covered: set[int] = set()
         self.importing: set[int] = set()
-        self.unheard: dict[bytes, None] = {}
-        self.again_at, self.round_ends = 0, NEVER
         self.views: dict[str, TaskView] = {}
         self.questions: dict[str, QuestionView] = {}
         self.left: dict[bytes, int] = {}
@@ -111,6 +120,11 @@ class _Survey:
         self.own_page, self.own_page_at = message, NEVER
         self.size = 0
         self.redrive = RedriveRounds(command.tasks if isinstance(command, RedriveTasks) else ())
+
+    @property
+    def unheard(self) -> tuple[bytes, ...]:
+        """The members that have not answered a redrive, and may have carried it out."""
+        return tuple(dict.fromkeys(copy.peer for copy in self.outcome.open_writes))
 
 
 class Surveys:
@@ -134,6 +148,7 @@ class Surveys:
         self._outbox = outbox
         self._version = version
         self._surveys: dict[int, _Survey] = {}
+        self._resender: Resender[_Survey] = Resender(leaders, outbox)
 
     # From clients.
 
@@ -150,7 +165,8 @@ class Surveys:
                 "which is the limit: try again shortly",
                 BUSY_NS,
             )
-        survey = _Survey(command, _message_for(command), now.monotonic_ns)
+        absentees = Absentees(_question_of(command), self._catalogue, self._leaders)
+        survey = _Survey(command, _message_for(command), absentees, now.monotonic_ns)
         self._renumber(survey)
         if isinstance(command, RedriveTasks) and self._version.allows("tasks.redrive:nonce"):
             nonce = command.nonce or f"{self._me[:8].hex()}/{survey.message.request}"
@@ -171,28 +187,24 @@ class Surveys:
 
     def _look_at(self, survey: _Survey, now: int) -> None:
         """Start a round, repeat its questions, or end it."""
-        is_redrive = isinstance(survey.command, RedriveTasks)
         is_patient = now < survey.begun + ELECTION_NS
         is_electing = is_patient and self._leaders.may_be_electing(ELECTION_NS, now)
-        if survey.round_ends == NEVER:
+        if survey.outcome.ends == NEVER:
             if is_electing and not self._leaders.are_all_reachable(now) and self._waits(survey):
-                survey.again_at = now + SOON_NS
+                self._resender.schedule(survey, now + SOON_NS)
                 return
             survey.waiting = dict.fromkeys((self._me, *self._catalogue.members), 0)
             survey.searched_to.clear()
-            if question := _question_of(survey.command):
-                survey.absent = self._leaders.absent_keepers_of_question(question)
-                survey.known = self._leaders.known_peers()
-                survey.has_unknown_keeper = self._leaders.has_unknown_keeper(question)
-            survey.round_ends = now + self._parameters.lookup_ns
-        elif not survey.waiting or survey.round_ends <= now:
-            survey.unheard |= dict.fromkeys(survey.waiting)
+            if _question_of(survey.command):
+                survey.absentees.members_asked()
+            self._resender.set_end(survey, now + self._parameters.lookup_ns)
+        elif not survey.waiting or survey.outcome.has_failed(now):
             survey.covered -= survey.importing
             survey.importing.clear()
             may_change = is_electing or (is_patient and self._leaders.are_all_reachable(now))
             if self._has_next_redrive(survey):
                 survey.covered.clear()
-                survey.round_ends = NEVER
+                self._resender.set_end(survey, NEVER)
                 self._renumber(survey)
                 self._look_at(survey, now)
             elif self._is_covered(survey) or not may_change or not (rest := _rest_of(survey)):
@@ -200,11 +212,22 @@ class Surveys:
             else:
                 survey.message = rest
                 self._renumber(survey)
-                survey.waiting, survey.round_ends, survey.again_at = {}, NEVER, now + SOON_NS
+                survey.waiting = {}
+                self._resender.set_end(survey, NEVER)
+                self._resender.schedule(survey, now + SOON_NS)
             return
-        survey.again_at = NEVER if is_redrive else now + AGAIN_NS
-        for peer in survey.waiting:
-            self._outbox.send(peer, _next_page(peer, survey))
+        self._ask(survey, now)
+
+    def _ask(self, survey: _Survey, now: int) -> None:
+        message = survey.message
+        if isinstance(message, messages.RedriveWanted):
+            self._resender.schedule(survey, NEVER)
+            for peer in survey.waiting:
+                self._resender.send_copy(survey, peer, message.request, message, is_write=True)
+        else:
+            self._resender.await_answer(survey, now)
+            for peer in survey.waiting:
+                self._outbox.send(peer, _next_page(peer, survey))
 
     def _has_next_redrive(self, survey: _Survey) -> bool:
         """Move a redrive on to its next round, if it needs one and knows enough for that."""
@@ -216,7 +239,7 @@ class Surveys:
 
     def _waits(self, survey: _Survey) -> bool:
         """Return whether a round is put off for an election. A single question may be found now."""
-        is_first_look = survey.again_at == 0
+        is_first_look = survey.due == 0
         return not (is_first_look and _question_of(survey.command))
 
     def _is_covered(self, survey: _Survey) -> bool:
@@ -244,10 +267,11 @@ class Surveys:
     def _answered(self, link: bytes, survey: _Survey, answer: Answer | None, now: int) -> None:
         del survey.waiting[link]
         if answer is not None:
+            self._resender.answered(link, answer.request)
             survey.covered.update(answer.partitions)
             survey.importing.update(answer.importing)
         if isinstance(answer, messages.QuestionsFound | messages.KeeperFound):
-            survey.unmet |= set(answer.keepers) - survey.known
+            survey.absentees.reported(answer.keepers)
         if not survey.waiting:
             self._look_at(survey, now)
 
@@ -278,7 +302,7 @@ class Surveys:
         if (reached is not None or (message.left and views)) and not is_enough:
             is_run = survey.command.only is not None and survey.command.only.run
             latest = survey.begun + ELECTION_NS + (RUN_PAGES_NS if is_run else PAGES_NS)
-            survey.round_ends = min(now + self._parameters.lookup_ns, latest)
+            self._resender.set_end(survey, min(now + self._parameters.lookup_ns, latest))
             self._ask_for_more(link, survey, _next_page(link, survey), now)
             return
         survey.left[link] = message.left
@@ -292,7 +316,7 @@ class Surveys:
         assert isinstance(survey.message, messages.RedriveWanted), "a redrive was asked for"
         before, reached = survey.searched_to.get(link), message.searched_to
         if message.is_preparing and now < survey.begun + PREPARING_NS:
-            survey.round_ends = now + self._parameters.unavailable_ns
+            self._resender.set_end(survey, now + self._parameters.unavailable_ns)
             page = replace(survey.message, after=before, begun_ns=message.begun_ns)
             self._ask_for_more(link, survey, page, now)
             return
@@ -304,7 +328,7 @@ class Surveys:
         if reached is not None:
             survey.searched_to[link] = reached
             if now < survey.begun + PAGES_NS and survey.redrive.has_room:
-                survey.round_ends = now + self._parameters.lookup_ns
+                self._resender.set_end(survey, now + self._parameters.lookup_ns)
                 page = replace(survey.message, after=reached, begun_ns=message.begun_ns)
                 self._ask_for_more(link, survey, page, now)
                 return
@@ -341,7 +365,7 @@ class Surveys:
             return
         assert isinstance(survey.command, AnswerQuestion), "a question was looked for"
         if message.task:
-            del self._surveys[message.request]
+            self._resender.finish(self._surveys.pop(message.request))
             self._lookups.give_answer(survey.command, message.task, message.place, now)
         else:
             self._answered(link, survey, message, now.monotonic_ns)
@@ -349,13 +373,11 @@ class Surveys:
     def member_down(self, peer: bytes, now: int) -> None:
         """Stop waiting for a member that is gone."""
         for survey in [each for each in self._surveys.values() if peer in each.waiting]:
-            survey.unheard[peer] = None
             self._answered(peer, survey, None, now)
 
     # The end.
 
     def _end(self, survey: _Survey) -> None:
-        del self._surveys[survey.message.request]
         command, silent, missing = survey.command, self._silent(survey), self._missing(survey)
         left = sum(survey.left.values())
         event: msgspec.Struct
@@ -371,7 +393,7 @@ class Surveys:
                     command.request,
                     redriven,
                     refused,
-                    tuple(survey.unheard),
+                    survey.unheard,
                     missing,
                     unknown,
                     survey.redrive.has_more,
@@ -381,7 +403,7 @@ class Surveys:
                 found = sorted(survey.questions.values(), key=order)
                 told = tuple(found[: min(command.limit, QUESTIONS_LIMIT)])
                 left += len(found) - len(told)
-                is_unmet = survey.has_unknown_keeper and not told
+                is_unmet = survey.absentees.has_unknown and not told
                 event = QuestionsListed(command.request, told, left, silent, missing, is_unmet)
             case AnswerQuestion():
                 unsure = self._why_unsure(survey)
@@ -391,6 +413,7 @@ class Surveys:
                 event = GivenAnswered(
                     command.request, "Unreachable" if unsure else "UnknownQuestion", text
                 )
+        self._resender.finish(self._surveys.pop(survey.message.request))
         self._outbox.emit(event)
 
     def _refusals(self, survey: _Survey) -> tuple[dict[str, str], tuple[str, ...]]:
@@ -408,7 +431,7 @@ class Surveys:
                     "before you submit it again"
                 ) + (f". Another answer was: {reason}" if is_found else "")
             elif not is_found:
-                reasons[task] = self._lookups.why_out_of_reach(task) or UNKNOWN_HERE
+                reasons[task] = self._lookups.locator.why_out_of_reach(task) or UNKNOWN_HERE
         return reasons, tuple(unknown)
 
     def _silent(self, survey: _Survey) -> tuple[bytes, ...]:
@@ -416,24 +439,22 @@ class Surveys:
         question = _question_of(survey.command)
         if not _is_id(question) or question in survey.questions:
             return tuple(survey.waiting)
-        absent = (*survey.absent, *self._leaders.absent_keepers_of_question(question))
-        unmet = [peer for peer in sorted(survey.unmet) if not self._catalogue.has_departed(peer)]
-        return tuple(dict.fromkeys((*survey.waiting, *absent, *unmet)))
+        return tuple(dict.fromkeys((*survey.waiting, *survey.absentees.peers())))
 
     def _why_unsure(self, survey: _Survey) -> str:
         """Return why what was not found may exist all the same, or an empty string."""
         if not self._is_covered(survey):
-            return self._leaders.why_unavailable(next(iter(self._missing(survey)), LOCAL))
+            return self._leaders.why_unavailable(next(iter(self._missing(survey)), ANY_PARTITION))
         if silent := ", ".join(map(self._catalogue.name_of, self._silent(survey))):
             return f"{silent} did not answer"
-        return UNKNOWN_KEEPER if survey.has_unknown_keeper else ""
+        return UNKNOWN_KEEPER if survey.absentees.has_unknown else ""
 
     def wake(self, now: int) -> None:
         """Ask again, and end what was not answered in time."""
-        for survey in tuple(self._surveys.values()):
-            if min(survey.again_at, survey.round_ends) <= now:
-                self._look_at(survey, now)
-            elif survey.own_page_at <= now:
+        for survey in self._resender.due_requests(now):
+            self._look_at(survey, now)
+        for survey in self._surveys.values():
+            if survey.own_page_at <= now:
                 survey.own_page_at = NEVER
                 self._outbox.send(self._me, survey.own_page)
 
@@ -441,9 +462,11 @@ class Surveys:
         """Return when `wake` is wanted."""
         if not self._surveys:
             return NEVER
-        return min(
-            min(each.again_at, each.round_ends, each.own_page_at) for each in self._surveys.values()
-        )
+        return min(self._resender.due, *[each.own_page_at for each in self._surveys.values()])
+
+    def check(self) -> None:
+        """Assert that nothing is left of surveys that have ended."""
+        self._resender.check()
 
 
 def _message_for(command: Command) -> AboutAll:
@@ -506,7 +529,7 @@ def _rest_of(survey: _Survey) -> AboutAll | None:
     """Return what can safely be asked again after a round that has missed a partition."""
     if not isinstance(survey.message, messages.RedriveWanted):
         return survey.message
-    return None if survey.unheard else survey.redrive.rest_of(survey.message)
+    return None if survey.outcome.is_in_doubt else survey.redrive.rest_of(survey.message)
 
 
 def _question_of(command: Command) -> str:

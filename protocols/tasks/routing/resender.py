@@ -25,9 +25,8 @@ from typing import Any, Generic, TypeVar
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
-from protocols.tasks.messages import NOT_HERE
+from protocols.tasks.messages import ANY_PARTITION, NOT_HERE
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.routing.agenda import Agenda
@@ -56,15 +55,14 @@ class Pace(msgspec.Struct, frozen=True):
 
 
 class Copy(Generic[R]):
-    """A numbered message that a peer has not answered, and how many answers to it are missing."""
+    """A numbered message that a peer has not answered."""
 
-    __slots__ = ("count", "is_write", "peer", "request")
+    __slots__ = ("is_write", "peer", "request")
 
     def __init__(self, request: R, peer: bytes, is_write: bool) -> None:
         self.request = request
         self.peer = peer
         self.is_write = is_write
-        self.count = 0
 
 
 class Outcome:
@@ -126,7 +124,7 @@ class Resender(Generic[R]):
     """
 
     def __init__(self, leaders: Leaders, outbox: TaskOutbox, local: bytes = b"") -> None:
-        """`local` is the peer that takes requests for the partition `LOCAL`, if one does."""
+        """`local` is the peer that takes requests for `ANY_PARTITION`, if one does."""
         self._leaders = leaders
         self._outbox = outbox
         self._local = local
@@ -158,7 +156,7 @@ class Resender(Generic[R]):
         request.outcome.ends = ends
         self._set_due(request, request.due)
 
-    def leaders_changed(self, now: int, partition: int = LOCAL) -> None:
+    def leaders_changed(self, now: int, partition: int = ANY_PARTITION) -> None:
         """Repeat the requests that have another leader now, and those for this partition."""
         for request in self._agenda:
             if request.partition == partition or request.leader != self.leader_of(request, now):
@@ -195,7 +193,7 @@ class Resender(Generic[R]):
 
     def leader_of(self, request: R, now: int) -> bytes:
         """Return the peer that a request would go to now, or no bytes if none is reachable."""
-        if request.partition == LOCAL and self._local:
+        if request.partition == ANY_PARTITION and self._local:
             return self._local
         return self._leaders.of(request.partition, now)
 
@@ -235,9 +233,8 @@ class Resender(Generic[R]):
     ) -> None:
         """Send a message whose answer will name its number, and holds for this copy only."""
         key = (peer, number)
-        if key not in self._copies:
-            self._copies[key] = request.outcome.unanswered[key] = Copy(request, peer, is_write)
-        self._copies[key].count += 1
+        assert key not in self._copies, "each copy has a number of its own"
+        self._copies[key] = request.outcome.unanswered[key] = Copy(request, peer, is_write)
         self._outbox.send(peer, message)
 
     # Answers.
@@ -249,13 +246,11 @@ class Resender(Generic[R]):
 
     def answered(self, link: bytes, number: int, *, is_accepted: bool = False) -> Copy[R] | None:
         """Count an answer and return its copy, or return None if that peer owes no such answer."""
-        copy = self._copies.get((link, number))
+        copy = self._copies.pop((link, number), None)
         if copy is not None:
             outcome = copy.request.outcome
             outcome.may_have_happened |= is_accepted and copy.is_write
-            copy.count -= 1
-            if not copy.count:
-                del self._copies[link, number], outcome.unanswered[link, number]
+            del outcome.unanswered[link, number]
         return copy
 
     def redirected(self, request: R, link: bytes, verdict: int, now: int) -> None:

@@ -23,7 +23,8 @@ from protocols.identity import text_id
 from protocols.tasks.commands import AnswerQuestion, ListQuestions, SendToTask
 from protocols.tasks.events import GivenAnswered, QuestionsListed
 from protocols.tasks.messages import DONE, QUESTIONS_LIMIT, Answered, Audience, QuestionView
-from protocols.tasks.requests.lookups import ID_LIMIT, UNKNOWN_KEEPER
+from protocols.tasks.requests.lookups import ID_LIMIT
+from protocols.tasks.routing.locator import UNKNOWN_KEEPER
 from protocols.wire import Signed, decode_as
 
 KEY_BYTES = 8
