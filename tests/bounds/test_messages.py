@@ -10,8 +10,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.bounds import NOTHING, Rate, Report, Terms, TurnWanted, only
 from protocols.tasks.messages import LIMIT, SPEND, Step, StepsWanted
 from tests.protocols.tasks.handlers import Handler, call
-from tests.protocols.tasks.mesh import hanging, raw, skill, spec
-from tests.protocols.tasks.mesh_with_partitions import MeshWithPartitions
+from tests.protocols.tasks.mesh import Mesh, hanging, raw, skill, spec
 from tests.protocols.tasks.test_lying_rows import WORDS, changed, go_on, leaves
 
 BOUND = b'{"x-mesh": {"rate": [5, "requests", 1000], "cache_ms": 9000, "reserve": [9, 0, 0, 0]}}'
@@ -19,11 +18,11 @@ BUDGET = (100, AMOUNT_LIMIT, AMOUNT_LIMIT, 60_000)
 NUMBERS = (0, 0, 1, 2, 3, 40, 1000, 2**40, AMOUNT_LIMIT)
 
 
-class MeshWithBounds(MeshWithPartitions):
+class MeshWithBounds(Mesh):
     """Handlers hang at `w`, and `a` leads the only partition."""
 
     def __init__(self):
-        super().__init__("a", "b", "c", "w")
+        super().__init__("a", "b", "c", "w", founders="abc")
         hosted = (skill(), 4), (skill("plain", input_schema=BOUND), 4)
         for name in self.peers:
             self.start(name, *(hosted if name == "w" else ()), run=hanging)

@@ -44,7 +44,7 @@ def test_a_swap_is_made_only_if_the_register_holds_what_it_expects(key):
     assert not [row for row in made.rows() if row.startswith(b"r/mesh/")]
 
 
-def test_a_peer_without_partitions_has_its_registers_in_memory():
+def test_of_two_swaps_that_expect_the_same_value_only_the_first_is_made():
     made = Mesh("a")
     made.start("a")
     for request, wanted in enumerate((b"1", b"2")):

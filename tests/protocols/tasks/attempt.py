@@ -8,15 +8,14 @@ from protocols.machine import MILLISECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.messages import NIL, Outcome, Step, StepTold
 from tests.protocols.tasks.keys import MESH, KeyOf
-from tests.protocols.tasks.mesh import raw, spec
-from tests.protocols.tasks.mesh_with_partitions import MeshWithPartitions
+from tests.protocols.tasks.mesh import Mesh, raw, spec
 from tests.support.protocols.chains import make_chain
 
 
 class Attempt:
     """The attempt at a task that runs now or next. Its handler has to be `hanging`."""
 
-    def __init__(self, mesh: MeshWithPartitions, task: str) -> None:
+    def __init__(self, mesh: Mesh, task: str) -> None:
         self.mesh = mesh
         self.task = task
         self.peer, self.job = mesh.running(task)
@@ -67,17 +66,17 @@ class Attempt:
         self.mesh.run(40 * MILLISECOND_NS)
 
 
-def questions(mesh: MeshWithPartitions, name: str) -> events.QuestionsListed:
+def questions(mesh: Mesh, name: str) -> events.QuestionsListed:
     return mesh.answer(name, mesh.send(name, commands.ListQuestions), events.QuestionsListed)
 
 
-def give_answer(mesh: MeshWithPartitions, name: str, question: str, value: object) -> int:
+def give_answer(mesh: Mesh, name: str, question: str, value: object) -> int:
     """Answer a question at a peer, and return the number of the request."""
     credential = make_chain(MESH, KeyOf(MESH), mesh[name].id)
     return mesh.send(name, commands.AnswerQuestion, question, raw(value), "ana", credential)
 
 
-def answer_the_question(mesh: MeshWithPartitions, name: str, value: object) -> None:
+def answer_the_question(mesh: Mesh, name: str, value: object) -> None:
     """Answer the only open question of the mesh."""
     (question,) = questions(mesh, name).questions
     request = give_answer(mesh, name, question.id, value)

@@ -1,25 +1,43 @@
-"""A small world for tasks machines: virtual time, links, disks, agents, and a plain auction.
+"""Peers that run the real tasks machine and the real partitions, in virtual time.
 
-The auction is a stand-in: each peer has so many slots of a skill, and whoever
-wants some gets what is free, in order of asking. Everything else is production.
+The two machines of a peer are joined by the core's own routes, and finish a step together as they
+do there. Each step checks their invariants. Links, disks, agents and gossip are stand-ins.
+So is the auction, which grants free slots in order of asking, and the ordered log, which is one
+real ledger that answers in place of a quorum.
 """
 
 import functools
 import heapq
+import itertools
 import operator
 import random
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import msgspec
 
+from mesh.core.routing import PARTITIONS, TASKS, route
+from mesh.limits import DRAWN_MARK
 from protocols.effects import Blame, Broadcast, Effect, Emit, Perform, Persist, Send
+from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.partitions import messages as partition_messages
+from protocols.partitions.commands import Evacuate, ProposeCommits
+from protocols.partitions.events import LeadershipEnded, LeadershipStarted
+from protocols.partitions.founding import found
+from protocols.partitions.membership.placement import Site
+from protocols.partitions.parameters import PartitionParameters
+from protocols.partitions.partitions import Partitions
+from protocols.partitions.routes import peer_of
+from protocols.partitions.storage.store import LAST_KEY, Write, Written
 from protocols.signals import (
     PROCESS_GONE,
     CapacityChanged,
+    MemberDown,
     MemberUp,
     PeerBarred,
+    RowsChanged,
     SlotsGranted,
     SlotsLost,
     SlotsReturned,
@@ -28,13 +46,17 @@ from protocols.signals import (
 )
 from protocols.tasks import commands, events, messages
 from protocols.tasks.events import Settled, TaskView
+from protocols.tasks.ids import keyed_id, partition_of
 from protocols.tasks.messages import NIL, Outcome
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import RECORDS
 from protocols.tasks.skills import SkillSpec
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
-from protocols.wire import Codec
+from protocols.versions import NEWEST_VERSION, ActiveVersion
+from protocols.voting.ledger import Acquire, Action, Ledger, Release, Renew
+from protocols.wire import BULK_LIMIT, Codec, encode
+from simulations.world.store import SimulatedStore
 from tests.protocols.tasks.keys import MESH, KeyOf
 from tests.support.protocols.members import down, up
 
@@ -42,6 +64,17 @@ WALL = 1_700_000_000 * SECOND_NS
 CODEC = Codec(messages.KINDS)
 RECORD_DECODER: Any = msgspec.msgpack.Decoder(functools.reduce(operator.or_, RECORDS))
 FIRST_BOOT = 1
+HOUR_NS = 3600 * SECOND_NS
+PARTITION_CODEC = Codec(partition_messages.KINDS)
+PARTITION_KINDS = frozenset(partition_messages.KINDS)
+ANSWERS = (events.TasksAccepted, events.ChildrenAccepted, events.SubmissionRefused)
+"""One of these answers a submission."""
+STEADY = PartitionParameters(balance_ns=HOUR_NS, starting_ns=1, replace_ns=HOUR_NS)
+"""Replicas and leaders move only when they have to."""
+QUIET = msgspec.structs.replace(
+    STEADY, heartbeat_ns=24 * HOUR_NS, election_ns=48 * HOUR_NS, announce_ns=24 * HOUR_NS
+)
+"""A single replica has nobody to send heartbeats to, and without them days pass quickly."""
 
 Schema = Callable[[object], str | None]
 
@@ -127,8 +160,26 @@ def first(count: int, kind: type) -> Callable[["Peer", "Peer", msgspec.Struct], 
     return drop
 
 
+def id_of(key: str) -> str:
+    return keyed_id("default", key)
+
+
+def written(effects: Sequence[Effect]) -> list[Any]:
+    """Return the records for the journal and the commits with changes, among some effects."""
+    return [
+        effect.record if isinstance(effect, Persist) else effect.event
+        for effect in effects
+        if isinstance(effect, Persist)
+        or (
+            isinstance(effect, Emit)
+            and isinstance(effect.event, RowsChanged)
+            and effect.event.changes
+        )
+    ]
+
+
 class Peer:
-    """One peer: its records survive, its machine does not."""
+    """One peer: its journal and its partition store outlive its machines."""
 
     def __init__(self, mesh: "Mesh", name: str) -> None:
         self.mesh = mesh
@@ -137,6 +188,12 @@ class Peer:
         self.boot = 0
         self.records: list[bytes] = []
         self.machine: Tasks | None = None
+        self.store = SimulatedStore(random.Random(mesh.rng.random()))
+        self.partitions: Any = None
+        self.leads: set[int] = set()
+        self.is_disk_stalled = False
+        self.postponed: list[Callable[[], object]] | None = None
+        """What has arrived while this peer is paused, or None while it runs."""
         self.skills: tuple[tuple[SkillSpec, int], ...] = ()
         self.run: Run = echo()
         self.is_deaf = False
@@ -201,16 +258,22 @@ class Peer:
         return answers()[0]
 
     def submit(self, *specs: commands.TaskSpec, is_awaited: bool = False) -> list[str]:
-        before = len(self.accepted)
-        self.mesh.request += 1
-        self.command(commands.SubmitTasks(self.mesh.request, specs, is_awaited=is_awaited))
-        return self.accepted[before:]
+        """Submit tasks and return their ids. Time passes only if other peers have to store them."""
+        before, is_local = len(self.events), not self.mesh.founders
+        request = self.mesh.offer(self.name, *specs, is_awaited=is_awaited, is_local=is_local)
+        if not is_local and self is not self.mesh.only_holder:
+            self.mesh.answer(self.name, request)
+        for event in self.events[before:]:
+            if isinstance(event, ANSWERS) and event.request == request:
+                if isinstance(event, events.SubmissionRefused):
+                    raise Refused(event.kind, event.message, event.retry_after_ns)
+                return list(event.tasks)
+        return []
 
     def receive(self, sender: "Peer | bytes", message: msgspec.Struct) -> tuple[Effect, ...]:
         link = sender if isinstance(sender, bytes) else sender.id
         effects = self.tasks.receive(link, link, message, self.mesh.clock())
-        self.mesh.absorb(self, effects)
-        return effects
+        return self.mesh.absorb(self, effects)
 
     def end(self, key: tuple[bytes, str, int], outcome: Outcome) -> None:
         if self.running.pop(key, None) is not None:
@@ -220,14 +283,27 @@ class Peer:
 class Mesh:
     """Peers, links and time. `loss` and `duplication` are probabilities.
 
-    There are no partitions, so each task stays in the local store of the peer that accepted it.
+    By default there is one partition, and only the first peer may hold a replica. Its disk takes no
+    time, so a command or a message returns the effects that waited for its commit as well.
+
+    With `founders`, those peers hold the replicas, and a write takes a millisecond. Tests of the
+    local store have no partitions at all (`stores.py`).
+
+    Attributes:
+        has_quorum: Whether the ordered log answers.
+        log_delay_ns: How long its answers take.
+        granted: The name, token and holder of each lease, in order.
     """
 
-    peer_type: type[Peer] = Peer
+    is_founded_by_default = True
 
     def __init__(
         self,
         *names: str,
+        founders: Sequence[str] = (),
+        partitions: int = 1,
+        settings: PartitionParameters | None = None,
+        version: int = NEWEST_VERSION,
         parameters: TaskParameters | None = None,
         seed: int = 1,
         loss: float = 0.0,
@@ -256,8 +332,24 @@ class Mesh:
         self.lot_counter = 0
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
         self._order = 0
-        self.peers = {name: self.peer_type(self, name) for name in names}
+        self.peers = {name: Peer(self, name) for name in names}
         self.by_id = {peer.id: peer for peer in self.peers.values()}
+        self.ledger = Ledger()
+        self.height = 0
+        self.has_quorum = True
+        self.log_delay_ns = 3 * MILLISECOND_NS
+        self.asked: list[tuple[str, events.LeaseAsked]] = []
+        self.granted: list[tuple[str, int, str]] = []
+        self.count = partitions
+        self.version = ActiveVersion(version)
+        self.isolated: set[str] = set()
+        self._keys = itertools.count()
+        is_single = self.is_founded_by_default and not founders
+        self.founders = names[:1] if is_single else founders
+        self.only_holder = self[names[0]] if is_single else None
+        self.settings = settings or (STEADY if founders else QUIET)
+        for name in self.founders:
+            self._found(self[name])
 
     def __getitem__(self, name: str) -> Peer:
         return self.peers[name]
@@ -292,14 +384,17 @@ class Mesh:
 
     def settle(self, limit_ns: int = 600 * SECOND_NS) -> None:
         """Runs until no live custodian has undecided tasks."""
-        self.run_until(lambda: not any(peer.tasks.undecided for peer in self.up()), limit_ns)
+        self.run_until(lambda: not any(peer.tasks.kept_undecided for peer in self.up()), limit_ns)
+
+    def outlast_retention(self) -> None:
+        """Skip to when the tasks that have ended are deleted. Until then they need a timer."""
+        self.now += self.parameters.runs_age_ns
+        self.run(self.parameters.resident_ns + 15 * SECOND_NS)  # The jump may cause elections.
 
     def _next(self) -> int | None:
-        dues = [peer.tasks.deadline() for peer in self.up()]
-        known = [due for due in dues if due is not None]
-        if self._heap:
-            known.append(self._heap[0][0])
-        return min(known, default=None)
+        dues = [each.deadline() for peer in self._awake() for each in (peer.tasks, peer.partitions)]
+        dues += [self._heap[0][0]] if self._heap else []
+        return min([due for due in dues if due is not None], default=None)
 
     def _step(self) -> None:
         if self._heap and self._heap[0][0] <= self.now:
@@ -308,13 +403,17 @@ class Mesh:
             self._wake_peers()
 
     def _wake_peers(self) -> None:
-        for peer in self.up():
-            due = peer.tasks.deadline()
-            if due is not None and due <= self.now:
-                self.absorb(peer, peer.tasks.wake(self.clock()))
+        for peer in self._awake():
+            for name, machine in ((TASKS, peer.tasks), (PARTITIONS, peer.partitions)):
+                due = machine.deadline()
+                if due is not None and due <= self.now:
+                    self._step_of(peer, name, machine.wake(self.clock()))
 
     def up(self) -> list[Peer]:
         return [peer for peer in self.peers.values() if peer.machine is not None]
+
+    def _awake(self) -> list[Peer]:
+        return [peer for peer in self.up() if peer.postponed is None]
 
     # Peers.
 
@@ -343,21 +442,42 @@ class Mesh:
                 peer.command(self._member(other))
         peer.command(commands.HostSkills(peer.skills))
         self.absorb(peer, peer.tasks.wake(self.clock()))
+        self.command_partitions(peer, self._member(peer))
+        if peer is self.only_holder:
+            self._step_of(peer, PARTITIONS, peer.partitions.wake(self.clock()))
+            assert peer.leads, "a single voter needs no election"
+            while peer.tasks.deadline() == 0:  # It loads its tasks in portions.
+                self.absorb(peer, peer.tasks.wake(self.clock()))
         return peer
 
     def machine_of(self, peer: Peer) -> Tasks:
-        """A machine that knows nothing yet."""
+        peer.store.open()
+        one, other = (random.Random(self.rng.random()) for _ in range(2))
+        peer.partitions = Partitions(peer.id, self.settings, peer.store, one, (), self._may_hold)
+        peer.partitions.restore((), self.clock())
         return Tasks(
-            KeyOf(peer.id), peer.boot, self.parameters, random.Random(self.rng.random()),
-            compile_schema, Trust(MESH),
+            KeyOf(peer.id), peer.boot, self.parameters, other, compile_schema, Trust(MESH),
+            rows=peer.partitions.rows, standby_has=peer.partitions.standby_has,
+            version=self.version,
         )  # fmt: skip
+
+    def _found(self, peer: Peer) -> None:
+        sites = [Site(self[name].id, name) for name in self.founders]
+        peer.store.apply(found(peer.id, sites, self.count))
+
+    def _may_hold(self, peer: bytes) -> bool:
+        return self.only_holder is None or peer == self.only_holder.id
 
     def _member(self, peer: Peer) -> MemberUp:
         hosted = tuple((spec.name, spec.version, spec.digest()) for spec, _ in peer.skills)
-        return up(peer.id, peer.boot, hosted, name=peer.name)
+        member = up(peer.id, peer.boot, hosted, name=peer.name)
+        return msgspec.structs.replace(member, door=f"tcp://{peer.name}:1")
 
     def crash(self, name: str, is_noticed: bool = True) -> None:
-        peer = self.peers[name]
+        """Cut a peer's power. Its journal keeps everything, its store only what was synced."""
+        peer = self[name]
+        peer.partitions, peer.leads, peer.postponed = None, set(), None
+        peer.store.lose_power()
         peer.machine = None
         peer.running.clear()
         for lot, (worker, issuer) in [(key, (lot[0], key[1])) for key, lot in self.lots.items()]:
@@ -381,17 +501,289 @@ class Mesh:
             self.free[(worker, name)] += count
             bidder.command(SlotsGranted(key[0], key[1], name, "1", 0))
 
-    # Effects.
+    # What clients do.
+
+    def key_in(self, partition: int) -> str:
+        """Return a new caller's key whose task belongs to this partition."""
+        keys = (f"key-{number}" for number in self._keys)
+        return next(key for key in keys if self.partition_of(id_of(key)) == partition)
+
+    def drawn_key(self, name: str, is_local: bool = False) -> str:
+        """Return a new key, as a client of this peer draws it."""
+        number, tasks = next(self._keys), self[name].tasks
+        return f"drawn-{number}{DRAWN_MARK}{tasks.local_hint() if is_local else tasks.hint(number)}"
+
+    def send(self, name: str, kind: type[Any], *fields: Any, **named: Any) -> int:
+        """Give a peer a command under a new request number, and return that number."""
+        self.request += 1
+        request = self.request
+        self[name].command(kind(request, *fields, **named))
+        return request
+
+    def answers(self, name: str, request: int, kinds: Any = ANSWERS) -> list[Any]:
+        return [event for event in self[name].seen(kinds) if event.request == request]
+
+    def answer(self, name: str, request: int, kinds: Any = ANSWERS) -> Any:
+        """Run until a request is answered, and return its only answer."""
+        self.run_until(lambda: bool(self.answers(name, request, kinds)))
+        (answer,) = self.answers(name, request, kinds)
+        return answer
+
+    def offer(self, name: str, *specs: commands.TaskSpec, **fields: Any) -> int:
+        """Submit tasks without waiting for the answer."""
+        return self.send(name, commands.SubmitTasks, specs, **fields)
+
+    def submit(self, name: str, *specs: commands.TaskSpec, **fields: Any) -> list[str]:
+        """Submit tasks, and return their ids once they are acknowledged."""
+        answer = self.answer(name, self.offer(name, *specs, **fields))
+        assert not isinstance(answer, events.SubmissionRefused), answer
+        return list(answer.tasks)
+
+    def look_up(self, name: str, task: str) -> events.TaskLookedUp:
+        return self.answer(name, self.send(name, commands.LookUpTask, task), events.TaskLookedUp)
+
+    def cancel(self, name: str, task: str, **fields: Any) -> events.CancelAnswered:
+        request = self.send(name, commands.CancelTasks, task, **fields)
+        return self.answer(name, request, events.CancelAnswered)
+
+    def listed(self, name: str, **fields: Any) -> events.TasksListed:
+        return self.answer(name, self.send(name, commands.ListTasks, **fields), events.TasksListed)
+
+    def view(self, task: str) -> events.TaskView:
+        """Look a task up at the last peer that is running and not cut off."""
+        told = self.look_up(self._witness().name, task)
+        assert told.view is not None, told
+        return told.view
+
+    def result(self, task: str) -> tuple[str, Any]:
+        """Wait for the end of a task, and return its state and value."""
+        peer = self._witness()
+        request = self.send(peer.name, commands.AttachTasks, (task,))
+        assert not self.answer(peer.name, request, events.TasksAttached).unknown
+        self.run_until(lambda: task in peer.settled)
+        end = peer.settled[task]
+        return end.state, msgspec.msgpack.decode(end.value) if end.value else None
+
+    def _witness(self) -> Peer:
+        return [peer for peer in self._awake() if peer.name not in self.isolated][-1]
+
+    # What tests look at.
+
+    def partition_of(self, task: str) -> int:
+        return partition_of(task, self.count)
+
+    def leader(self, partition: int = 0) -> Peer | None:
+        """Return the running peer that leads a partition in the latest term."""
+        leaders = [peer for peer in self._awake() if partition in peer.leads]
+        return max(leaders, key=lambda peer: peer.partitions.route(partition).term, default=None)
+
+    def rows(self, partition: int = 0) -> dict[bytes, bytes]:
+        """Return the rows of a partition as its leader reads them."""
+        scanned = (
+            self.leader(partition).partitions.rows(partition).scan(b"", LAST_KEY, 10**6, 2**40)
+        )
+        return {row.key: row.value for row in scanned}
+
+    def is_recorded(self, task: str) -> bool:
+        """Return whether the leader of any partition has a row of this task."""
+        keys = (key for partition in range(self.count) for key in self.rows(partition))
+        return any(task.encode() in key for key in keys)
+
+    def starts(self, task: str) -> int:
+        """Return how often a handler has begun to work on a task."""
+        return sum(job.task == task for peer in self.peers.values() for job in peer.started)
+
+    def running(self, task: str) -> tuple[Peer, events.RunJob]:
+        """Wait until a handler works on a task, and return its peer and its job."""
+
+        def jobs() -> list[tuple[Peer, events.RunJob]]:
+            return [(p, job) for p in self.up() for job in p.running.values() if job.task == task]
+
+        self.run_until(lambda: bool(jobs()))
+        return jobs()[-1]
+
+    # Faults.
+
+    def run_with(self, run: Run) -> None:
+        for peer in self.peers.values():
+            peer.run = run
+
+    def elect(self) -> None:
+        """Run until every partition has a leader that is not cut off, and is known to all."""
+
+        def is_led(partition: int) -> bool:
+            leader = self.leader(partition)
+            if leader is None or leader.name in self.isolated:
+                return False
+            others = [peer for peer in self._awake() if peer.name not in self.isolated]
+            known = leader.partitions.route(partition)
+            return all(peer.partitions.route(partition) == known for peer in others)
+
+        self.run_until(lambda: all(map(is_led, range(self.count))))
+
+    def transfer(self, partition: int, name: str) -> None:
+        """Have the leader of a partition begin to hand it over to this voter."""
+        leader, target = self.leader(partition), self[name]
+        if leader is not None and leader is not target:
+            raft = leader.partitions._replicas.touch(partition).raft  # noqa: SLF001
+            (replica,) = [each for each in raft.configuration.voters if peer_of(each) == target.id]
+            raft.transfer_leadership(self.now, replica)
+            self._step_of(leader, PARTITIONS, leader.partitions.wake(self.clock()))
+
+    def lead(self, name: str, *partitions: int) -> None:
+        """Make a voter the leader of these partitions, or of all."""
+        for partition in partitions or range(self.count):
+            self.elect()
+            self.transfer(partition, name)
+            self.run_until(lambda partition=partition: self.leader(partition) is self[name])
+        self.elect()
+
+    def lead_one_each(self, names: str) -> None:
+        """Make each of these voters the leader of one partition, where its own tasks then go."""
+        assert len(names) == self.count
+        for partition, name in enumerate(names):
+            self.lead(name, partition)
+
+    def evacuate(self, name: str) -> None:
+        """Begin to move all replicas away from a peer."""
+        peer = self[name]
+        self.command_partitions(peer, Evacuate(peer.id))
+
+    def wipe(self, name: str) -> None:
+        """Give a peer that is down the disk that it had before its first start."""
+        peer = self[name]
+        peer.records.clear()
+        peer.store = SimulatedStore(random.Random(self.rng.random()))
+        if name in self.founders:
+            self._found(peer)
+
+    def stall_disks(self, names: str = "bc") -> None:
+        """Writes to these stores do not end. Heartbeats go on, so the leaders stay."""
+        for name in names:
+            self[name].is_disk_stalled = True
+
+    def release_disks(self, names: str = "") -> None:
+        """Let the writes to these stores end, or those to all."""
+        for peer in map(self.peers.__getitem__, names or self.peers):
+            if peer.is_disk_stalled:
+                peer.is_disk_stalled = False
+                self._finish_write(peer, peer.partitions)
+
+    def isolate(self, name: str, is_noticed: bool = True) -> None:
+        """Cut all links of a peer. If gossip notices, each side takes the other for dead."""
+        self.isolated.add(name)
+        if is_noticed:
+            self._declare_dead(self[name])
+            for other in self.up():
+                if other.name != name:
+                    self[name].command(down(other.id))
+
+    def heal(self) -> None:
+        healed, self.isolated = sorted(self.isolated), set()
+        for name in healed:
+            self._reintroduce(self[name])
+
+    def pause(self, name: str, is_noticed: bool = True) -> None:
+        """Stop a peer's process. Whatever arrives waits until it resumes."""
+        self[name].postponed = []
+        if is_noticed:
+            self._declare_dead(self[name])
+
+    def resume(self, name: str) -> None:
+        peer = self[name]
+        postponed, peer.postponed = peer.postponed, None
+        for action in postponed:
+            action()
+        self._reintroduce(peer)
+
+    def _declare_dead(self, peer: Peer) -> None:
+        for key, (worker, _, _) in list(self.lots.items()):
+            if peer.id in (worker, key[1]) and worker != key[1] and key in self.lots:
+                self._end_lot(key, is_noticed=True)
+        for other in self.up():
+            if other is not peer:
+                other.command(down(peer.id))
+        self._clear()
+
+    def _reintroduce(self, peer: Peer) -> None:
+        for other in self.up() if peer.machine is not None else ():
+            if other is not peer and self._is_linked(peer, other):
+                other.command(self._member(peer))
+                peer.command(self._member(other))
+        self._clear()
+
+    def _is_linked(self, one: Peer, other: Peer) -> bool:
+        return one is other or not {one.name, other.name} & self.isolated
+
+    # Steps and their effects.
 
     def command(self, peer: Peer, command: msgspec.Struct) -> tuple[Effect, ...]:
-        effects = peer.tasks.submit(command, self.clock())
-        self.absorb(peer, effects)
+        if peer.postponed is not None:
+            peer.postponed.append(lambda: self.command(peer, command))
+            return ()
+        if isinstance(command, MemberUp) and not self._is_linked(peer, self.by_id[command.peer]):
+            return ()
+        effects = self.absorb(peer, peer.tasks.submit(command, self.clock()))
+        if isinstance(command, MemberUp | MemberDown):
+            self.command_partitions(peer, command)
         return effects
 
-    def absorb(self, peer: Peer, effects: tuple[Effect, ...]) -> None:
+    def command_partitions(self, peer: Peer, command: msgspec.Struct) -> None:
+        self._step_of(peer, PARTITIONS, peer.partitions.submit(command, self.clock()))
+
+    def absorb(self, peer: Peer, effects: tuple[Effect, ...]) -> tuple[Effect, ...]:
+        """Finish the step that began with these effects, and return all of the tasks machine."""
+        return self._step_of(peer, TASKS, effects)
+
+    def _step_of(self, peer: Peer, name: str, effects: tuple[Effect, ...]) -> tuple[Effect, ...]:
+        """Pass events between the two machines until both are done, then carry out the effects."""
+        machines = {TASKS: peer.tasks, PARTITIONS: peer.partitions}
+        is_instant = peer is self.only_holder
+        queue: deque[tuple[str, msgspec.Struct]] = deque()
+        outward: list[Effect] = []
+        of_tasks: list[Effect] = []
+        has_tasks_stepped = False
+        while True:
+            if name == TASKS:
+                has_tasks_stepped = True
+                of_tasks += effects
+            for effect in effects:
+                match effect:
+                    case Perform(Write() as write) if is_instant:
+                        peer.store.begin(write)
+                        queue += [(PARTITIONS, each) for each in (*peer.store.finish(), Written())]
+                        continue
+                    case Send(peer.id, message) if is_instant:
+                        self.sent.append((peer.name, peer.name, message))
+                        queue.append((TASKS, effect))
+                        continue
+                    case Emit(event):
+                        queue += [
+                            (to, it) for to, it in route(event) if to in machines and to != name
+                        ]
+                        if isinstance(event, LeadershipStarted):
+                            peer.leads.add(event.partition)
+                        elif isinstance(event, LeadershipEnded):
+                            peer.leads.remove(event.partition)
+                outward.append(effect)
+            if not queue and is_instant and peer.partitions.has_proposals:
+                queue.append((PARTITIONS, ProposeCommits()))
+            if not queue:
+                break
+            name, given = queue.popleft()
+            if isinstance(given, Send):
+                effects = peer.tasks.receive(peer.id, peer.id, given.message, self.clock())
+            else:
+                effects = machines[name].submit(given, self.clock())
+        peer.partitions.check()
+        if has_tasks_stepped:
+            peer.tasks.check()
+        self._carry_out(peer, tuple(outward))
+        return tuple(of_tasks)
+
+    def _carry_out(self, peer: Peer, effects: tuple[Effect, ...]) -> None:
         machine = peer.machine
         assert machine is not None
-        machine.check()
         peer.effects.extend(effects)
         for effect in effects:
             match effect:
@@ -421,6 +813,11 @@ class Mesh:
                     self._perform(peer, job)
 
     def _send(self, sender: Peer, to: Peer, message: msgspec.Struct) -> None:
+        if not self._is_linked(sender, to):
+            return
+        if type(message) in PARTITION_KINDS:
+            self._send_to_partitions(sender, to, message)
+            return
         self.sent.append((sender.name, to.name, message))
         data = msgspec.msgpack.encode(message)
         if sender is to:
@@ -433,13 +830,35 @@ class Mesh:
             delay = int(self.delay_ns * (0.5 + self.rng.random()))
             self.after(delay, lambda: self.deliver(sender, to, data))
 
+    def _send_to_partitions(self, sender: Peer, to: Peer, message: msgspec.Struct) -> None:
+        # A single replica announces itself too rarely (`QUIET`) to make up for a loss.
+        if self.only_holder or (
+            not self.drop(sender, to, message) and self.rng.random() >= self.loss
+        ):
+            data = encode(message)
+            self.after(self.delay_ns, lambda: self._deliver_to_partitions(sender, to, data))
+
+    def _deliver_to_partitions(self, sender: Peer, to: Peer, data: bytes) -> None:
+        if to.postponed is not None:
+            to.postponed.append(lambda: self._deliver_to_partitions(sender, to, data))
+        elif to.machine is not None:
+            message = PARTITION_CODEC.decode(data, BULK_LIMIT)
+            effects = to.partitions.receive(sender.id, sender.id, message, self.clock())
+            self._step_of(to, PARTITIONS, effects)
+
     def deliver(self, sender: Peer, to: Peer, data: bytes) -> None:
-        if to.machine is not None:
+        if to.postponed is not None:
+            to.postponed.append(lambda: self.deliver(sender, to, data))
+        elif to.machine is not None:
             message = CODEC.decode(data, 16 * 1024 * 1024)
             self.absorb(to, to.machine.receive(sender.id, sender.id, message, self.clock()))
 
     def _perform(self, peer: Peer, job: msgspec.Struct) -> None:
         match job:
+            case Write():
+                machine = peer.partitions
+                peer.store.begin(job)
+                self.after(MILLISECOND_NS, lambda: self._finish_write(peer, machine))
             case events.RunJobs(jobs):
                 for one in jobs:
                     self._run(peer, one)
@@ -455,6 +874,13 @@ class Mesh:
                         self.after(0, self._ending(peer, key, outcome))
             case events.ResumeJobs(jobs):
                 peer.resumed.extend(jobs)
+
+    def _finish_write(self, peer: Peer, machine: Partitions | None) -> None:
+        if peer.postponed is not None:
+            peer.postponed.append(lambda: self._finish_write(peer, machine))
+        elif peer.partitions is machine and not peer.is_disk_stalled and peer.store.under_way:
+            for answer in [*peer.store.finish(), Written()]:
+                self._step_of(peer, PARTITIONS, machine.submit(answer, self.clock()))
 
     def _run(self, peer: Peer, job: events.RunJob) -> None:
         key = (job.custodian, job.task, job.attempt)
@@ -473,6 +899,39 @@ class Mesh:
         machine = peer.machine
         return lambda: peer.end(key, outcome) if peer.machine is machine else None
 
+    # The stand-in for the ordered log.
+
+    def order(self, action: Action) -> Any:
+        """One action in a block of its own, at this mesh's wall clock."""
+        self.height += 1
+        time_ms = (self.clock().wall_ns - self.wall_ahead_ns) // MILLISECOND_NS
+        number = self.ledger.applied(b"mesh") + 1
+        tokens = range(self.height << 16, self.height + 1 << 16)
+        ((result,),) = self.ledger.apply([(b"mesh", number, (action,))], tokens, time_ms, 1, 4)
+        if isinstance(action, Acquire) and result.is_done:
+            self.granted.append((action.name, result.version, action.holder))
+        return result
+
+    def _answer_lease(self, peer: Peer, event: events.LeaseAsked) -> None:
+        action: Action
+        if event.verb == "acquire":
+            action = Acquire(event.name, event.holder, event.ttl_ms)
+        elif event.verb == "renew":
+            action = Renew(event.name, event.token, event.ttl_ms)
+        else:
+            action = Release(event.name, event.token)
+        result = self.order(action)
+        lease = result.lease
+        is_ours = lease is not None and lease.holder == event.holder and event.verb == "acquire"
+        told = commands.LeaseTold(
+            event.request, event.verb, event.name, result.is_done or is_ours, result.reason,
+            f"{result.reason} by somebody", lease.token if lease else 0,
+            lease.ends_ms if lease else 0,
+            self.ledger.tenant_since(event.name, lease.token if lease else 0),
+        )  # fmt: skip
+        if peer.machine is not None:
+            peer.command(told)
+
     # The stand-in for the auction.
 
     @property
@@ -486,6 +945,10 @@ class Mesh:
 
     def _route(self, peer: Peer, event: msgspec.Struct) -> None:
         match event:
+            case events.LeaseAsked():
+                self.asked.append((peer.name, event))
+                if self.has_quorum:
+                    self.after(self.log_delay_ns, lambda: self._answer_lease(peer, event))
             case CapacityChanged(name, _, slots):
                 before = sum(
                     lot[2] for lot in self.lots.values() if lot[0] == peer.id and lot[1] == name
@@ -543,7 +1006,8 @@ class Mesh:
                 self._grant(issuer, worker, name, count)
 
     def _can_bid(self, worker: bytes, issuer: bytes) -> bool:
-        return True
+        one, other = self.by_id[worker], self.by_id[issuer]
+        return self._is_linked(one, other) and one.postponed is None and other.postponed is None
 
     def _grant(self, issuer: bytes, worker: bytes, name: str, count: int) -> None:
         self.lot_counter += 1

@@ -8,8 +8,7 @@ from protocols.tasks.messages import AWAY, Step
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.replication import tables
 from tests.protocols.tasks.attempt import Attempt
-from tests.protocols.tasks.mesh import skill, spec
-from tests.protocols.tasks.mesh_with_partitions import MeshWithPartitions
+from tests.protocols.tasks.mesh import Mesh, skill, spec
 
 LITTLE = {"resident_tasks": 1, "resident_ns": SECOND_NS, "page_out_ns": 10 * MILLISECOND_NS}
 
@@ -22,17 +21,17 @@ def with_terms(name, **terms):
     return skill(name, input_schema=json.dumps({"x-mesh": terms}).encode())
 
 
-def is_paged_out(made: MeshWithPartitions, task: str) -> bool:
+def is_paged_out(made: Mesh, task: str) -> bool:
     key = tables.prefix_of(task) + tables.PAGED_OUT
     return any(key in made.rows(partition) for partition in range(made.count))
 
 
-def in_memory(made: MeshWithPartitions) -> int:
+def in_memory(made: Mesh) -> int:
     """Return how many tasks all peers have in memory."""
     return sum(len(peer.tasks._store.tasks) for peer in made.up())  # noqa: SLF001
 
 
-def suspended(made: MeshWithPartitions, step: Step, **fields: Any) -> str:
+def suspended(made: Mesh, step: Step, **fields: Any) -> str:
     """Return a workflow that is suspended until a step ends. Its handler has to be `hanging`."""
     flow = Attempt(made, *made.submit("w", spec("flow", **fields)))
     flow.begin(step)

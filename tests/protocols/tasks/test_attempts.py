@@ -7,7 +7,7 @@ import pytest
 
 from protocols.effects import Emit, Persist, Send
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.signals import SlotsReturned, SlotsWanted, SlotsWon
+from protocols.signals import RowsChanged, SlotsReturned, SlotsWanted, SlotsWon
 from protocols.tasks import commands, events, messages
 from protocols.tasks.messages import NIL, Outcome, Results
 from protocols.tasks.parameters import TaskParameters
@@ -23,7 +23,9 @@ from tests.protocols.tasks.mesh import (
     raw,
     skill,
     spec,
+    written,
 )
+from tests.protocols.tasks.stores import in_both_stores, in_local_store
 
 
 def mesh(*workers: str, slots: int = 1, retries: int = 2, **parameters: int) -> Mesh:
@@ -45,6 +47,7 @@ def run_one(made: Mesh, **fields: object) -> str:
     return task
 
 
+@in_local_store
 def test_an_attempt_is_recorded_in_the_step_that_sends_it() -> None:
     made = mesh()
     made["a"].effects.clear()
@@ -71,20 +74,23 @@ def test_an_attempt_is_recorded_in_the_step_that_sends_it() -> None:
     assert started.attempts == record.attempts
 
 
+@in_both_stores
 def test_a_batch_of_results_is_one_record_one_event_and_one_ack() -> None:
     made = mesh(slots=3)
     made["b"].run = hanging
     ids = made["a"].submit(spec(), spec(), spec())
     made.run(20 * MILLISECOND_NS)
     effects = made["a"].receive(made["b"], Results(9, tuple(ok(task) for task in ids)))
-    records = [e.record for e in effects if isinstance(e, Persist)]
     told = [e.event for e in effects if isinstance(e, Emit)]
-    acks = [e.message for e in effects if isinstance(e, Send)]
-    assert [type(record) for record in records] == [EndsRecorded]
+    acks = [e.message for e in effects if isinstance(e, Send) and e.to != made["a"].id]
+    assert [type(record) for record in written(effects)] == [
+        RowsChanged if made.founders else EndsRecorded
+    ]
     assert [len(e.settled) for e in told if isinstance(e, events.TasksSettled)] == [3]
     assert acks == [messages.ResultsAck((9,))]
 
 
+@in_both_stores
 def test_a_late_duplicate_is_acknowledged_and_changes_nothing() -> None:
     made = mesh()
     task = run_one(made)
@@ -93,17 +99,21 @@ def test_a_late_duplicate_is_acknowledged_and_changes_nothing() -> None:
     effects = made["a"].receive(made["b"], Results(77, (ok(task, value=99),)))
     assert [e.message for e in effects if isinstance(e, Send)] == [messages.ResultsAck((77,))]
     assert made["a"].view(task).value == before.value
-    assert not [e for e in effects if isinstance(e, Persist)]
+    assert not written(effects)
 
 
 @pytest.mark.parametrize("attempt", [1, 2])
+@in_both_stores
 def test_a_result_of_an_attempt_that_its_sender_never_had_is_blamed(attempt: int) -> None:
     made = mesh("b", "c")
     made["b"].run = hanging
     (task,) = made["a"].submit(spec())
     made.run(20 * MILLISECOND_NS)
     made["a"].receive(made["c"], Results(1, (ok(task, attempt), ok(task, attempt))))
-    assert [blame.peer for blame in made.blamed] == [peer_id("c")]
+    may_be_of_a_later_leader = made.founders and attempt == 2
+    assert [blame.peer for blame in made.blamed] == (
+        [] if may_be_of_a_later_leader else [peer_id("c")]
+    )
     assert made["a"].view(task).state == "running"
 
 
@@ -118,6 +128,7 @@ def test_an_output_that_breaks_the_schema_is_a_failure_not_a_result() -> None:
 
 
 @pytest.mark.parametrize("status", ["failed", "timeout", "crashed"])
+@in_both_stores
 def test_a_failure_is_retried_until_retries_are_used_up_and_is_then_a_dead_letter(
     status: str,
 ) -> None:

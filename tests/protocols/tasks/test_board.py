@@ -17,6 +17,7 @@ from protocols.tasks.parameters import OFFER_UNITS_LIMIT, OFFERS_LIMIT, TaskPara
 from protocols.tasks.placement.breakers import FAULTS_LEAST
 from protocols.tasks.placement.pools import Claim, winners
 from tests.protocols.tasks.mesh import Mesh, Peer, echo, failing, hanging, peer_id, skill, spec
+from tests.protocols.tasks.stores import in_both_stores
 
 BOARD = spec(strategy="board")
 LIMITS = TaskParameters()
@@ -205,6 +206,7 @@ def test_offers_and_claims_that_are_lost_lose_no_task() -> None:
         assert all(made["a"].view(task).attempts == 1 for task in ids)
 
 
+@in_both_stores
 def test_a_custodian_that_starts_again_offers_what_it_had() -> None:
     made = mesh("b", "c")
     for name in "bc":

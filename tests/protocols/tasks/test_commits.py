@@ -12,8 +12,8 @@ from protocols.tasks.messages import ResultsAck
 from protocols.tasks.replication.tables import STAGED
 from tests.protocols.tasks.attempt import Attempt, give_answer, questions
 from tests.protocols.tasks.handlers import ask, note
-from tests.protocols.tasks.mesh import hanging, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import HOUR_NS, PARTITION_CODEC, founded, id_of
+from tests.protocols.tasks.mesh import HOUR_NS, PARTITION_CODEC, hanging, id_of, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
 
 MEBIBYTE = 1024 * 1024
 

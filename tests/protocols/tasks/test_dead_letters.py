@@ -8,6 +8,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.parameters import TaskParameters
 from tests.protocols.tasks.mesh import Mesh, echo, failing, raw, skill, spec
+from tests.protocols.tasks.stores import in_both_stores, in_local_store
 from tests.support.protocols.members import down
 
 
@@ -30,6 +31,7 @@ def redrive(made: Mesh, *tasks: str, skill: str = "") -> events.TasksRedriven:
     return made["a"].request(commands.RedriveTasks(9, tasks, skill))
 
 
+@in_both_stores
 def test_who_redrove_a_task_is_known_after_a_restart() -> None:
     made = mesh()
     task = dead(made)
@@ -114,6 +116,7 @@ def test_a_redriven_task_has_as_long_as_it_was_given_at_first() -> None:
 
 
 @pytest.mark.parametrize("by_snapshot", [False, True])
+@in_both_stores
 def test_dead_letters_and_redriven_tasks_outlive_a_restart(by_snapshot: bool) -> None:
 
     made = mesh()
@@ -134,6 +137,7 @@ def test_dead_letters_and_redriven_tasks_outlive_a_restart(by_snapshot: bool) ->
     assert made["a"].view(kept).value == raw({"x": 7})
 
 
+@in_local_store
 def test_dead_letters_are_kept_longer_than_other_ends_and_bounded() -> None:
     made = mesh(dead_tasks=2, settled_age_ns=SECOND_NS)
     ids = [dead(made) for _ in range(3)]

@@ -7,8 +7,8 @@ from protocols.signals import DrainsKnown, MemberForgotten
 from protocols.tasks import commands, events
 from protocols.tasks.ids import LAST_BOOT, boot_in, local_hint_of
 from tests.protocols.tasks.attempt import give_answer
-from tests.protocols.tasks.mesh import hanging, peer_id, spec
-from tests.protocols.tasks.mesh_with_partitions import HOSTED, founded, id_of
+from tests.protocols.tasks.mesh import hanging, id_of, peer_id, spec
+from tests.protocols.tasks.mesh_with_partitions import HOSTED, founded
 
 
 def drain(made, boot=1, is_forgotten=True):

@@ -12,8 +12,8 @@ from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.replication import index, tombstones
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import note
-from tests.protocols.tasks.mesh import hanging, raw, skill, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.protocols.tasks.mesh import hanging, id_of, raw, skill, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.paged import is_paged_out, little_memory
 from tests.protocols.tasks.test_run_requests import answered, send, told
 

@@ -9,22 +9,22 @@ from protocols.tasks import commands, events, messages
 from protocols.tasks.messages import Assign, CancelJobs, Outcome, Results
 from protocols.tasks.parameters import EXCLUSIVE_LIMIT, LEASE_MARGIN_NS, LEASE_TTL_MS
 from protocols.voting.ledger import Acquire
-from tests.protocols.tasks.mesh import echo, failing, first, hanging, raw, skill, spec
-from tests.protocols.tasks.mesh_with_log import MeshWithLog
+from tests.protocols.tasks.mesh import Mesh, echo, failing, first, hanging, raw, skill, spec
+from tests.protocols.tasks.stores import in_both_stores
 
 LEASE_NS = LEASE_TTL_MS * MILLISECOND_NS
 
 
-def mesh(timeout_ms: int = 0) -> MeshWithLog:
+def mesh(timeout_ms: int = 0, **fields) -> Mesh:
     """Peer a has tasks for the skill that b and c host."""
-    made = MeshWithLog("a", "b", "c")
+    made = Mesh("a", "b", "c", **fields)
     for name in made.peers:
         made.start(name, *(((skill(timeout_ms=timeout_ms), 2),) if name != "a" else ()))
     made.run()
     return made
 
 
-def started(made: MeshWithLog) -> list[events.RunJob]:
+def started(made: Mesh) -> list[events.RunJob]:
     """All that was begun, by token."""
     jobs = [job for peer in made.peers.values() for job in peer.started]
     return sorted(jobs, key=lambda job: job.fencing_token)
@@ -69,7 +69,8 @@ def test_without_a_key_of_its_own_the_task_is_its_key() -> None:
 
 
 def test_tasks_of_one_key_run_one_after_another_under_growing_tokens() -> None:
-    made = mesh()
+    made = mesh(founders="abc", partitions=3)
+    made.lead_one_each("abc")
     for name in ("b", "c"):
         made[name].run = echo(300 * MILLISECOND_NS)
     for name in ("a", "b", "c"):
@@ -79,7 +80,7 @@ def test_tasks_of_one_key_run_one_after_another_under_growing_tokens() -> None:
     def is_settled() -> bool:
         nonlocal most
         most = max(most, sum(len(peer.running) for peer in made.peers.values()))
-        return not any(peer.tasks.undecided for peer in made.up())
+        return not any(peer.tasks.kept_undecided for peer in made.up())
 
     made.run_until(is_settled)
     tokens = [job.fencing_token for job in started(made)]
@@ -149,11 +150,11 @@ def test_an_attempt_that_failed_gives_the_key_back_at_once(end: str) -> None:
     assert tokens[0] < tokens[1]
 
 
-def cut_off(made: MeshWithLog, name: str) -> None:
+def cut_off(made: Mesh, name: str) -> None:
     made.drop = lambda sender, to, message: name in (sender.name, to.name)
 
 
-def hang_somewhere(made: MeshWithLog) -> tuple[str, str]:
+def hang_somewhere(made: Mesh) -> tuple[str, str]:
     """A task that hangs, and the name of the peer that has it."""
     made["b"].run = made["c"].run = hanging
     (task,) = made["a"].submit(spec(exclusive="k"))
@@ -291,6 +292,7 @@ def test_attempts_end_when_their_lease_cannot_be_renewed() -> None:
     assert any(isinstance(m, CancelJobs) for _, _, m in made.sent)
 
 
+@in_both_stores
 def test_a_restarted_custodian_keeps_the_attempt_and_its_lease() -> None:
     made = mesh()
     made["b"].run = made["c"].run = echo(12 * SECOND_NS)
@@ -303,6 +305,7 @@ def test_a_restarted_custodian_keeps_the_attempt_and_its_lease() -> None:
     assert len(made.granted) == len(started(made)) == 1
 
 
+@in_both_stores
 def test_a_custodian_that_was_away_for_too_long_has_it_run_anew() -> None:
     made = mesh()
     made["b"].run = made["c"].run = echo(12 * SECOND_NS)
@@ -316,6 +319,7 @@ def test_a_custodian_that_was_away_for_too_long_has_it_run_anew() -> None:
     assert len(tokens) == len(set(tokens)) == 2
 
 
+@in_both_stores
 def test_a_snapshot_keeps_the_tokens() -> None:
     made = mesh()
     hang_somewhere(made)
@@ -333,7 +337,7 @@ def test_a_peer_that_refuses_gives_the_key_back() -> None:
     made["b"].command(commands.Drain())
     made["c"].command(commands.Drain())
     made["a"].submit(spec(exclusive="k", strategy="direct", to=made["b"].id))
-    made.run(SECOND_NS // 10)
+    made.run(SECOND_NS)
     assert len(made.granted) > 1
     assert started(made) == []
 
@@ -383,10 +387,11 @@ def test_a_key_that_is_too_long_is_refused(key: str) -> None:
 
 
 def test_the_log_goes_on_when_answers_and_messages_are_lost_or_come_twice() -> None:
-    made = MeshWithLog("a", "b", "c", seed=7, loss=0.1, duplication=0.1)
+    made = Mesh("a", "b", "c", founders="abc", partitions=3, seed=7)
     for name in made.peers:
         made.start(name, (skill(), 2), run=echo(100 * MILLISECOND_NS))
-    made.run()
+    made.lead_one_each("abc")
+    made.loss = made.duplication = 0.1
     for name in made.peers:
         made[name].submit(*(spec(value=n, exclusive=f"k{n % 3}") for n in range(12)))
     made.settle()

@@ -7,8 +7,8 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from tests.protocols.tasks.attempt import Attempt, give_answer, questions
 from tests.protocols.tasks.handlers import ask
-from tests.protocols.tasks.mesh import echo, failing, hanging, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.protocols.tasks.mesh import echo, failing, hanging, id_of, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.scripts import Scripts
 
 

@@ -33,7 +33,7 @@ def test_a_peer_that_follows_a_task_is_told_its_end_once():
     made = custodian(echo(50 * MILLISECOND_NS))
     (task,) = made["a"].submit(spec(value=7))
     for _ in range(2):
-        made["a"].receive(made["b"], FollowTasks((task, "unheard-of")))
+        made["a"].receive(made["b"], FollowTasks((task, "unheard-of"), partition=0))
     assert told(made) == [TaskEnd(task, OPEN), TaskEnd("unheard-of", "")] * 2
     made.run()
     (end,) = told(made)[4:]
@@ -68,7 +68,7 @@ def test_results_beyond_what_one_answer_holds_are_told_when_asked_again(monkeypa
 def test_beyond_the_limit_a_follower_finds_out_by_asking(monkeypatch):
     monkeypatch.setattr(followers, "FOLLOWERS_LIMIT", 1)
     made = custodian(echo(50 * MILLISECOND_NS))
-    tasks = made["a"].submit(spec(), spec())
+    tasks = made.submit("a", spec(), spec(), is_detached=True)
     made["a"].receive(made["b"], FollowTasks(tuple(tasks)))
     made.run()
     assert [end.state for end in told(made)] == [OPEN, OPEN, "done"]
@@ -109,7 +109,9 @@ def awaiting(count=1, run=hanging):
 
 
 def asked(made):
-    return [m.tasks for _, to, m in made.sent if to == "a" and isinstance(m, FollowTasks)]
+    return [
+        m.tasks for by, to, m in made.sent if (by, to) == ("b", "a") and isinstance(m, FollowTasks)
+    ]
 
 
 def test_a_custodian_is_asked_now_and_then_for_what_has_not_ended():
@@ -132,7 +134,7 @@ def test_a_custodian_that_is_back_is_asked_at_once():
     made, (task,) = awaiting()
     made.crash("a")
     made.run(30 * SECOND_NS)
-    assert task not in made["b"].settled, "its local store may come back"
+    assert task not in made["b"].settled, "its partition may come back"
     made.sent.clear()
     made.start("a")
     assert asked(made) == [(task,)]
@@ -151,7 +153,7 @@ def test_what_is_told_later_is_asked_for_at_once(monkeypatch):
 def test_what_its_custodian_does_not_know_any_more_has_failed():
     made, (task,) = awaiting()
     made.crash("a")
-    made["a"].records.clear()
+    made.wipe("a")
     made.start("a")
     made.run(SECOND_NS)
     end = made["b"].settled[task]

@@ -1,8 +1,11 @@
 """A custodian whose disk lost its last moments, or is an older copy: nobody is wronged for it."""
 
+import copy
+
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.messages import Outcome, Results
 from tests.protocols.tasks.mesh import Mesh, echo, hanging, raw, skill, spec
+from tests.protocols.tasks.stores import in_both_stores, in_local_store
 
 
 def mesh() -> Mesh:
@@ -13,22 +16,18 @@ def mesh() -> Mesh:
     return made
 
 
-def forget(made: Mesh, records: int) -> None:
-    """The power fails: of what was written only so many records are there afterwards."""
-    made.crash("a")
-    del made["a"].records[records:]
-
-
+@in_both_stores
 def test_a_worker_is_not_blamed_for_an_attempt_that_its_custodian_forgot() -> None:
     made = mesh()
     made["b"].run = hanging
     made.auction_is_open = False
     (task,) = made["a"].submit(spec())
-    kept = len(made["a"].records)
+    older = copy.deepcopy((made["a"].records, made["a"].store))
     made.auction_is_open = True
     made.run(20 * MILLISECOND_NS)
     assert len(made["b"].started) == 1
-    forget(made, kept)
+    made.crash("a")
+    made["a"].records, made["a"].store = older
     made.crash("b", is_noticed=False)
     made.start("c", (skill(), 1), run=hanging)
     made.start("a")
@@ -43,7 +42,8 @@ def test_a_worker_is_not_blamed_where_a_key_came_again_to_a_custodian_that_forgo
     made["b"].run = hanging
     (task,) = made["a"].submit(spec(key="k"))
     made.run(20 * MILLISECOND_NS)
-    forget(made, 0)
+    made.crash("a")
+    made.wipe("a")
     made.auction_is_open = False
     made.start("a")
     made.run(20 * MILLISECOND_NS)
@@ -52,6 +52,7 @@ def test_a_worker_is_not_blamed_where_a_key_came_again_to_a_custodian_that_forgo
     assert not made.blamed
 
 
+@in_local_store
 def test_an_invented_result_of_a_task_of_this_very_process_is_blamed() -> None:
     made = mesh()
     made.auction_is_open = False
@@ -60,12 +61,14 @@ def test_an_invented_result_of_a_task_of_this_very_process_is_blamed() -> None:
     assert [blame.peer for blame in made.blamed] == [made["b"].id]
 
 
+@in_both_stores
 def test_a_peer_on_an_older_copy_of_its_disk_gives_no_id_twice() -> None:
     made = mesh()
     made["b"].run = echo()
     before = made["a"].submit(*[spec(value=i) for i in range(5)])
     made.settle()
-    forget(made, 0)
+    made.crash("a")
+    made.wipe("a")
     made["a"].boot = 0  # the counter is on the same disk
     made.start("a")
     made.run(20 * MILLISECOND_NS)

@@ -8,8 +8,8 @@ from protocols.partitions.messages import RaftMessages
 from protocols.tasks import commands, events
 from protocols.tasks.messages import RedriveTold, StepsWanted
 from tests.protocols.tasks.attempt import Attempt
-from tests.protocols.tasks.mesh import echo, failing, hanging, spec
-from tests.protocols.tasks.mesh_with_partitions import PARTITION_KINDS, founded, id_of, keeping
+from tests.protocols.tasks.mesh import PARTITION_KINDS, echo, failing, hanging, id_of, spec
+from tests.protocols.tasks.mesh_with_partitions import founded, keeping
 
 
 def cut_off_from_partition(made, monkeypatch, name, partition):

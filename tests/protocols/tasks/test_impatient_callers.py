@@ -5,11 +5,10 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from tests.protocols.tasks.mesh import Mesh, echo, hanging, peer_id, skill, spec
-from tests.protocols.tasks.mesh_with_log import MeshWithLog
 
 
 def with_deaf_worker(slots):
-    made = MeshWithLog("a", "b", "c")
+    made = Mesh("a", "b", "c")
     for name in made.peers:
         made.start(name, *([(skill(), slots)] if name == "b" else []))
     made.run()

@@ -10,8 +10,8 @@ from protocols.tasks.ids import hint_for, was_drawn_for_local_store
 from protocols.tasks.messages import FindTask, FollowTasks, ImportChunk
 from tests.protocols.tasks.attempt import Attempt, give_answer, questions
 from tests.protocols.tasks.handlers import ask
-from tests.protocols.tasks.mesh import hanging, spec
-from tests.protocols.tasks.mesh_with_partitions import HOSTED, MeshWithPartitions, founded, id_of
+from tests.protocols.tasks.mesh import Mesh, hanging, id_of, spec
+from tests.protocols.tasks.mesh_with_partitions import HOSTED, founded
 from tests.support.protocols.members import down
 
 
@@ -141,7 +141,7 @@ def test_a_call_that_moved_to_the_learner_of_a_mesh_of_two_is_found_there():
 @pytest.mark.parametrize("how", ["look up", "attach"])
 def test_a_call_that_moved_in_a_mesh_of_two_is_found_after_a_third_peer_has_joined(name, how):
     settings = PartitionParameters(balance_ns=SECOND_NS, starting_ns=1)
-    made = MeshWithPartitions(*"abz", founders="ab", settings=settings)
+    made = Mesh(*"abz", founders="ab", settings=settings)
     for each in "ab":
         made.start(each, *HOSTED)
     made.lead("a")

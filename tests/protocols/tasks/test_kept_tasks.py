@@ -7,6 +7,7 @@ from protocols.tasks import commands
 from protocols.tasks.messages import Outcome
 from tests.protocols.tasks.handlers import Handler, begin, call, timed, workflow
 from tests.protocols.tasks.mesh import Mesh, raw
+from tests.protocols.tasks.stores import in_both_stores
 
 
 def end(made: Mesh, task: str, status: str = "ok") -> None:
@@ -58,6 +59,7 @@ def test_what_a_child_left_running_is_kept_once() -> None:
 
 
 @pytest.mark.parametrize("is_workflow", [False, True])
+@in_both_stores
 def test_a_redriven_child_goes_on_after_a_restart_though_its_parent_had_failed(
     is_workflow: bool,
 ) -> None:
@@ -68,7 +70,7 @@ def test_a_redriven_child_goes_on_after_a_restart_though_its_parent_had_failed(
     end(made, child, "failed")
     handler.end("spent")
     assert {made["a"].view(each).state for each in (handler.task, child)} == {"dead"}
-    made["a"].command(commands.RedriveTasks(1, (child,)))
+    made["a"].request(commands.RedriveTasks(1, (child,)))
     made.crash("a")
     made.start("a")
     made.run(SECOND_NS)

@@ -5,8 +5,8 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.replication.tables import FORWARDS, forward_decoder
 from tests.protocols.tasks.attempt import Attempt
-from tests.protocols.tasks.mesh import hanging, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of, keeping
+from tests.protocols.tasks.mesh import hanging, id_of, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import founded, keeping
 
 
 @pytest.fixture(params=["aaa", "abc", "aba"])

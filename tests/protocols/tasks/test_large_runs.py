@@ -9,8 +9,8 @@ from protocols.tasks.replication import tables
 from protocols.tasks.replication.index import Index
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import note, timed
-from tests.protocols.tasks.mesh import hanging, raw, skill, spec
-from tests.protocols.tasks.mesh_with_partitions import HOSTED, founded, id_of
+from tests.protocols.tasks.mesh import hanging, id_of, raw, skill, spec
+from tests.protocols.tasks.mesh_with_partitions import HOSTED, founded
 from tests.protocols.tasks.paged import in_memory, is_paged_out, little_memory, with_terms
 from tests.protocols.tasks.test_erasure import child_of, erase, known, plan
 from tests.protocols.tasks.test_run_requests import MARKED, answered

@@ -12,8 +12,8 @@ from protocols.tasks.state import commit_outbox
 from protocols.wire import encode
 from tests.protocols.tasks.attempt import Attempt, answer_the_question, questions
 from tests.protocols.tasks.handlers import ask, note, timed
-from tests.protocols.tasks.mesh import echo, failing, first, hanging, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.protocols.tasks.mesh import echo, failing, first, hanging, id_of, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.support.protocols.members import down
 
 

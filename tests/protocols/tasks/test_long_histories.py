@@ -11,8 +11,8 @@ from protocols.tasks.replication.deletion import DELETING
 from protocols.tasks.replication.rows import PartitionRows
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import note, timed
-from tests.protocols.tasks.mesh import hanging, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import MeshWithPartitions, founded
+from tests.protocols.tasks.mesh import Mesh, hanging, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.paged import in_memory, is_paged_out, little_memory
 from tests.protocols.tasks.test_erasure import child_of, known
 from tests.protocols.tasks.test_feeds import read
@@ -41,7 +41,7 @@ def values(made, task):
 @pytest.fixture
 def steps_read(monkeypatch):
     """How many rows of steps each input has scanned."""
-    counts, scan, step = [0], PartitionRows._scan, MeshWithPartitions._step_of  # noqa: SLF001
+    counts, scan, step = [0], PartitionRows._scan, Mesh._step_of  # noqa: SLF001
 
     def scanned(*arguments):
         rows = scan(*arguments)
@@ -50,7 +50,7 @@ def steps_read(monkeypatch):
 
     monkeypatch.setattr("protocols.tasks.replication.rows.PAGE_ROWS", 9)
     monkeypatch.setattr(PartitionRows, "_scan", scanned)
-    monkeypatch.setattr(MeshWithPartitions, "_step_of", lambda *a: counts.append(0) or step(*a))
+    monkeypatch.setattr(Mesh, "_step_of", lambda *a: counts.append(0) or step(*a))
     return counts
 
 

@@ -8,8 +8,8 @@ from protocols.tasks import commands, events
 from protocols.tasks.messages import ExportWanted, FindTask
 from tests.protocols.tasks.attempt import Attempt, give_answer, questions
 from tests.protocols.tasks.handlers import ask
-from tests.protocols.tasks.mesh import hanging, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.protocols.tasks.mesh import hanging, id_of, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
 
 
 def with_task(**fields):

@@ -30,7 +30,7 @@ def test_an_input_that_nests_too_deep_is_refused_and_nothing_changes() -> None:
         made["a"].submit(spec(), deep)
     assert refused.value.kind == "InvalidInput"
     assert "echo: a value nested deeper than 128" in refused.value.message
-    assert made["a"].tasks.undecided == 0
+    assert made["a"].tasks.kept_undecided == 0
 
 
 def test_an_input_at_the_limit_makes_the_whole_way() -> None:

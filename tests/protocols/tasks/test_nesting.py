@@ -190,12 +190,12 @@ def test_children_are_cancelled_with_their_parent_wherever_they_run() -> None:
     nested.leaf_hangs = True
     (task,) = made["a"].submit(spec())
     made.run(100 * MILLISECOND_NS)
-    assert sum(peer.tasks.undecided for peer in made.up()) == 4
+    assert sum(peer.tasks.kept_undecided for peer in made.up()) == 4
     made["a"].request(commands.CancelTasks(5, task))
     made.run(SECOND_NS)
     for peer in made.up():
         assert not peer.running
-        assert peer.tasks.undecided == 0
+        assert peer.tasks.kept_undecided == 0
         assert {settled.state for settled in peer.settled.values()} <= {"cancelled"}
 
 
@@ -214,7 +214,7 @@ def test_children_are_cancelled_with_an_attempt_that_ran_out_of_time() -> None:
     made.run(SECOND_NS)
     for peer in (made["b"], made["c"]):
         assert not peer.running
-        assert peer.tasks.undecided == 0
+        assert peer.tasks.kept_undecided == 0
         assert {settled.state for settled in peer.settled.values()} <= {"cancelled"}
 
 

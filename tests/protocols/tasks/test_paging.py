@@ -9,8 +9,8 @@ from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import AWAY
 from tests.protocols.tasks.attempt import Attempt, give_answer, questions
 from tests.protocols.tasks.handlers import ask, note, timed
-from tests.protocols.tasks.mesh import echo, failing, hanging, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.protocols.tasks.mesh import echo, failing, hanging, id_of, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.paged import in_memory, is_paged_out, little_memory, suspended
 from tests.protocols.tasks.test_erasure import plan
 

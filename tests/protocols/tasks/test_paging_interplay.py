@@ -14,8 +14,8 @@ from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.state.task import LEFT, Task
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import timed, workflow
-from tests.protocols.tasks.mesh import echo, failing, hanging, raw, skill, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.protocols.tasks.mesh import echo, failing, hanging, id_of, raw, skill, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.paged import (
     in_memory,
     is_paged_out,

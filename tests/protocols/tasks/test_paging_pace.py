@@ -6,7 +6,7 @@ from protocols.machine import MILLISECOND_NS
 from protocols.tasks.commands import CancelTasks
 from protocols.tasks.paging import pager
 from protocols.tasks.paging.loading import Loader
-from tests.protocols.tasks.mesh_with_partitions import MeshWithPartitions
+from tests.protocols.tasks.mesh import Mesh
 from tests.protocols.tasks.paged import is_paged_out, little_memory
 from tests.protocols.tasks.test_backlog_of_children import call, drain, mesh
 
@@ -30,7 +30,7 @@ def moves(monkeypatch):
 
     watch(Loader, "restore", lambda _, _partition, tasks, *_rest: count(tasks))
     watch(pager.Pager, "_page_out", lambda _, family, *_rest: count(family))
-    watch(MeshWithPartitions, "_step_of", lambda *_: counts.append(0))
+    watch(Mesh, "_step_of", lambda *_: counts.append(0))
     return counts
 
 

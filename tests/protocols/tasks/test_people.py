@@ -11,6 +11,7 @@ from protocols.tasks import commands, events
 from protocols.tasks.state.people import PEOPLE
 from tests.protocols.tasks.keys import MESH, KeyOf
 from tests.protocols.tasks.mesh import Mesh, raw, spec
+from tests.protocols.tasks.stores import in_both_stores
 from tests.support.protocols.chains import make_chain
 
 
@@ -55,6 +56,7 @@ def test_what_people_answer_is_the_result(made: Mesh) -> None:
     assert step.by.endswith(" ana"), "who it was is kept"
 
 
+@in_both_stores
 def test_it_waits_through_restarts(made: Mesh) -> None:
     task = put(made)
     for _ in range(2):

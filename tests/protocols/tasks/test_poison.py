@@ -8,6 +8,7 @@ from protocols.tasks import commands
 from protocols.tasks.messages import BEGIN, NIL, UNDO, Assign, Job, Outcome, Results, Step
 from tests.protocols.tasks.handlers import Handler, begin, note, workflow
 from tests.protocols.tasks.mesh import Mesh, Peer, echo, hanging, peer_id, raw, skill, spec
+from tests.protocols.tasks.stores import in_both_stores, in_local_store
 from tests.support.protocols.members import down
 
 BRIEF = 20 * MILLISECOND_NS
@@ -148,6 +149,7 @@ def test_a_peer_that_left_or_fell_silent_convicts_nobody(reason: str) -> None:
     assert host(made, task).name != "a"
 
 
+@in_both_stores
 def test_suspicions_outlive_the_custodians_restart() -> None:
     made = mesh("b", "c", "d", "e")
     (task,) = made["a"].submit(spec())
@@ -161,6 +163,7 @@ def test_suspicions_outlive_the_custodians_restart() -> None:
     assert made["a"].view(task).error_kind == "PoisonTask"
 
 
+@in_local_store
 def test_suspicions_are_in_a_snapshot() -> None:
     made = mesh("b", "c", "d", "e")
     (task,) = made["a"].submit(spec())

@@ -9,8 +9,8 @@ from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import ResultsAck, SubmitAnswer
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.state.commit_outbox import POSTPONED_NS, CustodianOutbox
-from tests.protocols.tasks.mesh import raw, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.protocols.tasks.mesh import id_of, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
 
 PEER, CHANGES = b"p" * 32, ((b"key", b"value"),)
 FIRST = Emit(RowsChanged(0, 1, CHANGES))

@@ -30,9 +30,12 @@ from protocols.tasks.state.questions import ABOUT_LIMIT, question_id
 from protocols.tasks.workflows.all_questions import LIST_BYTES
 from protocols.tasks.workflows.answers import ANSWERED
 from protocols.wire import Signed
+from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import Handler, ask, begin, call, timed, workflow
 from tests.protocols.tasks.keys import MESH, KeyOf
 from tests.protocols.tasks.mesh import Mesh, first, hanging, raw
+from tests.protocols.tasks.mesh_with_partitions import founded
+from tests.protocols.tasks.stores import in_both_stores
 from tests.support.protocols.chains import make_chain
 
 ROOT = KeyOf(MESH)
@@ -96,11 +99,12 @@ def test_every_peer_shows_what_a_task_asks() -> None:
 
 
 def test_questions_of_several_custodians_are_one_list_the_oldest_first() -> None:
-    made, _ = asked(ask("1", "first"))
-    made.start("b", (workflow(), 4), run=made["c"].run)
-    (task,) = made["b"].submit(commands.TaskSpec("flow", raw(1)))
-    made.run(50 * MILLISECOND_NS)
-    Handler(made, made["b"], task).keep(ask("1", "second"))
+    made = founded(hanging, partitions=2)
+    made.lead_one_each("ab")
+    for name, text in (("a", "first"), ("b", "second")):
+        (task,) = made[name].submit(commands.TaskSpec("flow", raw(1)))
+        Attempt(made, task).begin(ask("1", text))
+        assert made.view(task).custodian == made[name].id
     found = listed(made, "c")
     assert [view.question.text for view in found.questions] == ["first", "second"]
     assert (found.left, found.silent) == (0, ())
@@ -156,6 +160,7 @@ def test_who_answered_is_proven_by_what_is_kept() -> None:
     assert (said.task, said.place, said.user) == (handler.task, "1", "ana")
 
 
+@in_both_stores
 def test_an_answer_is_on_disk_before_anybody_is_told() -> None:
     made, handler = asked()
     answered(made, "yes")
@@ -244,6 +249,7 @@ def test_a_question_that_nobody_could_answer_is_not_asked() -> None:
     assert listed(made).questions == ()
 
 
+@in_both_stores
 def test_a_schema_that_a_later_release_does_not_know_lets_no_answer_pass(monkeypatch: Any) -> None:
     made, handler = asked(ask("1", schema=b"int"))
 
@@ -285,6 +291,7 @@ def test_a_default_answers_where_nobody_did_in_time() -> None:
     assert (late.refusal, late.message) == ("QuestionEnded", "nobody answered in time: And?")
 
 
+@in_both_stores
 def test_a_question_ends_with_its_task() -> None:
     made, handler = asked()
     made["a"].command(commands.CancelTasks(9, handler.task))
@@ -341,12 +348,15 @@ def test_an_unknown_question_is_told_as_such() -> None:
 
 
 def test_a_question_in_the_local_store_of_a_lost_peer_is_told_as_such() -> None:
-    made, _ = asked()
-    question = listed(made, "b").questions[0].id
-    made.crash("a")
+    made = founded(hanging)
+    made.isolate("w")
+    (task,) = made.submit("w", commands.TaskSpec("flow", raw(1)), is_local=True)
+    Attempt(made, task).begin(ask("1"))
+    question = made["w"].seen(events.QuestionOpened)[0].id
+    made.crash("w")
     refused = answered(made, "yes", "b", question=question)
     assert refused.refusal == "Unreachable"
-    assert refused.message.endswith(": a did not answer")
+    assert refused.message.endswith(": w did not answer")
 
 
 def test_a_custodian_that_does_not_answer_is_told_as_such() -> None:
@@ -354,7 +364,7 @@ def test_a_custodian_that_does_not_answer_is_told_as_such() -> None:
     made.crash("a", is_noticed=False)
     refused = answered(made, "yes", "b", question=id_at(handler))
     assert refused.refusal == "Unreachable"
-    assert refused.message.endswith(": a did not answer")
+    assert "partition 0 has no leader that answers" in refused.message
     assert listed(made).silent == (made["a"].id,)
 
 
@@ -413,6 +423,7 @@ def untold(made: Mesh) -> list[str]:
     return [machine.question(question).question.text for question in machine.untold()]
 
 
+@in_both_stores
 def test_whom_a_question_was_told_is_remembered_over_a_restart() -> None:
     made, handler = asked(ask("1", "one"), ask("2", "two"), ask("3", "three"))
     assert untold(made) == ["one", "two", "three"]
@@ -425,6 +436,7 @@ def test_whom_a_question_was_told_is_remembered_over_a_restart() -> None:
     assert untold(made) == ["three"]
 
 
+@in_both_stores
 def test_a_snapshot_knows_what_was_told() -> None:
     made, handler = asked(ask("1", "one"), ask("2", "two"))
     made["a"].command(commands.QuestionsTold((id_at(handler),)))
@@ -472,7 +484,7 @@ def test_a_peer_that_shows_another_question_than_was_asked_for_is_blamed() -> No
     (number,) = {m.request for _, _, m in made.sent if isinstance(m, QuestionsWanted)}
     view = QuestionView("thisone234", "t", "1", Question("Your password?"))
     made["b"].receive(made["c"], QuestionsFound(number, (view,)))
-    made.run(3 * SECOND_NS)
+    made.run(made.parameters.unavailable_ns + 3 * SECOND_NS)
     assert made.blamed[-1].peer == made["c"].id
     assert made["b"].seen(events.QuestionsListed)[-1].questions == ()
 
@@ -528,7 +540,7 @@ def test_so_many_wishes_wait_and_no_more() -> None:
         made["b"].command(commands.ListQuestions(number))
     with pytest.raises(Refused, match="Busy"):
         made["b"].command(commands.ListQuestions(LOOKUPS_LIMIT))
-    made.run(3 * SECOND_NS)
+    made.run(made.parameters.unavailable_ns + 3 * SECOND_NS)
     assert len(made["b"].seen(events.QuestionsListed)) == LOOKUPS_LIMIT
 
 

@@ -4,6 +4,7 @@ import random
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import LoadChanged, SlotsGranted
@@ -13,10 +14,15 @@ from protocols.tasks.messages import AWAY, RETURNED, Assign, Rejected
 from protocols.voting.ledger import Acquire
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import timed
-from tests.protocols.tasks.mesh import Mesh, Peer, first, hanging, one_by_one, skill, spec
-from tests.protocols.tasks.mesh_with_partitions import founded
+from tests.protocols.tasks.mesh import STEADY, Mesh, Peer, first, hanging, one_by_one, skill, spec
+from tests.protocols.tasks.mesh_with_partitions import founded, keeping
+from tests.protocols.tasks.stores import in_both_stores
 
 LONG_MS = 20_000
+RARE_HEARTBEATS = replace(
+    STEADY, heartbeat_ns=60 * SECOND_NS, election_ns=120 * SECOND_NS, announce_ns=60 * SECOND_NS
+)
+"""No leader fails here, and minutes pass faster so."""
 
 
 def mesh_of(*workers: str, slots: int = 1) -> Mesh:
@@ -74,6 +80,7 @@ def test_what_was_sent_along_with_a_long_task_comes_back_and_costs_no_attempt(
     assert set(begun) <= set(ended)
 
 
+@in_both_stores
 def test_a_task_that_came_back_has_cost_no_attempt_after_a_restart_either():
     made = mesh_of("b", "c")
     a = warmed(made)
@@ -175,12 +182,23 @@ def in_four_places(peer, job):
 
 def workers_that_seem_fast(*workers, seed=1):
     """Two leaders, `a` and `z`, have seen only tasks that take no time, so they send ahead."""
-    made = Mesh("a", "z", *workers, delay_ns=200_000, seed=seed)
-    for name in "az":
+    made = Mesh(
+        "a",
+        "z",
+        "y",
+        *workers,
+        founders="azy",
+        partitions=2,
+        settings=RARE_HEARTBEATS,
+        parameters=keeping(MILLISECOND_NS),
+        delay_ns=200_000,
+        seed=seed,
+    )
+    for name in "azy":
         made.start(name)
     for name in workers:
         made.start(name, (skill(), PLACES), run=in_four_places)
-    made.run(10 * MILLISECOND_NS)
+    made.lead_one_each("az")
     for name in "azaz":
         made[name].submit(*[spec(value=0) for _ in range(60)])
         made.settle()
@@ -216,6 +234,7 @@ def test_long_tasks_all_start_if_the_mesh_has_places_for_them(leaders, seed):
     assert_no_more_auctions(made)
 
 
+@in_both_stores
 def test_an_inherited_attempt_that_waits_at_its_worker_moves_to_a_free_peer():
     made = workers_that_seem_fast("b")
     tasks = made["a"].submit(*[spec(value=HOUR_MS) for _ in range(PLACES + 2)])
@@ -223,12 +242,14 @@ def test_an_inherited_attempt_that_waits_at_its_worker_moves_to_a_free_peer():
     assert {made["a"].view(task).state for task in tasks} == {"running"}
     made.crash("a")
     made.start("a")
-    made.start("z", (skill(), PLACES), run=in_four_places)
+    made.crash("y")
+    made.start("y", (skill(), PLACES), run=in_four_places)
     made.run(5 * SECOND_NS)
     assert at_work(made) == sorted(tasks)
     assert {made["a"].view(task).attempts for task in tasks} == {1}
 
 
+@in_both_stores
 def test_no_slots_are_won_for_inherited_attempts_that_are_running():
     made = workers_that_seem_fast("b", "c")
     made["a"].submit(*[spec(value=HOUR_MS) for _ in range(3)])
@@ -257,19 +278,30 @@ def test_a_task_that_waits_at_every_host_is_moved_a_few_times_and_then_only_to_a
     (task,) = made["a"].submit(spec(value=0))
     made.run(600 * SECOND_NS)
     assert came_back(made).count(task) == BLIND_MOVES
-    made.start("z", (skill(), PLACES), run=in_four_places)
+    made.crash("y")
+    made.start("y", (skill(), PLACES), run=in_four_places)
     made.run(5 * SECOND_NS)
-    assert (made["a"].view(task).state, made["a"].view(task).attempts) == ("done", 1)
+    assert (made["a"].settled[task].state, made["a"].settled[task].attempts) == ("done", 1)
 
 
 def test_quick_returns_do_not_lengthen_the_wait_for_a_move():
     """With many hosts, a task is sent ahead and returned several times within milliseconds."""
     names = [f"w{number}" for number in range(16)]
-    made = Mesh("a", "z", "late", *names, delay_ns=200_000)
+    made = Mesh(
+        "a",
+        "z",
+        "late",
+        *names,
+        founders=("a", "z", "late"),
+        partitions=2,
+        settings=RARE_HEARTBEATS,
+        parameters=keeping(MILLISECOND_NS),
+        delay_ns=200_000,
+    )
     made.start("a")
     made.start("z")
     made.start("late", (skill(), 1), run=one_by_one)
-    made.run(10 * MILLISECOND_NS)
+    made.lead_one_each("az")
     made["z"].submit(spec(value=10_000))
     made.run(SECOND_NS)
     for name in names:
@@ -293,7 +325,8 @@ def test_a_long_estimate_does_not_lengthen_the_wait_for_a_move():
     (task,) = a.submit(spec(value=HOUR_MS, weight_us=HOUR_MS * 1000))
     made.run(SECOND_NS)
     assert task not in at_work(made)
-    made.start("z", (skill(), PLACES), run=in_four_places)
+    made.crash("y")
+    made.start("y", (skill(), PLACES), run=in_four_places)
     made.run(5 * SECOND_NS)
     assert task in at_work(made)
 

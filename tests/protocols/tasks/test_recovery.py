@@ -6,6 +6,7 @@ import pytest
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events, messages
+from protocols.tasks.ids import hint_for, with_hint
 from protocols.tasks.parameters import LOOKUPS_LIMIT, TaskParameters
 from protocols.tasks.records import TasksKept
 from tests.protocols.tasks.mesh import (
@@ -18,6 +19,10 @@ from tests.protocols.tasks.mesh import (
     skill,
     spec,
 )
+from tests.protocols.tasks.stores import in_both_stores, in_local_store
+
+SOMEWHERE = with_hint("s" * 16, hint_for(0))
+"""The id of a call that any peer may have in its local store."""
 
 
 def mesh(*names: str, slots: int = 2, **parameters: int) -> Mesh:
@@ -36,6 +41,7 @@ def compact(made: Mesh, name: str) -> None:
     made[name].records = [msgspec.msgpack.encode(r) for r in made[name].tasks.snapshot()]
 
 
+@in_both_stores
 def test_tasks_that_waited_are_there_again_and_are_not_accepted_twice() -> None:
     made = mesh()
     made.auction_is_open = False
@@ -49,6 +55,7 @@ def test_tasks_that_waited_are_there_again_and_are_not_accepted_twice() -> None:
     assert not made["a"].seen(events.TasksAccepted)
 
 
+@in_both_stores
 def test_an_attempt_that_was_out_keeps_its_standing_and_is_not_run_again() -> None:
     made = mesh()
     made["b"].run = echo(2 * SECOND_NS)
@@ -63,6 +70,7 @@ def test_an_attempt_that_was_out_keeps_its_standing_and_is_not_run_again() -> No
     assert len(made["b"].started) == 1
 
 
+@in_both_stores
 def test_a_result_that_came_while_the_custodian_was_down_is_not_lost() -> None:
     made = mesh()
     made["b"].run = echo(50 * MILLISECOND_NS)
@@ -76,6 +84,7 @@ def test_a_result_that_came_while_the_custodian_was_down_is_not_lost() -> None:
     assert len(made["b"].started) == 1
 
 
+@in_both_stores
 def test_an_attempt_of_which_nobody_speaks_after_a_restart_runs_again() -> None:
     made = mesh("a", "b", "c")
     made["b"].run = hanging
@@ -105,6 +114,7 @@ def test_what_ran_at_the_custodian_itself_runs_again_at_once() -> None:
     assert (first.status, first.message) == ("lost", "its peer does not have the attempt")
 
 
+@in_both_stores
 def test_failures_before_a_restart_count_after_it() -> None:
     made = mesh(retry_first_ns=SECOND_NS)
     made["b"].run = failing()
@@ -117,6 +127,7 @@ def test_failures_before_a_restart_count_after_it() -> None:
     assert (made["a"].settled[task].state, made["a"].settled[task].attempts) == ("dead", 3)
 
 
+@in_both_stores
 def test_a_deadline_goes_on_after_a_restart() -> None:
     made = mesh()
     made.auction_is_open = False
@@ -129,14 +140,16 @@ def test_a_deadline_goes_on_after_a_restart() -> None:
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])
+@in_both_stores
 def test_everything_known_of_a_task_survives(is_compacted: bool) -> None:
     made = mesh("a", "b", "c", slots=1)
     made["b"].run = failing()
     made["c"].run = failing("rejected")
-    ids = made["a"].submit(*[spec(key=f"k{i}", traceparent="00-" + "a" * 32) for i in range(4)])
+    *keys, out = [made.key_in(0) if made.founders else made.drawn_key("a", True) for _ in range(5)]
+    ids = made["a"].submit(*[spec(key=key, traceparent="00-" + "a" * 32) for key in keys])
     made.settle()
     made["b"].run = made["c"].run = hanging
-    ids += made["a"].submit(spec(key="out"), spec(parent="p", depth=1, priority=2), spec(), spec())
+    ids += made["a"].submit(spec(key=out), spec(parent="p", depth=1, priority=2), spec(), spec())
     made.run(20 * MILLISECOND_NS)
     before = [made["a"].view(task) for task in ids]
     assert {view.state for view in before} >= {"running", "accepted"}
@@ -147,10 +160,11 @@ def test_everything_known_of_a_task_survives(is_compacted: bool) -> None:
     assert [made["a"].view(task) for task in ids] == before
     made["a"].tasks.check()
     with pytest.raises(Refused, match="KeyConflict"):
-        made["a"].submit(spec(value="other", key="out"))
+        made["a"].submit(spec(value="other", key=out))
 
 
 @pytest.mark.parametrize("is_compacted", [False, True])
+@in_both_stores
 def test_what_runs_after_a_restart_has_the_state_of_its_trace(is_compacted: bool) -> None:
     made = mesh()
     made.auction_is_open = False
@@ -166,10 +180,11 @@ def test_what_runs_after_a_restart_has_the_state_of_its_trace(is_compacted: bool
     assert [(job.task, job.tracestate) for job in jobs] == [(task, "congo=1")]
 
 
+@in_local_store
 def test_a_snapshot_of_a_restored_custodian_is_the_same_again() -> None:
     made = mesh()
     made.auction_is_open = False
-    made["a"].submit(*[spec(key=str(i)) for i in range(600)])
+    made["a"].submit(*[spec(value=i) for i in range(600)])
     compact(made, "a")
     first = made["a"].records
     made.crash("a")
@@ -179,6 +194,7 @@ def test_a_snapshot_of_a_restored_custodian_is_the_same_again() -> None:
     assert sum(len(r.tasks) for r in made["a"].tasks.snapshot() if isinstance(r, TasksKept)) == 600
 
 
+@in_local_store
 def test_settled_tasks_are_kept_up_to_a_count_and_an_age() -> None:
     made = mesh(settled_tasks=3)
     ids: list[str] = []
@@ -211,6 +227,7 @@ def test_a_wall_clock_that_jumps_makes_nobody_forget_a_key(restarts: bool) -> No
     assert [job.task for job in made["b"].started] == [once], "it ran once"
 
 
+@in_local_store
 def test_settled_tasks_are_kept_up_to_so_many_bytes() -> None:
     made = mesh(settled_bytes=1000)
     ids = made["a"].submit(*[spec(value=b"x" * 150) for _ in range(5)])  # in, and out
@@ -261,13 +278,13 @@ def test_a_task_is_looked_up_here_or_at_any_member() -> None:
         assert answer.view.value == raw(5)
 
 
-def test_a_task_is_unavailable_if_members_do_not_answer_for_two_seconds() -> None:
+def test_a_task_is_unavailable_if_members_do_not_answer_in_time() -> None:
     made = mesh("a", "b", "c")
     made.drop = lambda sender, to, message: isinstance(message, messages.Redirect)
-    made["a"].command(commands.LookUpTask(4, "somewhere"))
+    made["a"].command(commands.LookUpTask(4, SOMEWHERE))
     made.run(1_900 * MILLISECOND_NS)
     assert not made["a"].seen(events.TaskLookedUp)
-    made.run(200 * MILLISECOND_NS)
+    made.run(2_200 * MILLISECOND_NS)  # They are asked as keepers, and again with all others.
     (told,) = made["a"].seen(events.TaskLookedUp)
     assert told.view is None
     assert "local store of b or c" in told.unavailable
@@ -276,7 +293,7 @@ def test_a_task_is_unavailable_if_members_do_not_answer_for_two_seconds() -> Non
 def test_a_lone_peer_knows_at_once_that_nobody_knows() -> None:
     made = Mesh("a")
     made.start("a")
-    made["a"].command(commands.LookUpTask(4, "somewhere"))
+    made["a"].command(commands.LookUpTask(4, SOMEWHERE))
     made.run(0)
     assert made["a"].seen(events.TaskLookedUp) == [events.TaskLookedUp(4, None)]
 
@@ -284,23 +301,23 @@ def test_a_lone_peer_knows_at_once_that_nobody_knows() -> None:
 def test_searches_are_bounded() -> None:
     made = mesh("a", "b")
     for _ in range(LOOKUPS_LIMIT):
-        made["a"].command(commands.LookUpTask(4, "somewhere"))
+        made["a"].command(commands.LookUpTask(4, SOMEWHERE))
     with pytest.raises(Refused, match="Busy"):
-        made["a"].command(commands.LookUpTask(4, "somewhere"))
+        made["a"].command(commands.LookUpTask(4, SOMEWHERE))
 
 
 def test_an_answer_about_another_task_or_in_anothers_name_is_blamed() -> None:
     made = mesh("a", "b", "c")
-    (task,) = made["b"].submit(spec())
+    (task,) = made["b"].submit(spec(), is_awaited=True)
     made.run(20 * MILLISECOND_NS)
     made.drop = lambda sender, to, message: isinstance(message, messages.TaskFound)
-    made["a"].command(commands.LookUpTask(4, "other"))
+    made["a"].command(commands.LookUpTask(4, SOMEWHERE))
     made.run(0)
     asked = [m for _, _, m in made.sent if isinstance(m, messages.FindTask)][-1]
     view = made["b"].view(task)
     for link, shown in (
         ("b", view),
-        ("c", msgspec.structs.replace(view, task="other")),
+        ("c", msgspec.structs.replace(view, task=SOMEWHERE)),
     ):
         encoded = msgspec.msgpack.encode(shown)
         made["a"].receive(made[link], messages.TaskFound(asked.request, encoded))
@@ -311,6 +328,7 @@ def test_an_answer_about_another_task_or_in_anothers_name_is_blamed() -> None:
     assert len(made.blamed) == 3
 
 
+@in_both_stores
 def test_after_a_restart_a_result_of_a_peer_that_is_gone_is_checked_by_what_others_say() -> None:
     strict = skill(output_schema=b"int")
     made = Mesh("a", "b", "c")
@@ -330,6 +348,7 @@ def test_after_a_restart_a_result_of_a_peer_that_is_gone_is_checked_by_what_othe
 
 
 @pytest.mark.parametrize("compacts", [False, True])
+@in_both_stores
 def test_after_a_restart_a_result_is_checked_before_anyone_is_known_to_host_its_skill(
     compacts: bool,
 ) -> None:
@@ -351,6 +370,7 @@ def test_after_a_restart_a_result_is_checked_before_anyone_is_known_to_host_its_
 
 
 @pytest.mark.parametrize("compacts", [False, True])
+@in_both_stores
 def test_a_skill_that_only_its_own_agents_had_is_known_after_a_restart_too(compacts: bool) -> None:
     strict = skill(output_schema=b"int")
     made = Mesh("a", "b")

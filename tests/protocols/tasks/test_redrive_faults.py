@@ -11,8 +11,8 @@ from protocols.tasks.messages import ImportChunk, RedriveTold, RedriveWanted
 from protocols.versions import INTRODUCED, NEWEST_VERSION
 from protocols.wire import encode
 from tests.protocols.tasks import test_keyed_children as keyed
-from tests.protocols.tasks.mesh import failing, hanging, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.protocols.tasks.mesh import failing, hanging, id_of, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
 
 TRIES = 3
 

@@ -9,8 +9,8 @@ from protocols.tasks import commands, events, messages
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.state.task import Task
 from tests.protocols.tasks.attempt import Attempt
-from tests.protocols.tasks.mesh import echo, hanging, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of, keeping
+from tests.protocols.tasks.mesh import echo, hanging, id_of, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import founded, keeping
 from tests.support.protocols.members import down
 
 

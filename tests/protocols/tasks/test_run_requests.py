@@ -9,8 +9,9 @@ from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import AWAY, ExportWanted, MoveWanted, RunAnswer
 from protocols.tasks.workflows import exports
 from tests.protocols.tasks.handlers import Handler, ask, begin, call, note, timed, workflow
-from tests.protocols.tasks.mesh import hanging, peer_id, skill, spec
+from tests.protocols.tasks.mesh import hanging, skill, spec, written
 from tests.protocols.tasks.mesh_with_partitions import founded
+from tests.protocols.tasks.stores import in_both_stores
 
 OLD, NEW = workflow(), workflow(version="2", retries=7)
 MARKED = b'{"sensitive": true}'
@@ -101,7 +102,9 @@ def test_only_a_workflow_that_somebody_keeps_has_a_history():
     unknown = answered(made, ExportWanted(0, "nowhere"))
     assert (unknown.answer, unknown.silent) == (None, ())
     made.drop = lambda sender, to, message: isinstance(message, RunAnswer) and sender.name == "a"
-    assert answered(made, ExportWanted(0, plain.task)).silent == (peer_id("a"),)
+    unheard = answered(made, ExportWanted(0, plain.task))
+    assert unheard.answer is None
+    assert "partition 0 has no leader that answers" in unheard.unavailable
 
 
 def test_the_history_of_another_task_is_no_answer():
@@ -116,6 +119,7 @@ def test_the_history_of_another_task_is_no_answer():
     assert not told(made, request)
 
 
+@in_both_stores
 def test_a_moved_run_wakes_in_the_new_version_after_a_restart():
     made, handler = running()
     handler.keep(timed("1", "sleep", 30_000))
@@ -129,6 +133,7 @@ def test_a_moved_run_wakes_in_the_new_version_after_a_restart():
 
 
 @pytest.mark.parametrize("restarts", [False, True])
+@in_both_stores
 def test_a_queued_run_changes_its_queue(restarts):
     made, _ = begin(skill("other"), OLD, NEW)
     (task,) = made["a"].submit(spec("flow", version="1", strategy="least_loaded"))
@@ -187,14 +192,14 @@ def test_a_run_whose_result_will_be_cached_stays():
 def test_a_dry_run_changes_nothing_and_a_second_move_is_harmless():
     made, handler = suspended()
     revision = export(made, handler.task).page.run.revision
-    written = len(made["a"].records)
+    before = written(made["a"].effects)
     assert move(made, handler.task, revision, is_dry_run=True).refusal == ""
-    assert (made["a"].view(handler.task).version, len(made["a"].records)) == ("1", written)
+    assert (made["a"].view(handler.task).version, written(made["a"].effects)) == ("1", before)
     assert move(made, handler.task, revision).refusal == ""
     assert made["a"].view(handler.task).state == "running", "the new code may announce undo steps"
-    written = len(made["a"].records)
+    before = written(made["a"].effects)
     assert move(made, handler.task, revision).refusal == ""
-    assert (made["a"].view(handler.task).version, len(made["a"].records)) == ("2", written)
+    assert (made["a"].view(handler.task).version, written(made["a"].effects)) == ("2", before)
 
 
 def replicated():

@@ -21,6 +21,8 @@ from protocols.tasks.parameters import HISTORY_LIMIT, TaskParameters
 from protocols.tasks.workflows import consequences
 from tests.protocols.tasks.handlers import Handler, ask, begin, call, note, timed, workflow
 from tests.protocols.tasks.mesh import Mesh, raw, skill, spec
+from tests.protocols.tasks.mesh_with_partitions import keeping
+from tests.protocols.tasks.stores import in_both_stores, in_local_store
 
 
 def child_of(answer: StepsTold, index: int = 0) -> str:
@@ -44,7 +46,7 @@ def test_a_call_makes_a_child_of_the_same_custodian_and_its_end_is_told() -> Non
     assert made["a"].seen(events.TasksAccepted)[-1].tasks == (step.task,)
     made.run(20 * MILLISECOND_NS)
     finish(made, step.task, 7)
-    (end,) = [m.ends[0] for _, _, m in made.sent if isinstance(m, TasksEnded)]
+    (end,) = [m.ends[0] for _, to, m in made.sent if to != "a" and isinstance(m, TasksEnded)]
     assert (end.task, end.state, end.value) == (step.task, "done", raw(7))
     assert handler.keep(call("~x.1")).steps[0].value == raw(7)
 
@@ -166,6 +168,7 @@ def test_a_redriven_plain_task_makes_everything_anew() -> None:
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
+@in_both_stores
 def test_children_that_the_next_attempt_does_not_ask_for_are_stopped(is_restarted: bool) -> None:
     made, handler = begin()
     answer = handler.keep(call("1", 1), call("2", 2))
@@ -198,6 +201,7 @@ def test_a_child_is_unclaimed_although_the_clock_was_set_back_before_the_next_at
     assert made["a"].view(child).state == "cancelled"
 
 
+@in_both_stores
 def test_an_unclaimed_child_that_runs_its_undo_steps_is_not_joined_after_a_restart() -> None:
     made, handler = begin(skill("plain"), workflow())
     child = child_of(handler.keep(call("1", name="flow")))
@@ -222,6 +226,7 @@ def cancelled_with_undo_steps() -> tuple[Mesh, Handler]:
 
 
 @pytest.mark.parametrize("is_restarted", [False, True])
+@in_both_stores
 def test_an_attempt_that_does_not_wind_down_is_stopped_for_the_undo_steps(is_restarted) -> None:
     made, handler = cancelled_with_undo_steps()
     made.run(SECOND_NS)
@@ -438,6 +443,7 @@ def test_the_error_of_a_spent_child_ends_its_caller_without_a_retry(
     assert (view.state, view.error_kind, view.attempts) == (state, "Broke", 1)
 
 
+@in_both_stores
 def test_the_next_attempt_comes_when_the_handler_said_also_after_a_restart() -> None:
     made, handler = begin()
     handler.end("failed", retry_after_ms=60_000)
@@ -507,8 +513,9 @@ def test_any_number_of_tasks_below_one_is_stopped() -> None:
         patch.setattr(consequences, "STOPS_LIMIT", 3)
         ids = [step.task for step in handler.keep(*[call(str(at)) for at in range(20)]).steps]
         made["a"].request(commands.CancelTasks(1, handler.task))
-        assert [made["a"].view(each).state for each in ids].count("cancelled") == 6, "in two steps"
         made.run(MILLISECOND_NS)
+    steps = [{one.task for one in each.settled} for each in made["a"].seen(events.TasksSettled)]
+    assert max(len(ended & set(ids)) for ended in steps) == 3
     assert {made["a"].view(each).state for each in ids} == {"cancelled"}
 
 
@@ -638,8 +645,9 @@ def test_steps_of_all_tasks_take_no_more_than_there_is_room_for() -> None:
 # How long all that is kept.
 
 
+@in_both_stores
 def test_what_an_undecided_task_had_kept_is_never_forgotten() -> None:
-    made, handler = begin(parameters=TaskParameters(settled_tasks=1, settled_age_ns=SECOND_NS))
+    made, handler = begin(parameters=keeping(SECOND_NS, settled_tasks=1))
     answer = handler.keep(*[call(str(at)) for at in range(5)])
     for at in range(5):
         finish(made, child_of(answer, at), at)
@@ -668,6 +676,7 @@ def test_an_ended_workflow_stays_for_longer_with_all_below_it() -> None:
         assert made["a"].tasks.view(task) is None
 
 
+@in_local_store
 def test_ended_workflows_are_bounded_with_what_is_below_them() -> None:
     made, _ = begin(workflow(), parameters=TaskParameters(runs_tasks=6))
     ids: list[str] = []

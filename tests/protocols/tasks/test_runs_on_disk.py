@@ -1,6 +1,7 @@
 """A custodian that is restarted at any moment has the runs that it had: from its journal, cut
-after each record, and from a snapshot."""
+after each record, from a snapshot, and from the rows of its partition."""
 
+import copy
 import random
 
 import msgspec
@@ -20,6 +21,7 @@ from tests.protocols.tasks.mesh import (
     skill,
     spec,
 )
+from tests.protocols.tasks.stores import in_local_store
 
 
 def durable(machine: Tasks) -> dict[str, object]:
@@ -68,6 +70,10 @@ class Life:
             state = durable(self.custodian.tasks)
             self.states.append((len(self.custodian.records), self.made.clock(), state))
 
+    def key(self) -> str:
+        """Return one of a few callers' keys. Only a partition accepts those."""
+        return f"k{self.rng.randrange(3)}" if self.made.founders else ""
+
     def running(self) -> list[Handler]:
         tasks = self.custodian.tasks._custodian.store.tasks.values()  # noqa: SLF001
         return [
@@ -80,7 +86,7 @@ class Life:
         handlers = self.running()
         if not handlers or rng.random() < 0.1:
             name = rng.choice(("echo", "flow"))
-            key = f"k{rng.randrange(3)}" if name == "echo" and rng.random() < 0.3 else ""
+            key = self.key() if name == "echo" and rng.random() < 0.3 else ""
             self.custodian.submit(spec(name, 1, key=key, retries=2))
             return
         handler = rng.choice(handlers)
@@ -110,7 +116,7 @@ class Life:
         made = []
         for place in dict.fromkeys(places):
             kind = int(place) % 5
-            key = f"k{rng.randrange(3)}" if rng.random() < 0.3 else ""
+            key = self.key() if rng.random() < 0.3 else ""
             made.append(
                 [
                     call(place, 1, key=key),
@@ -151,6 +157,7 @@ def restored(life: Life, records: list[bytes], now: Now) -> Tasks:
 
 @pytest.mark.parametrize("seed", range(15))
 @pytest.mark.sweep(3)
+@in_local_store
 def test_a_custodian_that_is_restarted_at_any_moment_has_the_runs_that_it_had(seed: int) -> None:
     life = Life(seed)
     life.live(60)
@@ -165,3 +172,17 @@ def test_a_custodian_that_is_restarted_at_any_moment_has_the_runs_that_it_had(se
     # A machine's step is written as one; but no cut, wherever it is, is beyond repair.
     for count in range(len(records)):
         restored(life, records[:count], life.made.clock())
+
+
+@pytest.mark.parametrize("seed", range(15))
+@pytest.mark.sweep(3)
+def test_a_leader_that_loses_power_at_any_moment_has_the_runs_that_it_had(seed: int) -> None:
+    life = Life(seed)
+    for moment in range(60):
+        life.live(1)
+        twin = Mesh("a")
+        twin.now, twin["a"].boot = life.made.now, life.custodian.boot
+        twin["a"].records = list(life.custodian.records)
+        twin["a"].store = copy.deepcopy(life.custodian.store)
+        twin["a"].store.lose_power()
+        assert durable(twin.start("a").tasks) == durable(life.custodian.tasks), moment

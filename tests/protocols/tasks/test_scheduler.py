@@ -205,6 +205,7 @@ def test_slots_that_stay_idle_are_returned_and_demand_falls_first() -> None:
     assert kinds == [SlotsWanted, SlotsWanted, SlotsReturned]
     assert wanted(made) == [4, 0]
     assert not made.lots
+    made.outlast_retention()
     assert made["a"].tasks.deadline() is None
 
 
@@ -227,6 +228,7 @@ def test_demand_falls_when_tasks_are_cancelled_before_any_slot_came() -> None:
     made["a"].command(commands.CancelTasks(1, only))
     made.run(SECOND_NS)
     assert wanted(made) == [1, 0]
+    made.outlast_retention()
     assert made["a"].tasks.deadline() is None
 
 
@@ -305,11 +307,11 @@ def test_a_direct_task_goes_to_its_peer_without_a_lot() -> None:
 
 
 def test_direct_tasks_beyond_the_workers_queue_come_again_later() -> None:
-    made = Mesh("a", "b", "c")
+    made = Mesh("a", "b", "c", founders="abc", partitions=2)
     for name in "ab":
         made.start(name)
     made.start("c", (skill(), 1), run=echo(30 * MILLISECOND_NS))
-    made.run(10 * MILLISECOND_NS)
+    made.lead_one_each("ab")
     direct = spec(strategy="direct", to=peer_id("c"))
     for name in "ab":
         made[name].submit(*[direct] * 40)

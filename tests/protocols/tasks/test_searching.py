@@ -15,6 +15,7 @@ from protocols.tasks.messages import REDRIVEN_LIMIT
 from protocols.tasks.requests import surveys
 from protocols.wire import Signed, encode
 from tests.protocols.tasks.mesh import Mesh, Peer, failing, hanging, peer_id, skill, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.support.protocols.members import down
 
 
@@ -33,10 +34,10 @@ def listed(made: Mesh, name: str, **fields: Any) -> events.TasksListed:
 
 
 def plain(*names: str) -> Mesh:
-    made = Mesh(*names)
-    for name in names:
-        made.start(name, (skill(retries=1), 4))
-    made.run(10 * MILLISECOND_NS)
+    """Return a mesh of three, in which each of these peers leads a partition and hosts a skill."""
+    leaders = "".join(names)
+    made = founded(workers=leaders, hosted=[(skill(retries=1), 4)], partitions=len(names))
+    made.lead_one_each(leaders)
     return made
 
 
@@ -97,7 +98,7 @@ def test_pages_without_end_do_not_hold_a_list_up() -> None:
 
 
 def test_who_does_not_list_its_tasks_is_named() -> None:
-    made = plain("a", "b", "c")
+    made = plain("a", "b")
     (task,) = made["b"].submit(spec())
     made.run(20 * MILLISECOND_NS)
     made.drop = lambda sender, to, message: sender.name == "c"
@@ -131,7 +132,7 @@ def test_a_lost_question_or_answer_is_repeated() -> None:
 
 
 def test_nobody_misses_a_peer_that_left() -> None:
-    made = plain("a", "b", "c")
+    made = plain("a", "b")
     made["a"].command(down(made["c"].id, "left"))
     assert not listed(made, "a").silent
 

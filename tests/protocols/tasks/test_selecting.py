@@ -22,7 +22,7 @@ def test_each_condition_narrows_the_list_at_every_custodian():
     assert ids(made, skill="echo") == [new, old]
     assert ids(made, skill="ech") == []
     assert ids(made, principal="ada") == ids(made, text="STRASSE") == [old]
-    assert ids(made, since_ns=made["a"].view(new).accepted_wall_ns) == [new]
+    assert ids(made, since_ns=made.view(new).accepted_wall_ns) == [new]
     assert ids(made, text=new[2:9], principal="ada") == []
 
 
@@ -35,13 +35,16 @@ def test_a_list_is_narrowed_by_key_tags_and_latest_time():
     assert ids(made, key="order-1") == ids(made, tags=(red, small)) == [old]
     assert ids(made, tags=(red,)) == [new, old]
     assert ids(made, tags=(("colour", "small"),)) == []
-    assert ids(made, until_ns=made["a"].view(new).accepted_wall_ns) == [old]
-    assert made["a"].view(new).tags == (red,)
+    assert ids(made, until_ns=made.view(new).accepted_wall_ns) == [old]
+    assert made.view(new).tags == (red,)
 
 
 def test_pages_of_tasks_that_were_accepted_at_one_instant_have_each_once():
     made = plain("a", "b")
-    tasks = [task for name in "ab" for task in made[name].submit(*[spec()] * 7)]
+    keys = {name: [made.key_in(at) for _ in range(7)] for at, name in enumerate("ab")}
+    requests = {name: made.offer(name, *[spec(key=key) for key in keys[name]]) for name in keys}
+    tasks = [task for each in requests.items() for task in made.answer(*each).tasks]
+    assert len({made.view(task).accepted_wall_ns for task in tasks}) == 1
     seen, before = [], None
     while views := listed(made, "a", limit=4, only=Selection(before=before)).views:
         seen += [view.task for view in views]

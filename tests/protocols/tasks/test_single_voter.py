@@ -9,8 +9,8 @@ from protocols.partitions.replica import stored_replica
 from protocols.partitions.routes import peer_of
 from protocols.tasks.commands import SendToTask
 from protocols.tasks.messages import EraseWanted
-from tests.protocols.tasks.mesh import echo, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, id_of
+from tests.protocols.tasks.mesh import echo, id_of, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.paged import is_paged_out, little_memory
 from tests.protocols.tasks.test_run_requests import answered
 from tests.support.protocols.members import down

@@ -13,8 +13,8 @@ from protocols.tasks.messages import SubmitBatch
 from protocols.tasks.state.schedule import SCHEDULE, Schedule
 from protocols.wire import encode
 from tests.protocols.tasks.attempt import Attempt
-from tests.protocols.tasks.mesh import hanging, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import HOSTED, MeshWithPartitions, founded, id_of
+from tests.protocols.tasks.mesh import Mesh, hanging, id_of, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import HOSTED, founded
 
 MIB = 1024 * 1024
 
@@ -82,7 +82,7 @@ def test_a_leader_is_short_of_space_from_the_first_level_of_any_replica():
 
 
 def test_a_batch_is_refused_whole_and_other_partitions_go_on():
-    made = MeshWithPartitions(*"abcdw", founders="abcd", partitions=8)
+    made = Mesh(*"abcdw", founders="abcd", partitions=8)
     for name in made.peers:
         made.start(name, *(HOSTED if name == "w" else ()))
     made.elect()

@@ -271,10 +271,11 @@ def test_an_attempt_that_is_stopped_begins_nothing_more():
 
 
 def test_what_a_handler_left_running_after_it_returned_may_still_submit():
-    _, peer = working()
+    made, peer = working()
     peer.end((BOSS, "parent", 1), Outcome("parent", 1, "ok", raw(1), 1))
-    call(peer, child())
-    assert len(peer.seen(TasksAccepted)) == 1
+    made.start("a")
+    made.run()
+    assert len(made.submit("w", child())) == 1
 
 
 def encode_question(text):
@@ -473,5 +474,6 @@ def test_of_stopped_attempts_the_oldest_are_forgotten(monkeypatch):
     made.run()
     with pytest.raises(Refused, match="was stopped"):
         call(peer, spec(parent="other", attempt=1))
-    call(peer, child())
-    assert len(peer.seen(TasksAccepted)) == 1
+    made.start("a")
+    made.run()
+    assert len(made.submit("w", child())) == 1

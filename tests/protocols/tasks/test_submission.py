@@ -11,7 +11,8 @@ from protocols.tasks.lifecycle.submission import InputRefused
 from protocols.tasks.messages import DescribeSkill, SkillDescribed
 from protocols.tasks.parameters import PARKED_SUBMISSIONS_LIMIT, TaskParameters
 from protocols.tasks.records import TasksRecorded
-from tests.protocols.tasks.mesh import Mesh, first, peer_id, raw, skill, spec
+from tests.protocols.tasks.mesh import Mesh, first, peer_id, raw, skill, spec, written
+from tests.protocols.tasks.stores import in_both_stores, in_local_store
 
 
 def mesh(**parameters: int) -> Mesh:
@@ -23,18 +24,28 @@ def mesh(**parameters: int) -> Mesh:
 
 
 def refusal(made: Mesh, *specs: commands.TaskSpec) -> Refused:
-    before = (made["a"].tasks.undecided, made["a"].tasks.deadline())
+    before = (made["a"].tasks.kept_undecided, made["a"].tasks.deadline())
     with pytest.raises(Refused) as caught:
         made["a"].submit(*specs)
-    assert (made["a"].tasks.undecided, made["a"].tasks.deadline()) == before
+    assert (made["a"].tasks.kept_undecided, made["a"].tasks.deadline()) == before
     made["a"].tasks.check()
     return caught.value
 
 
+def test_a_batch_is_one_commit_and_its_ids_are_in_order() -> None:
+    made = mesh()
+    made.auction_is_open = False
+    made["a"].effects.clear()
+    ids = made["a"].submit(*[spec(value=i) for i in range(3)])
+    assert len(written(made["a"].effects)) == 1
+    assert [made["a"].tasks.input(task) for task in ids] == [raw(i) for i in range(3)]
+
+
+@in_local_store
 def test_a_batch_is_one_record_and_one_event_with_ids_in_order() -> None:
     made = mesh()
     made.auction_is_open = False
-    request = commands.SubmitTasks(7, tuple(spec(value=i) for i in range(3)))
+    request = commands.SubmitTasks(7, tuple(spec(value=i) for i in range(3)), is_local=True)
     effects = made["a"].command(request)
     records = [e.record for e in effects if isinstance(e, Persist)]
     accepted = next(e.event for e in effects if isinstance(e, Emit))
@@ -203,6 +214,7 @@ def test_a_spec_is_fetched_once_when_a_member_advertises_it() -> None:
     assert len(asked) == 2
 
 
+@in_both_stores
 def test_a_fetched_spec_survives_a_restart() -> None:
     made = mesh()
     made.crash("a")

@@ -15,8 +15,8 @@ from protocols.tasks.ids import keyed_id, partition_of
 from protocols.tasks.messages import NOT_HERE, SubmitAnswer, SubmitBatch
 from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import timed
-from tests.protocols.tasks.mesh import hanging, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import HOUR_NS, PARTITION_CODEC, founded, keeping
+from tests.protocols.tasks.mesh import HOUR_NS, PARTITION_CODEC, hanging, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import founded, keeping
 from tests.protocols.tasks.paged import is_paged_out, little_memory
 
 

@@ -12,8 +12,8 @@ from protocols.signals import RowsChanged
 from protocols.tasks import events
 from protocols.tasks.ids import hint_for
 from protocols.tasks.messages import SubmitBatch
-from tests.protocols.tasks.mesh import echo, raw, skill, spec
-from tests.protocols.tasks.mesh_with_partitions import MeshWithPartitions, founded, id_of
+from tests.protocols.tasks.mesh import Mesh, echo, id_of, raw, skill, spec
+from tests.protocols.tasks.mesh_with_partitions import founded
 
 MOMENTS_MS = [300, 1000, 1900, 2500, 3000, 3800, 5000]
 
@@ -134,7 +134,7 @@ def test_a_reachable_leader_without_a_majority_is_given_nothing(has_calls):
 
 @pytest.mark.parametrize("name", "aw")
 def test_a_commit_says_nothing_about_a_partition_with_other_voters(name):
-    made = MeshWithPartitions(*"abcdew", founders="abcde", partitions=8)
+    made = Mesh(*"abcdew", founders="abcde", partitions=8)
     for each in made.peers:
         made.start(each, *([(skill(), 8)] if each == "w" else []), run=echo())
     made.elect()

@@ -10,8 +10,8 @@ from protocols.tasks.ids import local_hint_of
 from protocols.tasks.messages import FindTask
 from tests.protocols.tasks.attempt import Attempt, give_answer, questions
 from tests.protocols.tasks.handlers import ask
-from tests.protocols.tasks.mesh import hanging, spec
-from tests.protocols.tasks.mesh_with_partitions import HOSTED, MeshWithPartitions, founded, id_of
+from tests.protocols.tasks.mesh import Mesh, hanging, id_of, spec
+from tests.protocols.tasks.mesh_with_partitions import HOSTED, founded
 from tests.support.protocols.members import down
 
 
@@ -165,7 +165,7 @@ def test_a_redrive_does_not_call_a_task_unknown_while_its_keeper_is_away(forgott
 
 @pytest.mark.parametrize("has_key", [False, True])
 def test_a_call_at_a_peer_that_has_never_reached_the_others_is_not_unknown(has_key):
-    made = MeshWithPartitions(*"abcw")
+    made = Mesh(*"abcw", founders="abc")
     for name in "abc":
         made.start(name)
     made.lead("a")

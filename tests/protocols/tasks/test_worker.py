@@ -10,6 +10,7 @@ from protocols.tasks import commands, events, messages
 from protocols.tasks.leaders import TERM_BITS
 from protocols.tasks.messages import NIL, Assign, Job, JobKey, Outcome, Rejected, Results
 from protocols.tasks.parameters import CHUNK_LIMIT, JOBS_PER_CUSTODIAN_LIMIT, TaskParameters
+from protocols.tasks.state.adoption_window import ADOPTION_NS
 from protocols.tasks.worker.jobs import Occupancy
 from tests.protocols.tasks.mesh import (
     Mesh,
@@ -313,7 +314,7 @@ def test_beats_name_everything_that_is_held_and_what_is_parked() -> None:
 
 def test_an_idle_worker_says_nothing_and_wants_no_wake() -> None:
     made, peer = worker()
-    made.run(SECOND_NS)
+    made.run(ADOPTION_NS)
     assert peer.tasks.deadline() is None
 
 

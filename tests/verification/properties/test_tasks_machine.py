@@ -14,7 +14,7 @@ from protocols.tasks.messages import Outcome
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import TasksRecorded
 from protocols.tasks.state.task import SETTLED
-from tests.protocols.tasks.mesh import RECORD_DECODER, Mesh, Peer, raw, skill, spec
+from tests.protocols.tasks.mesh import RECORD_DECODER, Mesh, Peer, skill, spec
 
 CUSTODIANS = ("a", "b")
 WORKERS = ("u", "v", "w")
@@ -81,17 +81,16 @@ class TasksMachine(RuleBasedStateMachine):
         duplication=st.sampled_from((0.0, 0.2)),
     )
     def begin(self, seed: int, loss: float, duplication: float) -> None:
-        self.mesh = Mesh(
-            *NAMES, parameters=PARAMETERS, seed=seed, loss=loss, duplication=duplication
-        )
+        self.mesh = Mesh(*NAMES, founders="abu", partitions=2, parameters=PARAMETERS, seed=seed)
         self.agents = Agents(self.mesh)
-        self.values: dict[str, object] = {}
-        self.ends: dict[tuple[str, str], tuple[str, bytes]] = {}
+        self.offered: dict[int, tuple[commands.TaskSpec, ...]] = {}
+        self.ends: dict[str, tuple[str, bytes]] = {}
         self.count = 0
         for name in NAMES:
             hosted = (skill(timeout_ms=2_000, retries=3), 1 if name != "u" else 2)
             self.mesh.start(name, *((hosted,) if name != "a" else ()), run=self.agents)
-        self.mesh.run(SECOND_NS)
+        self.mesh.lead_one_each("ab")
+        self.mesh.loss, self.mesh.duplication = loss, duplication
 
     @rule(name=st.sampled_from(CUSTODIANS), tasks=st.integers(1, 30), options=st.data())
     def submit(self, name: str, tasks: int, options: st.DataObject) -> None:
@@ -116,16 +115,25 @@ class TasksMachine(RuleBasedStateMachine):
             submitted = [spec(value=value, key=value, **fields) for value in values]
         else:
             submitted = [spec(value=value, **fields) for value in values]
-        self.values.update(zip(self.try_to_submit(peer, *submitted), values, strict=False))
+        self.try_to_submit(peer, *submitted)
 
-    def try_to_submit(self, peer: Peer, *submitted: commands.TaskSpec) -> list[str]:
+    def try_to_submit(self, peer: Peer, *submitted: commands.TaskSpec) -> None:
         """The only refusal here is that nobody hosts the skill."""
         try:
-            return peer.submit(*submitted)
+            self.offered[self.mesh.offer(peer.name, *submitted)] = submitted
         except Refused as refused:
             if refused.kind != "UnknownSkill":
                 raise
-            return []
+
+    def acknowledged(self) -> dict[str, commands.TaskSpec]:
+        """Return the tasks that a client was told of, by id."""
+        return {
+            task: given
+            for name in CUSTODIANS
+            for event in self.mesh[name].seen((events.TasksAccepted, events.ChildrenAccepted))
+            if event.request in self.offered
+            for task, given in zip(event.tasks, self.offered[event.request], strict=True)
+        }
 
     @rule(ms=st.integers(1, 5_000))
     def time_passes(self, ms: int) -> None:
@@ -158,11 +166,11 @@ class TasksMachine(RuleBasedStateMachine):
 
     @rule(name=st.sampled_from(CUSTODIANS), index=st.integers(0, 10_000))
     def submit_again(self, name: str, index: int) -> None:
-        keyed = [task for task in self.values if len(task) == 20]
+        keyed = [given.key for given in self.acknowledged().values() if given.key]
         peer = self.mesh[name]
         if peer.machine is None or not keyed:
             return
-        value = self.values[keyed[index % len(keyed)]]
+        value = keyed[index % len(keyed)]
         self.try_to_submit(peer, spec(value=value, key=str(value)))
 
     @invariant()
@@ -172,15 +180,16 @@ class TasksMachine(RuleBasedStateMachine):
 
     def note_ends(self) -> None:
         """A task that was told to have ended never ends in another way."""
-        for name in CUSTODIANS:
-            for event in self.mesh[name].seen(events.TasksSettled):
+        acknowledged = self.acknowledged()
+        for name in NAMES:
+            for event in self.mesh[name].seen((events.TasksSettled, events.ChildrenSettled)):
                 for settled in event.settled:
                     end = (settled.state, bytes(settled.value))
-                    before = self.ends.setdefault((name, settled.task), end)
+                    before = self.ends.setdefault(settled.task, end)
                     assert before == end, f"{settled.task} ended as {before} and as {end}"
                     if settled.state == "done":
-                        expected = self.values.get(settled.task)
-                        assert expected is None or settled.value == raw(expected)
+                        expected = acknowledged.get(settled.task)
+                        assert expected is None or settled.value == expected.input
 
     def teardown(self) -> None:
         """Faults stop, messages flow: everything comes to its end."""
@@ -192,9 +201,12 @@ class TasksMachine(RuleBasedStateMachine):
         for name in NAMES:
             if self.mesh[name].machine is None:
                 self.mesh.start(name)
+        self.mesh.elect()
+        self.mesh.run(PARAMETERS.unavailable_ns)
         self.mesh.settle(LIMIT_NS)
         self.mesh.run(20 * SECOND_NS)
         self.note_ends()
+        tasks = set(self.acknowledged())
         for name in CUSTODIANS:
             peer = self.mesh[name]
             recorded = {
@@ -204,13 +216,20 @@ class TasksMachine(RuleBasedStateMachine):
                 for _, entries in record.groups
                 for entry in entries
             }
-            for task in {*peer.accepted, *recorded}:
-                assert peer.view(task).state in SETTLED, f"{task} was accepted and has not ended"
-                assert (name, task) in self.ends, f"nobody was told how {task} ended"
+            tasks |= {*peer.accepted, *recorded}
+        # A client whose peer has restarted attaches again.
+        self.mesh.send("w", commands.AttachTasks, tuple(sorted(tasks)))
+        self.mesh.run()
+        self.note_ends()
+        for task in sorted(tasks):
+            assert task in self.ends, f"nobody was told how {task} ended"
+            assert self.mesh.view(task).state in SETTLED, f"{task} was accepted and has not ended"
         for peer in self.mesh.up():
             assert peer.running == {}, f"{peer.name} runs what nobody waits for"
-            assert peer.tasks.deadline() is None, f"{peer.name} does not come to rest"
         assert not self.mesh.lots, "slots are held for nothing"
+        self.mesh.outlast_retention()
+        for peer in self.mesh.up():
+            assert peer.tasks.deadline() is None, f"{peer.name} does not come to rest"
 
 
 TestTasksMachine = TasksMachine.TestCase
