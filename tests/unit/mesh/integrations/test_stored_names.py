@@ -8,6 +8,15 @@ from importlib import import_module
 
 import pytest
 
+from mesh.agent.context.streaming_steps import LeftEarly
+from mesh.agent.masking.egress import _HoldsSecret
+from mesh.agent.signatures.outputs import InvalidOutput
+from mesh.agent.signatures.signature import InvalidInput
+from mesh.integrations.durable.attributes import error_class, lineage_of
+from mesh.local.ipc.codec import ProtocolError
+from mesh.local.values.differences import Changed
+from mesh.local.values.plain import HoldsSecret
+
 STORED = {
     "mesh.agent.combining": "Answer",
     "mesh.agent.functions": "Timeout",
@@ -36,3 +45,21 @@ def test_a_stored_class_keeps_its_name(module):
     for name in STORED[module].split():
         kind = getattr(import_module(module), name)
         assert (kind.__module__, kind.__qualname__) == (module, name)
+
+
+@pytest.mark.parametrize(
+    ("kind", "recorded"),
+    [
+        (Changed, "mesh.local.differences.Changed"),
+        (HoldsSecret, "mesh.local.plain.HoldsSecret"),
+        (InvalidInput, "mesh.agent.signature.InvalidInput"),
+        (InvalidOutput, "mesh.agent.outputs.InvalidOutput"),
+        (LeftEarly, "mesh.agent.streaming_steps.LeftEarly"),
+        (ProtocolError, "mesh.local.codec.ProtocolError"),
+        (_HoldsSecret, "mesh.agent.egress._HoldsSecret"),
+    ],
+)
+def test_an_internal_error_that_has_moved_is_recorded_and_read_under_its_old_name(kind, recorded):
+    lineage = lineage_of(kind)
+    assert lineage[-1] == recorded
+    assert error_class(lineage) is kind
