@@ -16,6 +16,7 @@ import msgspec
 
 from protocols.hosting import HostingLimit, allows_skill
 from protocols.identity import text_id
+from protocols.machine import Now
 from protocols.signals import Labels, LoadChanged, MemberUp, SkillAdvert
 from protocols.tasks.adverts import advertised
 from protocols.tasks.bounds import ActorTerms, SubscriptionTerms
@@ -24,6 +25,7 @@ from protocols.tasks.events import WaitingDeclared
 from protocols.tasks.messages import DescribeSkill, SkillDescribed
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import MEMBERS_LIMIT, NEVER, SPECS_LIMIT, TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.records import LabelsRecorded, SpecRecorded
 from protocols.tasks.skills import (
     ANYTHING,
@@ -59,7 +61,7 @@ def _is_allowed(member: MemberUp, advert: SkillAdvert, spec: SkillSpec) -> bool:
     return is_as_advertised and not forbidden_part(member.hosting_limit, spec)
 
 
-class Catalogue:
+class Catalogue(Part):
     """The members, the skills that they host, and the specs of those skills."""
 
     def __init__(
@@ -540,11 +542,12 @@ class Catalogue:
         """Return the specs that belong in a snapshot."""
         return [self._specs[digest] for digest in self._kept if digest in self._specs]
 
-    def wake(self, now: int) -> None:
+    def wake(self, now: Now) -> None:
         """Repeat the requests that have not been answered."""
-        due = [digest for digest, wanted in self._wanted.items() if wanted.again_at <= now]
+        mono = now.monotonic_ns
+        due = [digest for digest, wanted in self._wanted.items() if wanted.again_at <= mono]
         for digest in due[:ASKED_AT_ONCE]:
-            self._ask(digest, now)
+            self._ask(digest, mono)
 
     def deadline(self) -> int:
         """Return when `wake` should be called next."""

@@ -1,7 +1,6 @@
 """The custodian: the leader's side of tasks, from acceptance to their end.
 
-This module wires up its parts, cancels tasks, tracks members, and closes steps. A task
-passes through these folders:
+This module only builds and registers its parts. A task passes through these folders:
 
     topics/       creates it, if it delivers an event
     lifecycle/    accepts it, sends attempts, and ends or retries it
@@ -17,11 +16,9 @@ All of them work on what `state/` holds.
 
 import random
 from collections.abc import Callable
-from itertools import islice
 
 from protocols.identity import Keyring
 from protocols.machine import Now
-from protocols.signals import MemberDown, MemberUp, PeerBarred
 from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.actors.mailboxes import Mailboxes
@@ -29,7 +26,6 @@ from protocols.tasks.actors.turn_steps import TurnSteps
 from protocols.tasks.answering import Answering
 from protocols.tasks.cancelling import Cancels
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.events import BreakerChanged
 from protocols.tasks.following import Following
 from protocols.tasks.forwarded import Forwarded
 from protocols.tasks.ids import Ids
@@ -37,6 +33,7 @@ from protocols.tasks.leader_answers import PartitionHandlers
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.direct import DirectTasks
+from protocols.tasks.lifecycle.dispatcher import Dispatcher
 from protocols.tasks.lifecycle.erasure import Erasure
 from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
@@ -48,6 +45,8 @@ from protocols.tasks.lifecycle.redrive import Redrives
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.stray_results import StrayResults
 from protocols.tasks.lifecycle.submission import Submissions
+from protocols.tasks.lifecycle.task_timers import TaskTimers
+from protocols.tasks.lifecycle.worker_liveness import WorkerLiveness
 from protocols.tasks.lifecycle.workflow_outcomes import WorkflowOutcomes
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.limits.cache import Cache
@@ -59,9 +58,6 @@ from protocols.tasks.limits.schedule_firing import ScheduleFiring
 from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.local_store.interrupted import InterruptedCalls
 from protocols.tasks.local_store.promotion import Promotion
-from protocols.tasks.messages import (
-    Beat,
-)
 from protocols.tasks.paging.backlog import Backlog
 from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.pager import Pager
@@ -69,13 +65,11 @@ from protocols.tasks.paging.resumption import Resumption
 from protocols.tasks.paging.text_indexer import Indexer
 from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import (
-    LATE_NS,
-    MEMBERS_LIMIT,
-    NEVER,
     TaskParameters,
 )
-from protocols.tasks.placement.breakers import OPEN, Breakers
-from protocols.tasks.placement.exclusive import Exclusion, waits_for
+from protocols.tasks.parts import Part
+from protocols.tasks.placement.breakers import Breakers
+from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
@@ -87,14 +81,7 @@ from protocols.tasks.skills import Compile
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import (
-    EXPIRED,
-    RUNNING,
-    WAITING,
-    Task,
-)
-from protocols.tasks.state.timers import CLAIM, RETRY, Timers
-from protocols.tasks.state.waiting import awaits
+from protocols.tasks.state.timers import Timers
 from protocols.tasks.survey_handlers import SurveyHandlers
 from protocols.tasks.tokens.expiry import TokenExpiry
 from protocols.tasks.tokens.requests import TokenRegistration
@@ -111,7 +98,7 @@ from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.run_requests import RunRequests
 from protocols.tasks.workflows.shared_children import SharedChildren
 from protocols.tasks.workflows.step_replies import StepReplies
-from protocols.tasks.workflows.step_requests import UNREPLICATED, StepRequests
+from protocols.tasks.workflows.step_requests import StepRequests
 from protocols.tasks.workflows.withdrawals import Withdrawals
 from protocols.tasks.workflows.worker_versions import WorkerVersions
 from protocols.trust import Trust
@@ -140,12 +127,7 @@ class Custodian:
     ) -> None:
         """`may_submit` says whether tasks are accepted from a handler, or from a client ("")."""
         self.peer = me = keyring.peer
-        self._parameters = parameters
-        self.outbox = self._outbox = outbox
-        self._boots: dict[bytes, int] = {}
-        self._sweep_at = NEVER
-        self._timers_left = parameters.portion_tasks
-        """How many more timers of tasks may run before the next wake."""
+        self.outbox = outbox
         drawn = rng.getrandbits(64)
         self.store = store = TaskStore(parameters, outbox.changed, version)
         self.questions = Questions(store, outbox)
@@ -166,13 +148,13 @@ class Custodian:
             leaders, store, partitions, self.questions, outbox, standby_has
         )
         self.interrupted = InterruptedCalls(me, leaders, store, gate, promotion)
-        self._direct = DirectTasks(parameters, catalogue, store, pools, self.backlog, outcomes)
+        direct = DirectTasks(parameters, catalogue, store, pools, self.backlog, outcomes)
         self.versions = Versions(catalogue, pools, gate, outbox, version)
-        self._strays = StrayResults(following, store.adoptions, outbox)
+        self.strays = StrayResults(following, store.adoptions, outbox)
         self.attempts = Attempts(
             parameters, store, partitions, pools, breakers, exclusion, gate, outcomes,
             WorkflowOutcomes(store, outcomes, self.versions, outbox), catalogue, timers, leaders,
-            promotion, self._strays, outbox,
+            promotion, self.strays, outbox,
         )  # fmt: skip
         self.reclaiming = Reclaiming(store, catalogue, outbox)
         ids = Ids(me, boot, drawn)
@@ -186,6 +168,14 @@ class Custodian:
             parameters, store, outcomes, self.attempts, self.questions, replies, promotion, outbox
         )
         self.stopping = Stopping(parameters, store, self.attempts, self.followers)
+        self.task_timers = TaskTimers(
+            parameters, store, timers, pools, outcomes, self.attempts, self.stopping, outbox
+        )
+        self.liveness = WorkerLiveness(parameters, pools, self.attempts, self.reclaiming)
+        self.dispatcher = Dispatcher(
+            store, timers, breakers, pools, gate, self.attempts, direct, self.reclaiming,
+            self.stopping, self.task_timers, outbox,
+        )  # fmt: skip
         self.channels = Channels(leaders, partitions, outbox)
         self.cleaning = Cleaning(partitions, outbox)
         self.mailboxes = Mailboxes(
@@ -231,10 +221,10 @@ class Custodian:
             self.actor_calls, version,
         )  # fmt: skip
         self.gatekeeper = Gatekeeper(
-            store, pools, gate, outcomes, registers, self.budgets, firing, cache, self.versions,
-            self.mailboxes, self.actor_calls, self.deliveries,
+            store, pools, gate, outcomes, registers, self.budgets, self.settlements, firing, cache,
+            self.versions, self.mailboxes, self.actor_calls, self.deliveries,
         )  # fmt: skip
-        self._forks = forks = Forks(
+        forks = Forks(
             parameters, store, partitions, leaders, self.submissions, catalogue, fork_groups, outbox
         )
         self.run_requests = RunRequests(
@@ -318,6 +308,16 @@ class Custodian:
         self.unloading.forget_idle = self.pager.forget
         self.pager.is_needed = self.redrives.need
 
+        self.parts: tuple[Part, ...] = (
+            self.task_timers, open_steps, self.step_requests, self.register_rows, fork_groups,
+            self.liveness, store, direct, breakers, pools, self.pager, self.loader, self.redrives,
+            forks, self.indexer, self.mailboxes, self.cleaning, self.versions, self.topics,
+            self.deliveries, self.retention, self.token_expiry, exclusion, self.stopping, promotion,
+            self.interrupted, self.consequences, self.gatekeeper, self.settlements, self.followers,
+            replies, self.questions, partitions, self.backlog, self.dispatcher,
+        )  # fmt: skip
+        """The parts that are notified, in this order."""
+
     def begin_recovery(self, now: Now) -> Recovery:
         """Return what restores one batch of tasks."""
         return Recovery(
@@ -331,260 +331,3 @@ class Custodian:
             self.resumption,
             now,
         )
-
-    # Members.
-
-    def peer_up(self, member: MemberUp, now: Now) -> None:
-        """Note that a member is up. A higher boot number means that its old process is gone."""
-        before = self._boots.get(member.peer)
-        self._boots[member.peer] = member.boot
-        if len(self._boots) > 2 * MEMBERS_LIMIT:
-            del self._boots[next(iter(self._boots))]
-        if before is not None and member.boot > before:
-            self.pools.peer_down(member.peer)
-            self.attempts.peer_lost(member.peer, "its peer was started again", True, now)
-        self.touch_spread()
-        self.versions.follow_hosts(now)
-        self.deliveries.hosts_changed()
-
-    def peer_down(self, command: MemberDown, now: Now) -> None:
-        """Note that a member or its process is gone, and retry its attempts elsewhere."""
-        self.pools.peer_down(command.peer)
-        why = f"its peer is gone: {command.reason}"
-        self.attempts.peer_lost(command.peer, why, command.has_ended, now)
-        self.versions.follow_hosts(now)
-        self.deliveries.hosts_changed()
-        self.touch_spread()
-
-    def forget_peer(self, peer: bytes) -> None:
-        """Drop what is known about a peer that gossip has forgotten. Its attempts are long lost."""
-        self._boots.pop(peer, None)
-        self.breakers.forget_peer(peer)
-        self.pools.forget_absent()
-
-    def beat(self, link: bytes, message: Beat, now: Now) -> None:
-        """Handle a worker's heartbeat."""
-        self.attempts.beat(link, message, now)
-        self.reclaiming.beat(link, message, now)
-
-    # Steps.
-
-    def touch_spread(self) -> None:
-        """Mark the pools that use no auction, because their eligible peers may have changed."""
-        for pool in self.pools.spread():
-            self.pools.touch(pool)
-
-    def wake(self, now: Now) -> None:
-        """Run the timers that are due."""
-        mono = now.monotonic_ns
-        self.store.allowance = self._timers_left = self._parameters.portion_tasks
-        self._run_task_timers(now)
-        self.open_steps.wake(now)
-        self.step_requests.wake(now)
-        self.register_rows.sweep(now)
-        self.fork_groups.sweep(now)
-        self.attempts.wake_leases(now)
-        if mono - self._sweep_at > LATE_NS:
-            # After a pause the heartbeats are still unread, so no worker counts as silent.
-            self._sweep_at = mono + self._parameters.beat_ns
-        elif self._sweep_at <= mono:
-            self._sweep_at = NEVER
-            self.attempts.sweep(now)
-        self.store.forget_old(mono)
-        self.store.adoptions.wake(mono)
-        self._direct.wake(now)
-        self.breakers.wake(mono)
-        self.pools.wake(mono)
-        self.pager.wake()
-        self.loader.wake(now)
-        self.redrives.wake(now)
-        self._forks.wake(mono)
-        self.indexer.wake(mono)
-        self.mailboxes.wake(mono)
-        self.cleaning.wake(now)
-        self.deliveries.wake(mono)
-        self.retention.wake(now)
-        self.token_expiry.wake(now)
-
-    def _run_task_timers(self, now: Now) -> None:
-        mono = now.monotonic_ns
-        is_late = mono - self.timers.next() > LATE_NS
-        for what, task in islice(self.timers.due(mono), self._timers_left):
-            self._timers_left -= 1
-            self.pools.touch(task.pool)
-            if what == RETRY:
-                self.outcomes.due(task)
-            elif what == CLAIM and is_late:
-                # This process was paused, so the attempts' requests may still be unread.
-                self.attempts.await_claims(task, now)
-            elif what == CLAIM:
-                self.stopping.claimed(task, now)
-            else:
-                why = f"its deadline passed {_meanwhile(task, self._outbox)}"
-                self.attempts.stop(task, EXPIRED, "Expired", why, now)
-
-    def end_step(self, now: Now) -> bool:
-        """Close a step and commit its changes. Return whether imports or probes may be due."""
-        mono, has_frozen, probed = now.monotonic_ns, False, self.promotion.to_probe
-        self.interrupted.end_step(mono)
-        is_paging = self.pager.is_due(now)
-        if is_paging:
-            self.pager.page_in(now)
-        self._settle(now)
-        written: list[Task] = []
-        frozen = self.promotion.move(now)
-        while self.promotion.has_moved:
-            has_frozen = has_frozen or bool(frozen)
-            self.unloading.leave(frozen)
-            self.step_requests.keys_changed((UNREPLICATED,), now)
-            self._settle(now)
-            written += self.partitions.write()
-            self.partitions.commit()
-            self.promotion.written()
-            frozen = self.promotion.move(now)
-        self.claims.end_step(mono)
-        if self.channels.due <= mono:
-            self.channels.send(mono)
-        if is_paging or written or self.partitions.has_changes or self.backlog.turned_away:
-            self.pager.page_out(written + self.partitions.write(), now)
-            self.partitions.commit()
-        self.settlements.written()
-        if self._sweep_at == NEVER:
-            self._sweep_at = self.attempts.sweep_at(mono)
-        return has_frozen or self.promotion.to_probe != probed
-
-    def _settle(self, now: Now) -> None:
-        """Record and report the tasks that have ended, and assign waiting tasks to slots."""
-        mono = now.monotonic_ns
-        attempts = self.attempts
-        if self.timers.next() <= mono:
-            # After a takeover or a pause, tasks would be placed before `wake` has expired them.
-            self._run_task_timers(now)
-        if self.claims.news:
-            news, self.claims.news = self.claims.news, set()
-            self.step_requests.keys_changed(news, now)
-        self._strays.end_step()
-        self.shared.end_step(now)
-        self.consequences.follow(now)
-        if self.deliveries.is_due:
-            self.deliveries.follow(now)
-        if self.gate.touched or self.settlements.ready or self.gatekeeper.due <= mono:
-            self._hold_to_bounds(now)
-        self.open_steps.looked(now)
-        self.replies.end_step()
-        if self.outcomes.has_ended:
-            self._tell_ended()
-        if self.breakers.changed:
-            self._tell_breakers(mono)
-        dirty = self.pools.dirty
-        self.gate.is_stopping = self._is_stopping(mono)
-        if self.gate.doomed and not self.gate.is_stopping:
-            self.gate.release_doomed()
-        while dirty:
-            looked_at = tuple(dirty)
-            dirty.clear()
-            for pool in looked_at:
-                has_host = not pool.to or self._direct.tend(pool, mono)
-                if has_host and len(pool.queue):
-                    attempts.fill(pool, now)
-                self.reclaiming.sent_ahead(pool, now)
-                self.pools.settle_demand(pool, mono)
-        if attempts.vacated:
-            for slots, count in attempts.vacated.items():
-                self.pools.vacate(slots, count, mono)
-            attempts.vacated.clear()
-        self.exclusion.end_step(now)
-
-    def _is_stopping(self, now: int) -> bool:
-        """Return whether tasks may be left that a later portion is going to cancel or expire."""
-        is_behind = not self._timers_left and self.timers.next() <= now
-        return is_behind or bool(self.store.unwinding or self.stopping.queue)
-
-    def _hold_to_bounds(self, now: Now) -> None:
-        """Enforce limits until nothing changes: a task's end can bring others to the gate."""
-        while True:
-            self.gatekeeper.follow(now)
-            self.consequences.follow(now)
-            if self.deliveries.is_due:
-                self.deliveries.follow(now)
-            if not self.gate.touched:
-                break
-        self.gatekeeper.end_step(now)
-
-    def _tell_ended(self) -> None:
-        self.outcomes.has_ended = False
-        mark = self._outbox.mark()
-        self.followers.ended(self.outcomes.flush(is_local=True))
-        self._outbox.local_since(mark)
-        self.followers.ended(self.outcomes.flush(is_local=False))
-
-    def _tell_breakers(self, now: int) -> None:
-        changed = tuple(self.breakers.changed)
-        self.touch_spread()
-        self.breakers.changed.clear()
-        for breaker in changed:
-            skill, version, peer = breaker.key
-            state, is_barred = breaker.told
-            breaker.told = (breaker.state, breaker.is_barred)
-            if breaker.is_barred != is_barred:
-                self._outbox.emit(PeerBarred(skill, version, peer, breaker.is_barred))
-            if breaker.state != state:
-                self._outbox.emit(
-                    BreakerChanged(
-                        peer, skill, version, breaker.state,
-                        *self.breakers.faults(breaker, now), max(0, breaker.until - now)
-                        if breaker.state == OPEN else 0,
-                    )
-                )  # fmt: skip
-            if breaker.state == OPEN:
-                for pool in self.pools.shut(breaker.key):
-                    self.pools.touch(pool)
-
-    def deadline(self) -> int:
-        """Return when to call `wake`."""
-        least = min(
-            self._sweep_at, self.timers.next(), self.pools.deadline(),
-            self.breakers.deadline(), self.exclusion.due, self.claims.deadline(),
-            self.open_steps.deadline(), self.stopping.deadline(), self.step_requests.deadline(),
-            self.promotion.deadline(), self.register_rows.due, self.channels.due,
-            self.mailboxes.deadline(), self.cleaning.deadline(),
-            self.loader.deadline(), self.consequences.deadline(), self.redrives.deadline(),
-            self._outbox.due, self.interrupted.due, self.store.adoptions.due,
-            self.deliveries.deadline(), self.retention.due, self.token_expiry.due,
-            0 if self.gate.touched or self.settlements.ready else self.gatekeeper.due,
-        )  # fmt: skip
-        return min(least, self._direct.deadline(), self.pager.deadline(), self.indexer.deadline())
-
-    def check(self) -> None:
-        """Check the invariants of all parts."""
-        self.store.check()
-        self.followers.check()
-        self.breakers.check()
-        self.exclusion.check()
-        self.gatekeeper.check()
-        self.replies.check()
-        self.mailboxes.check()
-        self.deliveries.check()
-        self.open_steps.check()
-        self.stopping.check()
-        self.step_requests.check()
-        self.questions.check()
-        self._outbox.check()
-        self.promotion.check()
-        self.partitions.check()
-        self.backlog.check(self.store.tasks.values())
-        self.pools.check(self.store.tasks.values())
-
-
-def _meanwhile(task: Task, outbox: CustodianOutbox) -> str:
-    """Describe what an undecided task is doing, for the message of its expiry."""
-    if task.waits_for:
-        return f"while it waited for {task.waits_for}"
-    if task.current is not None and outbox.is_held(task.current.ticket):
-        return "while its attempt waited to be replicated"
-    if task.state == RUNNING:
-        return "with an attempt under way"
-    if task.state == WAITING:
-        awaited = awaits(task)
-        return f"while it waited for {awaited}" if awaited else "before the next attempt was due"
-    return f"while it waited for {waits_for(task) or 'a free slot'}"

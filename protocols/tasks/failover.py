@@ -5,23 +5,21 @@ Nothing changes them in the meantime, and requests for the partition are told to
 The children of large runs are also resumed in portions (`paging/dormant.py`).
 """
 
+from collections.abc import Callable
+
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.signals import PartitionLed
-from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.followers import Followers
-from protocols.tasks.limits.register_rows import RegisterRows
-from protocols.tasks.limits.settlements import UncommittedSettlements
-from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.paging.dormant import DormantTasks
 from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.paging.resumption import Resumption
-from protocols.tasks.paging.text_indexer import Indexer
 from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.parts import Part, Parts
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pause import PAUSED
 from protocols.tasks.placement.pools import Pools
@@ -36,10 +34,6 @@ from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED
-from protocols.tasks.tokens.expiry import TokenExpiry
-from protocols.tasks.topics.deliveries import Deliveries
-from protocols.tasks.topics.led_topics import LedTopics
-from protocols.tasks.topics.retention import Retention
 from protocols.tasks.workflows.key_claims import KeyClaims
 
 
@@ -158,7 +152,7 @@ class _Loading:
         self.unreadable += unreadable
 
 
-class Failover:
+class Failover(Part):
     """Loads and unloads the partitions of one custodian."""
 
     def __init__(
@@ -171,22 +165,15 @@ class Failover:
         pools: Pools,
         gate: Gate,
         followers: Followers,
-        promotion: Promotion,
         channels: Channels,
-        cleaning: Cleaning,
-        topics: LedTopics,
-        deliveries: Deliveries,
-        retention: Retention,
-        token_expiry: TokenExpiry,
         claims: KeyClaims,
-        register_rows: RegisterRows,
-        settlements: UncommittedSettlements,
-        indexer: Indexer,
         resumption: Resumption,
         unloading: Unloading,
         loader: Loader,
         pager: Pager,
         outbox: CustodianOutbox,
+        parts: Parts,
+        on_loaded: Callable[[int, Now], None],
         rows: RowsOf | None,
     ) -> None:
         self._store = store
@@ -195,17 +182,8 @@ class Failover:
         self._pools = pools
         self._gate = gate
         self._followers = followers
-        self._promotion = promotion
         self._channels = channels
-        self._cleaning = cleaning
-        self._topics = topics
-        self._deliveries = deliveries
-        self._retention = retention
-        self._token_expiry = token_expiry
         self._claims = claims
-        self._register_rows = register_rows
-        self._settlements = settlements
-        self._indexer = indexer
         self._resumption = resumption
         self._unloading = unloading
         self._loader = loader
@@ -218,9 +196,12 @@ class Failover:
         self._waking: dict[int, DormantTasks] = {}
         self._leaders = leaders
         self._rows = rows
+        self._parts = parts
+        self._on_loaded = on_loaded
+        """Called when a partition that took several portions is led from now on."""
         self._loading: dict[int, _Loading] = {}
 
-    def leadership_started(self, led: PartitionLed, now: Now) -> None:
+    def take_over(self, led: PartitionLed, now: Now) -> None:
         """Begin to read the tasks of a partition, and go on with them at once if they are few."""
         rows = self._rows_of(led.partition)
         if rows is not None:
@@ -238,11 +219,11 @@ class Failover:
             self._advance(led.partition, now)
 
     def deadline(self) -> int:
-        """Return when `read_on` is wanted. It is called with every wake."""
+        """Return when to call `wake`."""
         return 0 if self._waking or (self._loading and self._unread()) else NEVER
 
-    def read_on(self, now: Now) -> list[int]:
-        """Read a further portion of one partition, and return it if it is led from now on."""
+    def wake(self, now: Now) -> None:
+        """Read a further portion of one partition."""
         self._left = self._portion
         for number, dormant in tuple(self._waking.items())[:1]:
             self._resumption.wake_dormant(dormant.take_oldest(self._parameters.portion_tasks), now)
@@ -251,20 +232,20 @@ class Failover:
         for number in self._unread()[:1]:
             self._loading[number] = self._loading.pop(number)  # A large one holds up no others.
             if self._advance(number, now):
-                return [number]
-        return []
+                self._on_loaded(number, now)
 
-    def load_postponed(self, now: Now) -> list[int]:
-        """Go on with the partitions that need not wait for commits any longer, and return them."""
+    def load_postponed(self, now: Now) -> None:
+        """Go on with the partitions that need not wait for commits any longer."""
         if not self._loading:
-            return []
+            return
         is_committed = self._outbox.is_committed
         ready = [
             number
             for number, loading in self._loading.items()
             if loading.commits and all(is_committed(*commit) for commit in loading.commits.items())
         ]
-        return [number for number in ready if self._advance(number, now)]
+        for number in [number for number in ready if self._advance(number, now)]:
+            self._on_loaded(number, now)
 
     def _unread(self) -> list[int]:
         outbox = self._outbox
@@ -283,7 +264,7 @@ class Failover:
         """Take the next step towards leading a partition, and return whether it was the last."""
         loading = self._loading[number]
         if self._rows_of(number) is None:
-            loading.is_read, loading.commits = True, {}  # It only waits for `leadership_ended`.
+            loading.is_read, loading.commits = True, {}  # It only waits for `step_down`.
             return False
         self._left = loading.read(self._left)
         if not loading.is_read:
@@ -309,18 +290,11 @@ class Failover:
         self._loader.restore(partition, loading.tasks, loading.unreadable, now, loading.dormant)
         if loading.dormant:
             self._waking[number] = loading.dormant
-        self._pager.leadership_started(partition, now)
-        self._indexer.leadership_started(partition)
+        self._parts.leadership_started(number, now)
         if partition.index.exists:
             self._drop_twins_of_paged_out(number, now)
         self._claims.leadership_started(number, now.monotonic_ns)
         self._channels.leadership_started(number)
-        self._cleaning.leadership_started(partition.actors, now)
-        self._topics.load(partition)
-        self._retention.review(number, now)
-        self._token_expiry.watch(number, now)
-        self._deliveries.hosts_changed()
-        self._register_rows.leadership_started(number, now.monotonic_ns)
 
     def _drop_twins_of_paged_out(self, number: int, now: Now) -> None:
         """Stop the local calls that the partition has too. Ended ones go when they are wanted."""
@@ -329,7 +303,7 @@ class Failover:
             if is_open and self._leaders.partition_of(task.id) == number:
                 self._partitions.page_in(task.id, number, now)
 
-    def leadership_ended(self, number: int, now: Now) -> list[str]:
+    def step_down(self, number: int, now: Now) -> list[str]:
         """Let go of a partition's tasks. Return those whose ends were about to be reported."""
         store = self._store
         if number in self._loading:
@@ -341,13 +315,10 @@ class Failover:
         self._leaders.ended(number, now.monotonic_ns)
         self._waking.pop(number, None)
         self._claims.leadership_ended(number)
-        del self._topics.by_partition[number]
-        self._promotion.leadership_ended(number)
-        self._settlements.leadership_ended(number)
+        self._parts.leadership_ended(number)
         tasks = {task.id: task for task in store.tasks.values() if task.partition == number}
         self._unloading.leave(tasks.values())
         self._gate.resume(number)
-        self._pager.leadership_ended(number)
         untold = self._outbox.lose(number, self._pager.remaining(), now.monotonic_ns)
         paged_out = [
             task

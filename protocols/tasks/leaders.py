@@ -5,8 +5,8 @@ What is known here is a hint. Asking the wrong peer costs a redirect, and never 
 
 from collections.abc import Iterable
 
-from protocols.machine import SECOND_NS
-from protocols.signals import PartitionLed, PartitionRouted, SpaceReported
+from protocols.machine import SECOND_NS, Now
+from protocols.signals import MemberUp, PartitionLed, PartitionRouted, SpaceReported
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.ids import (
     HINT_LENGTH,
@@ -25,6 +25,7 @@ from protocols.tasks.ids import (
     was_drawn_for_local_store,
 )
 from protocols.tasks.parameters import MEMBERS_LIMIT, TERM
+from protocols.tasks.parts import Part
 from protocols.tasks.space import no_space
 
 DENIED_NS = 5 * SECOND_NS
@@ -35,7 +36,7 @@ TERM_BITS = 24
 """A recovery starts a new generation, whose terms rank above all terms of earlier ones."""
 
 
-class Leaders:
+class Leaders(Part):
     """The routes of all partitions.
 
     Attributes:
@@ -126,10 +127,10 @@ class Leaders:
                 # The boot counter repeats where a disk is replaced by an older copy.
                 self._boot = max(self._boot, boot + 1)
 
-    def member_up(self, peer: bytes) -> None:
+    def member_up(self, member: MemberUp, now: Now) -> None:
         """Ask a member that is back again for the partitions that it led."""
         for partition, route in self._routes.items():
-            if route.leader == peer:
+            if route.leader == member.peer:
                 self._denied_until.pop(partition, None)
 
     def space_reported(self, report: SpaceReported) -> None:

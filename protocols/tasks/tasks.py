@@ -12,7 +12,7 @@ from typing import Any, ClassVar, get_args
 
 import msgspec
 
-from protocols.effects import Effect, Emit
+from protocols.effects import Effect
 from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.machine import Instant, Now
@@ -40,7 +40,7 @@ from protocols.tasks.bounds import ActorTerms
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.custodian import Custodian
 from protocols.tasks.ended_runs import EndedRuns
-from protocols.tasks.events import BreakerView, Drained, RosterReceived, TaskView
+from protocols.tasks.events import BreakerView, RosterReceived, TaskView
 from protocols.tasks.failover import Failover
 from protocols.tasks.following import CLIENTS, Following
 from protocols.tasks.ids import LOCAL
@@ -51,6 +51,8 @@ from protocols.tasks.local_store.imports import Imports
 from protocols.tasks.messages import AboutAll, AboutOne
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.parts import Parts
+from protocols.tasks.phases import Phases
 from protocols.tasks.records import LabelsRecorded, SpecRecorded
 from protocols.tasks.recovery import kept_records
 from protocols.tasks.replication.rows import RowsOf, StandbyHas
@@ -125,13 +127,12 @@ class Tasks:
         self._ended_runs = EndedRuns(
             catalogue, leaders, custodian.partitions, outbox, custodian.outbox
         )
+        self._parts = Parts()
         self._failover = Failover(
-            parameters, leaders, custodian.store, custodian.questions, custodian.partitions,
-            custodian.pools, custodian.gate, custodian.followers, custodian.promotion,
-            custodian.channels, custodian.cleaning, custodian.topics, custodian.deliveries,
-            custodian.retention, custodian.token_expiry, custodian.claims, custodian.register_rows,
-            custodian.settlements, custodian.indexer, custodian.resumption, custodian.unloading,
-            custodian.loader, custodian.pager, custodian.outbox, rows,
+            parameters, leaders, store, custodian.questions, custodian.partitions, custodian.pools,
+            custodian.gate, custodian.followers, custodian.channels, custodian.claims,
+            custodian.resumption, custodian.unloading, custodian.loader, custodian.pager,
+            custodian.outbox, self._parts, self._on_loaded, rows,
         )  # fmt: skip
         self._imports = Imports(
             leaders, store, custodian.partitions, custodian.promotion, custodian.followers,
@@ -146,8 +147,26 @@ class Tasks:
         self._surveys = Surveys(me, parameters, catalogue, leaders, self._lookups, outbox, version)
         self._streams = Streams(me, catalogue, self._worker, store, custodian.partitions, outbox)
         self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)
-        self._has_told_drained = False
-        self._stepped_at = 0
+        self._parts.register(
+            catalogue, self._worker, self._failover, *custodian.parts, self._board_claims,
+            self._step_client, self._cache, self._streams, leaders,
+        )  # fmt: skip
+        self._phases = Phases(
+            interrupted=custodian.interrupted, pager=custodian.pager, timers=custodian.timers,
+            task_timers=custodian.task_timers, claims=custodian.claims,
+            step_requests=custodian.step_requests, strays=custodian.strays, shared=custodian.shared,
+            consequences=custodian.consequences, deliveries=custodian.deliveries,
+            gate=custodian.gate, gatekeeper=custodian.gatekeeper, settlements=custodian.settlements,
+            open_steps=custodian.open_steps, replies=custodian.replies, outcomes=custodian.outcomes,
+            followers=custodian.followers, dispatcher=custodian.dispatcher,
+            exclusion=custodian.exclusion, promotion=custodian.promotion,
+            unloading=custodian.unloading, channels=custodian.channels,
+            partitions=custodian.partitions, backlog=custodian.backlog, attempts=custodian.attempts,
+            liveness=custodian.liveness, commit_outbox=custodian.outbox, me=me, catalogue=catalogue,
+            cache=self._cache, following=following, submissions=self._submissions,
+            imports=self._imports, worker=self._worker, board_claims=self._board_claims,
+            outbox=outbox, count_local_tasks=self._count_local_tasks,
+        )  # fmt: skip
 
     # The machine.
 
@@ -159,7 +178,7 @@ class Tasks:
         """
         if type(command) is commands.JobsEnded:
             self._worker.ended(command)
-            return self._end_workers_step(now)
+            return self._phases.finish_worker_input(now)
         if self._leaders.is_standalone and type(command) in OF_PARTITIONS:
             return ()
         handler = self._COMMANDS.get(type(command))
@@ -168,11 +187,11 @@ class Tasks:
                 "UnknownCommand", f"the tasks protocol has no command {type(command).__name__}"
             )
         handler(self, command, now)
-        if not self._stepped_at and type(command) is commands.WaitingSkillsSeen:
+        if not self._phases.finished_at and type(command) is commands.WaitingSkillsSeen:
             return ()  # This is part of restoring, and no timer may run before `FreezeLocalStore`.
         if type(command) in FOR_THE_WORKER:
-            return self._end_workers_step(now)
-        return self._end_step(now)
+            return self._phases.finish_worker_input(now)
+        return self._phases.finish_input(now)
 
     def receive(
         self, link: bytes, author: bytes, message: msgspec.Struct, now: Now
@@ -188,34 +207,26 @@ class Tasks:
                 return ()
             handler(self, link, message, now)
             if kind in FOR_THE_WORKER:
-                return self._end_workers_step(now)
-        return self._end_step(now)
+                return self._phases.finish_worker_input(now)
+        return self._phases.finish_input(now)
 
     def wake(self, now: Now) -> tuple[Effect, ...]:
         """Run the timers that are due."""
-        self._catalogue.wake(now.monotonic_ns)
-        self._worker.wake(now)
-        for partition in self._failover.read_on(now):
-            self._leaders_changed(now, partition=partition)
-        self._custodian.wake(now)
-        self._board_claims.wake(now.monotonic_ns)
+        self._parts.wake(now)
+        self._store.adoptions.wake(now.monotonic_ns)
         self._following.wake(now.monotonic_ns)
-        self._step_client.wake(now.monotonic_ns)
         self._lookups.wake(now.monotonic_ns)
         self._requests.wake(now.monotonic_ns)
         self._surveys.wake(now.monotonic_ns)
-        self._cache.wake(now.monotonic_ns)
-        self._streams.wake(now.monotonic_ns)
-        return self._end_step(now)
+        return self._phases.finish_input(now)
 
     def deadline(self) -> Instant | None:
         """Return when to call `wake`."""
         least = min(
-            self._custodian.deadline(), self._worker.deadline(), self._catalogue.deadline(),
-            self._board_claims.deadline(), self._following.deadline(), self._step_client.deadline(),
-            self._lookups.deadline(), self._surveys.deadline(), self._submissions.deadline(),
-            self._imports.deadline(), self._cache.deadline(), self._streams.due,
-            self._failover.deadline(), self._requests.deadline(),
+            self._parts.deadline(), self._following.deadline(), self._lookups.deadline(),
+            self._surveys.deadline(), self._submissions.deadline(), self._imports.deadline(),
+            self._requests.deadline(), self._custodian.claims.deadline(),
+            self._custodian.channels.due, self._custodian.outbox.due, self._store.adoptions.due,
         )  # fmt: skip
         return least if least < NEVER else None
 
@@ -248,14 +259,11 @@ class Tasks:
 
     def check(self) -> None:
         """Asserts the invariants that the modules of this package state."""
-        self._custodian.check()
-        self._worker.check()
+        self._parts.check()
+        self._custodian.outbox.check()
         self._following.check()
         self._submissions.check()
         self._requests.check()
-        self._board_claims.check()
-        self._cache.check()
-        self._streams.check()
 
     # Queries.
 
@@ -287,11 +295,11 @@ class Tasks:
 
     def hint(self, number: int) -> str:
         """Return the hint for a client's keys: of a partition led here, or a reachable one."""
-        return self._leaders.hint(number, self._stepped_at)
+        return self._leaders.hint(number, self._phases.finished_at)
 
     def batch_hint(self, number: int) -> str:
         """Return the hint for the keys of one batch: of each reachable partition in turn."""
-        return self._leaders.batch_hint(number, self._stepped_at)
+        return self._leaders.batch_hint(number, self._phases.finished_at)
 
     def partition_of(self, task: str) -> int:
         """Return the partition that an id belongs to."""
@@ -303,7 +311,7 @@ class Tasks:
 
     def breakers(self, skill: str = "") -> list[BreakerView]:
         """Return the non-idle breakers of a skill (of all if ""), as of the last step."""
-        return views_of(self._custodian.breakers, skill, self._stepped_at)
+        return views_of(self._custodian.breakers, skill, self._phases.finished_at)
 
     def output_schema(self, skill: str, version: str) -> bytes:
         """The JSON Schema of a skill's results, as text; ``{}`` where it is not known."""
@@ -463,7 +471,7 @@ class Tasks:
         self._catalogue.host(command)
         self._worker.host(command, now)
         self._specs_changed(now)
-        self._custodian.touch_spread()
+        self._custodian.pools.touch_spread()
 
     def _on_waiting_skills(self, command: commands.WaitingSkillsSeen, now: Now) -> None:
         if self._catalogue.set_waiting(command.specs):
@@ -479,13 +487,7 @@ class Tasks:
         may_have_moved = known is None or known.boot != command.boot
         self._outbox.forsaken.pop(peer, None)
         self._catalogue.up(command, mono)
-        self._cache.member_changed(peer)
-        self._custodian.peer_up(command, now)
-        self._custodian.attempts.cleared(peer)
-        # The peer may have missed everything that was sent to it so far.
-        self._worker.custodian_up(peer, now)
-        self._step_client.custodian_up(peer, mono)
-        self._leaders.member_up(peer)
+        self._parts.member_up(command, now)
         if may_have_moved:
             self._leaders_changed(now, peer)
         else:
@@ -494,9 +496,7 @@ class Tasks:
     def _on_member_down(self, command: MemberDown, now: Now) -> None:
         was_here = command.peer in self._catalogue.members
         self._catalogue.down(command.peer)
-        self._cache.member_changed(command.peer)
-        self._custodian.peer_down(command, now)
-        self._board_claims.peer_down(command.peer)
+        self._parts.member_down(command, now)
         if command.reason == "left":
             self._catalogue.departed(command.peer)
         if command.reason == "revoked":
@@ -509,9 +509,7 @@ class Tasks:
             self._leaders_changed(now, command.peer)
 
     def _on_member_forgotten(self, command: MemberForgotten, now: Now) -> None:
-        self._custodian.forget_peer(command.peer)
-        self._worker.forget_peer(command.peer)
-        self._leaders.forget_peer(command.peer)
+        self._parts.forget_peer(command.peer)
         if not command.may_return or command.peer not in self._leaders.away():
             self._catalogue.forget(command.peer)
 
@@ -525,9 +523,7 @@ class Tasks:
 
     def _specs_changed(self, now: Now) -> None:
         self._submissions.specs_changed()
-        self._custodian.step_requests.specs_changed(now)
-        self._custodian.versions.follow_hosts(now)
-        self._custodian.deliveries.hosts_changed()
+        self._parts.specs_changed(now)
 
     def _on_redirect(self, link: bytes, message: messages.Redirect, now: Now) -> None:
         self._lookups.redirected(link, message, now.monotonic_ns)
@@ -543,7 +539,7 @@ class Tasks:
 
     def _on_routed(self, command: PartitionRouted, now: Now) -> None:
         self._leaders.routed(command, now.monotonic_ns)
-        self._custodian.deliveries.hosts_changed()
+        self._custodian.deliveries.hosts_changed(now)
         self._custodian.pager.look_again()
         self._leaders_changed(now, partition=command.partition)
 
@@ -552,14 +548,14 @@ class Tasks:
         self._custodian.pager.look_again()
 
     def _on_led(self, command: PartitionLed, now: Now) -> None:
-        self._failover.leadership_started(command, now)
+        self._failover.take_over(command, now)
         self._leaders_changed(now, partition=command.partition)
 
     def _on_lost(self, command: PartitionLost, now: Now) -> None:
-        untold = self._failover.leadership_ended(command.partition, now)
+        untold = self._failover.step_down(command.partition, now)
         self._following.add(CLIENTS, untold, self._me, now.monotonic_ns)
         self._leaders_changed(now, partition=command.partition)
-        self._load_postponed(now)
+        self._failover.load_postponed(now)
 
     def _on_committed(self, command: RowsCommitted, now: Now) -> None:
         self._custodian.outbox.committed(
@@ -570,11 +566,10 @@ class Tasks:
         self._custodian.settlements.committed(command.partition)
         if (led := self._custodian.partitions.by_number.get(command.partition)) is not None:
             led.rows.release()
-        self._load_postponed(now)
+        self._failover.load_postponed(now)
 
-    def _load_postponed(self, now: Now) -> None:
-        for partition in self._failover.load_postponed(now):
-            self._leaders_changed(now, partition=partition)
+    def _on_loaded(self, partition: int, now: Now) -> None:
+        self._leaders_changed(now, partition=partition)
 
     def _leaders_changed(self, now: Now, peer: bytes = b"", partition: int = LOCAL) -> None:
         """Note that tasks may have moved, because a peer came or went or a leader changed."""
@@ -585,6 +580,7 @@ class Tasks:
         self._ask_again(now, peer, partition)
 
     def _ask_again(self, now: Now, peer: bytes, partition: int = LOCAL) -> None:
+        self._parts.leaders_changed(peer, partition, now)
         self._following.ask_again(peer, partition)
         self._lookups.leaders_changed()
         self._requests.leaders_changed(partition, now.monotonic_ns)
@@ -596,37 +592,8 @@ class Tasks:
     def _may_submit(self, parent: str) -> bool:
         return not self._worker.is_draining or (parent != "" and self._worker.runs(parent))
 
-    def _end_step(self, now: Now) -> tuple[Effect, ...]:
-        custodian, following, mono = self._custodian, self._following, now.monotonic_ns
-        self._cache.has_touched = False
-        if following.lost:
-            lost, following.lost = following.lost, []
-            self._submissions.submit_again(lost, now)
-        self._submissions.wake(now)
-        if custodian.end_step(now):
-            self._imports.look_again()
-        self._imports.end_step(mono)
-        if custodian.unloading.left:
-            following.add(CLIENTS, [task.id for task in custodian.unloading.left], self._me, mono)
-            custodian.unloading.left.clear()
-        return self._end_workers_step(now, custodian.outbox.end_step(mono))
-
-    def _end_workers_step(self, now: Now, kept: tuple[Effect, ...] = ()) -> tuple[Effect, ...]:
-        """Close a step. `kept` holds the custodian's effects, if it took part in the step."""
-        self._stepped_at = now.monotonic_ns
-        self._worker.end_step(now)
-        self._board_claims.look(now.monotonic_ns)
-        self._following.end_step(now.monotonic_ns)
-        own = self._outbox.take()
-        if self._worker.is_draining and not self._has_told_drained:
-            kept += self._tell_drained()
-        return own + kept
-
-    def _tell_drained(self) -> tuple[Effect, ...]:
-        if not self._worker.owes_nothing({self._me, *self._catalogue.members}):
-            return ()
-        self._has_told_drained = True
-        return (Emit(Drained(self.undecided)),)
+    def _count_local_tasks(self) -> int:
+        return self.undecided
 
     # The dispatch tables belong to the class, so that an instance holds only state, and the whole
     # memory of a core can be serialised (`mesh/core/image.py`).
@@ -702,7 +669,7 @@ class Tasks:
     _ASKED: ClassVar[dict[type[msgspec.Struct], Callable[[Custodian, bytes, Any, Now], None]]] = {
         messages.Results: lambda of, link, message, now: of.attempts.results(link, message, now),
         messages.Rejected: lambda of, link, message, now: of.attempts.rejected(link, message, now),
-        messages.Beat: lambda of, link, message, now: of.beat(link, message, now),
+        messages.Beat: lambda of, link, message, now: of.liveness.beat(link, message, now),
         messages.Parked: lambda of, link, message, now: of.attempts.parked(link, message, now),
         messages.Progress: lambda of, link, message, now: of.attempts.progress(link, message),
         messages.StepsWanted: lambda of, link, message, now: of.step_requests.wanted(

@@ -21,11 +21,11 @@ from protocols.gossip.parameters import GossipParameters
 from protocols.machine import Now
 from protocols.tasks import messages
 from protocols.tasks.commands import LeaseTold
-from protocols.tasks.custodian import Custodian
 from protocols.tasks.lifecycle import outcomes, submission
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.reclaiming import Reclaiming
+from protocols.tasks.lifecycle.worker_liveness import WorkerLiveness
 from protocols.tasks.messages import Results
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
@@ -164,11 +164,13 @@ def _ends_untold() -> Patch:
 
 
 def _restarts_unnoticed() -> Patch:
-    def unnoticed(self: Any, member: Any, now: Any) -> None:
-        for pool in self.pools.peer_up(member.peer):
-            self.pools.touch(pool)
+    member_up = WorkerLiveness.member_up
 
-    return patch.object(Custodian, "peer_up", unnoticed)
+    def unnoticed(self: WorkerLiveness, member: Any, now: Any) -> None:
+        self.forget_peer(member.peer)
+        member_up(self, member, now)
+
+    return patch.object(WorkerLiveness, "member_up", unnoticed)
 
 
 def _unswept() -> Patch:

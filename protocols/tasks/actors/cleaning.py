@@ -2,6 +2,7 @@
 
 from protocols.machine import Now
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
+from protocols.tasks.parts import Part
 from protocols.tasks.replication.actor_rows import GARBAGE, ActorRows
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -10,7 +11,7 @@ ACTORS_PER_STEP = 64
 ROWS_PER_STEP, BYTES_PER_STEP = 1024, 4 * 1024 * 1024
 
 
-class Cleaning:
+class Cleaning(Part):
     """Cleans up after the actors of one custodian. Each portion waits for the last one's commit."""
 
     def __init__(self, partitions: LedPartitions, outbox: CustodianOutbox) -> None:
@@ -19,8 +20,9 @@ class Cleaning:
         self._due = NEVER
         self._ticket = 0
 
-    def leadership_started(self, actors: ActorRows, now: Now) -> None:
+    def leadership_started(self, partition: int, now: Now) -> None:
         """Continue what an earlier leader has left."""
+        actors = self._partitions.by_number[partition].actors
         _schedule(actors)
         self.watch(actors, now)
 

@@ -29,6 +29,7 @@ from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes, told_of
 from protocols.tasks.messages import ACQUIRE, DONE, RELEASE
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
+from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
@@ -62,7 +63,7 @@ JOINED_LIMIT, JOINED_BYTES = 256, 4 * 1024 * 1024
 """How many calls can wait for the turn that has read them, and how many bytes one step reads."""
 
 
-class Mailboxes:
+class Mailboxes(Part):
     """The turns of one custodian's actors."""
 
     report_wait: Callable[[Task, tuple[Address, ...]], None]
@@ -420,10 +421,10 @@ class Mailboxes:
             self._timed[task.id] = due
             heapq.heappush(self._timers, (due, task.id))
 
-    def wake(self, now: int) -> None:
+    def wake(self, now: Now) -> None:
         """Have the turns whose timers have ended looked at."""
         self._handovers = 0
-        while self._timers and self._timers[0][0] <= now:
+        while self._timers and self._timers[0][0] <= now.monotonic_ns:
             due, task_id = heapq.heappop(self._timers)
             if self._timed.get(task_id) == due:
                 del self._timed[task_id]

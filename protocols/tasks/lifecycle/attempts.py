@@ -467,7 +467,7 @@ class Attempts:
 
     def wake_leases(self, now: Now) -> None:
         """Attempts whose leases could not be renewed in time are given up."""
-        for lease in self._exclusion.wake(now):
+        for lease in self._exclusion.tend_leases(now):
             self._lease_over(lease.task, now)
 
     def _lease_over(self, task: Task, now: Now) -> None:

@@ -6,6 +6,7 @@ from protocols.machine import NEVER, Now
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.state.store import TaskStore
@@ -25,7 +26,7 @@ def waits_for_peer(catalogue: Catalogue, caller: Task | None, peer: bytes) -> bo
     return catalogue.is_strict(caller.envelope.skill, caller.envelope.version)
 
 
-class DirectTasks:
+class DirectTasks(Part):
     """Gives direct tasks slots at their peer, and ends them if it stays away."""
 
     def __init__(

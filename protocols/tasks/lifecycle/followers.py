@@ -24,6 +24,7 @@ from protocols.tasks.messages import (
     TasksEnded,
 )
 from protocols.tasks.parameters import MESSAGE_BYTES
+from protocols.tasks.parts import Part
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
@@ -37,7 +38,7 @@ ANSWER_BYTES = 8 * 1024 * 1024
 END_BYTES = 128
 
 
-class Followers:
+class Followers(Part):
     """The followers of this custodian's tasks."""
 
     def __init__(

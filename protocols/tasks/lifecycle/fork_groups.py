@@ -26,6 +26,7 @@ from protocols.machine import SECOND_NS, Now
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.redrive_plan import has_undo_left, may_have_undone
 from protocols.tasks.messages import CALL, DONE, NIL, OPEN, UNDO
+from protocols.tasks.parts import Part
 from protocols.tasks.records import KeptStep
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.led_partitions import LedPartitions
@@ -76,7 +77,7 @@ class Group(NamedTuple):
 _members_decoder = msgspec.msgpack.Decoder(list[Member])
 
 
-class ForkGroups:
+class ForkGroups(Part):
     """The groups in the partitions of one custodian."""
 
     def __init__(
@@ -226,7 +227,7 @@ class ForkGroups:
 
     # Rows.
 
-    def sweep(self, now: Now) -> None:
+    def wake(self, now: Now) -> None:
         """Now and then, look at a few groups, and delete those of which no member is left."""
         if now.monotonic_ns < self._sweep_at:
             return

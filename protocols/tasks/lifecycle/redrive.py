@@ -30,6 +30,7 @@ from protocols.tasks.messages import REDRIVEN_LIMIT, RedriveTold, RedriveWanted
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.paging.resumption import Resumption
 from protocols.tasks.parameters import LOOKUPS_LIMIT, NEVER, TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
@@ -56,7 +57,7 @@ PAGED_IN_LIMIT = 256
 """How many paged-out tasks one page of a request for all dead letters loads."""
 
 
-class Redrives:
+class Redrives(Part):
     """Redrives the tasks of one custodian."""
 
     def __init__(

@@ -18,6 +18,7 @@ from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.lifecycle.outcomes import must_compensate
 from protocols.tasks.messages import DONE
 from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.state.steps import is_fresh, is_undo, steps_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import CANCELLED, DEAD, EXPIRED, FAILED, SETTLED, UNDECIDED, Task
@@ -31,7 +32,7 @@ WHY = {
 UNCLAIMED = "the next attempt of its parent did not ask for it"
 
 
-class Stopping:
+class Stopping(Part):
     """Stops the tasks of one custodian that have no asker left."""
 
     def __init__(

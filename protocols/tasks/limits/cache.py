@@ -18,11 +18,13 @@ from typing import NamedTuple
 
 import msgspec
 
-from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.signals import MemberDown, MemberUp
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.messages import INPUT_LIMIT, CacheTold, CacheWanted
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.skills import fault_of
 from protocols.tasks.state.task import Task
@@ -58,7 +60,7 @@ class _Flight:
         """The peers that are waiting for this peer's result, with the rounds of their requests."""
 
 
-class Cache:
+class Cache(Part):
     """The cached results of one peer, for all partitions that it leads and its local store.
 
     Attributes:
@@ -220,9 +222,13 @@ class Cache:
         if key in self._results:
             self._bytes -= len(self._results.pop(key).value) + ENTRY_BYTES
 
-    def member_changed(self, peer: bytes) -> None:
-        """Forget that a member was silent, because it has joined or left."""
-        self._silent.pop(peer, None)
+    def member_up(self, member: MemberUp, now: Now) -> None:
+        """Forget that a member was silent, because it is back."""
+        self._silent.pop(member.peer, None)
+
+    def member_down(self, member: MemberDown, now: Now) -> None:
+        """Forget that a member was silent, because it has left."""
+        self._silent.pop(member.peer, None)
 
     # Timers.
 
@@ -231,17 +237,18 @@ class Cache:
         flight.due = at + -at % (AGAIN_NS // 10)
         self._due = min(self._due, flight.due)
 
-    def wake(self, now: int) -> None:
+    def wake(self, now: Now) -> None:
         """Repeat the requests that are due, and forget tasks that are no longer led here."""
-        if self._due > now:
+        mono = now.monotonic_ns
+        if self._due > mono:
             return
-        for key, flight in [each for each in self._flights.items() if each[1].due <= now]:
+        for key, flight in [each for each in self._flights.items() if each[1].due <= mono]:
             for task in [task for task, gate in flight.tasks.items() if not gate.keeps(task)]:
-                self.leave(key, task, now)
+                self.leave(key, task, mono)
             if flight.state == LEADING or not flight.tasks:
-                self._look_in(flight, now + LOOK_NS)
+                self._look_in(flight, mono + LOOK_NS)
             else:
-                (self._send if flight.state == ASKING else self._ask)(key, flight, now)
+                (self._send if flight.state == ASKING else self._ask)(key, flight, mono)
         self._due = min((flight.due for flight in self._flights.values()), default=NEVER)
 
     def deadline(self) -> int:

@@ -20,9 +20,11 @@ from protocols.tasks.limits.cache import Cache, Cached
 from protocols.tasks.limits.rates import Rates
 from protocols.tasks.limits.registers import Registers
 from protocols.tasks.limits.schedule_firing import ScheduleFiring
+from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.local_store import interrupted
 from protocols.tasks.messages import DONE, SwapAnswer
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
+from protocols.tasks.parts import Part
 from protocols.tasks.placement.exclusive import is_between_steps
 from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.placement.pause import WAITS_FOR
@@ -40,7 +42,7 @@ COUNTS_LIMIT = 65_536
 """How many distinct calls are counted for loop detection. The least recent one is evicted."""
 
 
-class Gatekeeper:
+class Gatekeeper(Part):
     """Enforces the bounds of one custodian's tasks.
 
     Attributes:
@@ -55,6 +57,7 @@ class Gatekeeper:
         outcomes: Outcomes,
         registers: Registers,
         budgets: Budgets,
+        settlements: UncommittedSettlements,
         firing: ScheduleFiring,
         cache: Cache,
         versions: Versions,
@@ -64,6 +67,7 @@ class Gatekeeper:
     ) -> None:
         self._store = store
         self._pools = pools
+        self._settlements = settlements
         self._gate = gate
         self._outcomes = outcomes
         self._registers = registers
@@ -136,6 +140,10 @@ class Gatekeeper:
             heapq.heappop(self._later)
         if self._later:
             self.due = min(self.due, mono + min(self._later[0][0] - now.wall_ns, CLOCK_LOOK_NS))
+
+    def deadline(self) -> int:
+        """Return when to call `follow`."""
+        return 0 if self._gate.touched or self._settlements.ready else self.due
 
     def _look(self, task: Task, now: Now) -> None:
         if task.state != ACCEPTED:

@@ -23,6 +23,7 @@ from protocols.tasks.limits.rates import has_passed
 from protocols.tasks.limits.registers import RECEIPT_NS, decoded, partition_of_register
 from protocols.tasks.messages import SwapAnswer, SwapWanted
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.parts import TimedPart
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.wire import encode
@@ -32,11 +33,11 @@ NAME_BYTES = 1000
 """A longer key does not fit into a row's key, and is shortened with its digest."""
 
 
-class RegisterRows:
+class RegisterRows(TimedPart):
     """Answers swaps for the partitions that this peer leads, and deletes expired rows.
 
     Attributes:
-        due: When `sweep` should be called next.
+        due: When `wake` should be called next.
     """
 
     def __init__(
@@ -76,14 +77,14 @@ class RegisterRows:
         value = message.wanted if is_made else rows.get(name)
         self._outbox.send(link, SwapAnswer(message.writer, message.number, is_made, value, time_ms))
 
-    def leadership_started(self, partition: int, now: int) -> None:
+    def leadership_started(self, partition: int, now: Now) -> None:
         """Schedule the cleanup of the rows of a partition that this peer now leads."""
         rows = self._partitions.by_number[partition].registers
         self._fresh.update(name for name in rows if name.startswith(RECEIPTS))
         if any(name.startswith((RECEIPTS, RATES_PREFIX)) for name in rows):
-            self.due = min(self.due, now + RECEIPT_NS)
+            self.due = min(self.due, now.monotonic_ns + RECEIPT_NS)
 
-    def sweep(self, now: Now) -> None:
+    def wake(self, now: Now) -> None:
         """Delete old receipts, and the rate limits whose turns have all expired."""
         if self.due > now.monotonic_ns:
             return

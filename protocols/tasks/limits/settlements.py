@@ -11,10 +11,11 @@ from collections import deque
 
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.limits.principals import Settlement
+from protocols.tasks.parts import Part
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 
 
-class UncommittedSettlements:
+class UncommittedSettlements(Part):
     """The settlements of one peer that are waiting for commits.
 
     Attributes:

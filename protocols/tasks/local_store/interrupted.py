@@ -31,6 +31,7 @@ from protocols.tasks.ids import HINT_LENGTH, local_hint_in
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.parts import TimedPart
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import CANCELLED, UNDECIDED, Task
@@ -49,7 +50,7 @@ class _OwnImport(msgspec.Struct):
     """The frozen tasks whose twins were imported meanwhile. The partition may forget those."""
 
 
-class InterruptedCalls:
+class InterruptedCalls(TimedPart):
     """Decides when the calls in `TaskStore.interrupted` go on.
 
     Attributes:

@@ -28,6 +28,7 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.ids import HINT_LENGTH, LOCAL, was_drawn_for_local_store
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.parameters import LATE_NS, NEVER
+from protocols.tasks.parts import Part
 from protocols.tasks.records import Frozen, TasksCopiedRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.rows import StandbyHas
@@ -59,7 +60,7 @@ class _Uncommitted(NamedTuple):
     tasks: dict[str, Frozen]
 
 
-class Promotion:
+class Promotion(Part):
     """Moves the local tasks of one custodian into their partitions."""
 
     def __init__(

@@ -16,11 +16,11 @@ Invariants:
 
 from bisect import bisect_left, insort
 from collections import Counter
-from collections.abc import Iterable
 from hashlib import blake2b
 
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.replication.index import NUMBER_LIMIT, QUEUED, entry_key
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.people import PEOPLE
@@ -90,7 +90,7 @@ class Overflow:
             del self._backlog.overflows[self.lane]
 
 
-class Backlog:
+class Backlog(Part):
     """The lanes of one custodian.
 
     Attributes:
@@ -222,9 +222,9 @@ class Backlog:
         else:
             self._long.pop(lane, None)
 
-    def check(self, tasks: Iterable[Task]) -> None:
+    def check(self) -> None:
         """Assert the invariant in the module's docstring, and that no lane is forgotten."""
-        counted = [task for task in tasks if task.window is not None]
+        counted = [task for task in self._store.tasks.values() if task.window is not None]
         assert all(task.state == ACCEPTED for task in counted), "windows-add-up: one has started"
         is_held = all(task.is_aside for task in counted if isinstance(task.window, Overflow))
         assert is_held, "windows-add-up: one has passed the gate before its turn"

@@ -21,6 +21,7 @@ from protocols.tasks.paging.entries import OTHERS_LIMIT
 from protocols.tasks.paging.large_families import LargeFamily
 from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.records import Frozen, KeptTask, TasksCopiedRecorded
 from protocols.tasks.recovery import Recovery
 from protocols.tasks.replication.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
@@ -51,7 +52,7 @@ class _Reading(NamedTuple):
     asked_at: int
 
 
-class Loader:
+class Loader(Part):
     """Loads the tasks of one custodian."""
 
     def __init__(

@@ -30,6 +30,7 @@ from protocols.tasks.paging.families import (
 from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER, TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.replication.index import BACKING_OFF, DUE, QUEUED, entry_key, parsed
 from protocols.tasks.replication.led_partitions import LedPartitions
@@ -114,7 +115,7 @@ class _Idle:
         return NEVER
 
 
-class Pager:
+class Pager(Part):
     """Moves the tasks of one custodian's partitions between memory and disk."""
 
     is_needed: Callable[[list[Task]], bool]
@@ -207,11 +208,11 @@ class Pager:
 
     # Leaderships.
 
-    def leadership_started(self, partition: Partition, now: Now) -> None:
+    def leadership_started(self, partition: int, now: Now) -> None:
         """Look after the paged-out tasks of a partition."""
-        self._expiry.doubt_clock((partition.number,), now)  # The last leader's may have been slow.
+        self._expiry.doubt_clock((partition,), now)  # The last leader's may have been slow.
         self.look_again()
-        for lane in partition.index.ranges(QUEUED):
+        for lane in self._partitions.by_number[partition].index.ranges(QUEUED):
             self._backlog.mark_long(lane)
 
     def look_again(self) -> None:
@@ -220,11 +221,11 @@ class Pager:
             if led.index.exists or led.tombstones.may_exist:
                 self._timers[number] = self._expiries[number] = self._wall_due = self._look_at = 0
 
-    def leadership_ended(self, number: int) -> None:
+    def leadership_ended(self, partition: int) -> None:
         """Forget a partition."""
-        self._timers.pop(number, None)
-        self._expiries.pop(number, None)
-        self._just_left = deque([each for each in self._just_left if each[1] != number])
+        self._timers.pop(partition, None)
+        self._expiries.pop(partition, None)
+        self._just_left = deque([each for each in self._just_left if each[1] != partition])
 
     def remaining(self) -> Container[str]:
         """Return the ids of the tasks here that held effects may be about."""
@@ -246,7 +247,7 @@ class Pager:
 
     # Paging in.
 
-    def wake(self) -> None:
+    def wake(self, now: Now) -> None:
         """Note that the peer has had time for its other work."""
         self._ahead, self._moves = AHEAD_PER_WAKE, MOVES_PER_WAKE
 

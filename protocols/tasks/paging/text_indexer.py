@@ -10,11 +10,12 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.paging.segment_builder import Builder
 from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.replication import text_rows
 from protocols.tasks.replication.index import parsed, parsed_listed
 from protocols.tasks.replication.led_partitions import LedPartitions
@@ -41,7 +42,7 @@ SPARSE = 4
 """A segment is dissolved once no more than one in this many of its members is left."""
 
 
-class Indexer:
+class Indexer(Part):
     """Tends the text indexes of one custodian."""
 
     def __init__(
@@ -68,20 +69,21 @@ class Indexer:
         is_needed = (self._has_met_index or self._catalogue.indexed) and self._partitions.by_number
         return self._due if is_needed and not self._outbox.is_held(self._ticket) else NEVER
 
-    def leadership_started(self, partition: Partition) -> None:
+    def leadership_started(self, partition: int, now: Now) -> None:
         """Look after a partition's indexes, even if no skill that is known here asks for one."""
-        self._has_met_index = self._has_met_index or bool(partition.text.skills)
+        self._has_met_index |= bool(self._partitions.by_number[partition].text.skills)
 
-    def wake(self, now: int) -> None:
+    def wake(self, now: Now) -> None:
         """Do a step's worth of work, if it is time for that."""
-        if now < self.deadline():
+        mono = now.monotonic_ns
+        if mono < self.deadline():
             return
-        if self._clean_at <= now:
-            self._clean_at = now + CLEAN_NS
+        if self._clean_at <= mono:
+            self._clean_at = mono + CLEAN_NS
             for led in self._partitions.by_number.values():
                 led.text.clean_soon()
         worked_on = self._build() or self._tend_next()
-        self._due = now + (LOOK_NS if worked_on is None else PAUSE_NS)
+        self._due = mono + (LOOK_NS if worked_on is None else PAUSE_NS)
         if worked_on is not None and worked_on.rows.changes:
             self._partitions.confirm(worked_on.number)
             self._ticket = self._outbox.ticket()

@@ -21,8 +21,9 @@ Invariants:
 
 from collections.abc import Iterator
 
-from protocols.machine import SECOND_NS
+from protocols.machine import SECOND_NS, Now
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.parts import Part
 
 CLOSED, OPEN, HALF_OPEN = "closed", "open", "half-open"
 
@@ -95,7 +96,7 @@ class Breaker:
 GOOD, FAILED, ENDED = 0, 1, 2
 
 
-class Breakers:
+class Breakers(Part):
     """The circuit breakers of one custodian.
 
     Attributes:
@@ -226,11 +227,12 @@ class Breakers:
             self._timed[breaker] = None
             self.changed[breaker] = None
 
-    def wake(self, now: int) -> None:
+    def wake(self, now: Now) -> None:
         """Make breakers half-open whose pause is over or whose probe has timed out."""
-        for breaker in [each for each in self._timed if each.until <= now]:
+        mono = now.monotonic_ns
+        for breaker in [each for each in self._timed if each.until <= mono]:
             if breaker.state == OPEN:
-                breaker.half_since = now
+                breaker.half_since = mono
             self._half_open(breaker)
 
     def _half_open(self, breaker: Breaker) -> None:

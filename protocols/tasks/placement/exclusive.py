@@ -36,6 +36,7 @@ from protocols.tasks.parameters import (
     SUSPENDED_LIMIT,
     SUSPENDED_TTL_MS,
 )
+from protocols.tasks.parts import TimedPart
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
@@ -77,11 +78,11 @@ class _Stopping:
     request: int = 0
 
 
-class Exclusion:
+class Exclusion(TimedPart):
     """The leases of one custodian's exclusive tasks.
 
     Attributes:
-        due: When `wake` should be called next.
+        due: When `tend_leases` should be called next.
         overtaken: The workflows that have just got their key back after another task had it.
     """
 
@@ -496,7 +497,7 @@ class Exclusion:
 
     # Timers.
 
-    def wake(self, now: Now) -> list[Lease]:
+    def tend_leases(self, now: Now) -> list[Lease]:
         """Repeat requests, renew leases, and return the expired leases of running attempts."""
         mono = now.monotonic_ns
         if self.due > mono:

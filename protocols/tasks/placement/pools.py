@@ -29,6 +29,7 @@ import random
 from collections.abc import Callable, Iterable, Iterator
 from typing import NamedTuple
 
+from protocols.machine import Now
 from protocols.signals import SlotsLost, SlotsRecalled, SlotsReturned, SlotsWanted, SlotsWon
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import ClaimSeen
@@ -36,6 +37,7 @@ from protocols.tasks.events import ClaimsDecided, OfferPosted
 from protocols.tasks.messages import BATCH_LIMIT
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, OFFER_UNITS_LIMIT, PLACES_LIMIT, TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.placement.breakers import CLOSED, HALF_OPEN, OPEN, Breakers
 from protocols.tasks.placement.breakers import Key as BreakerKey
 from protocols.tasks.placement.scheduler import (
@@ -60,7 +62,7 @@ POOLS_LIMIT = 1024
 """From this many pools on, empty ones are evicted, together with their measured durations."""
 
 
-class Pools:
+class Pools(Part):
     """The pools of one custodian, by skill, version, peer, labels and strategy."""
 
     def __init__(
@@ -120,18 +122,17 @@ class Pools:
             return LeastLoadedPool(key, target_us, breakers, self._catalogue, self._rng)
         return Pool(key, target_us, breakers, self._me)
 
-    def spread(self) -> list[Pool]:
-        """Return the pools that hold no auction and have queued tasks.
-
-        They have to be checked again when the hosts of their skills may have changed.
-        """
-        return [pool for pool in self._pools.values() if pool.has_no_lots and len(pool.queue)]
+    def touch_spread(self) -> None:
+        """Mark the pools that hold no auction, because their eligible peers may have changed."""
+        for pool in self._pools.values():
+            if pool.has_no_lots and len(pool.queue):
+                self.touch(pool)
 
     def like(self, task: Task) -> Pool:
         """Return the current pool for a task whose own pool may have been evicted."""
         return self.get(*task.pool.key)
 
-    def forget_absent(self) -> None:
+    def forget_peer(self, peer: bytes) -> None:
         """Drop the empty ``direct`` pools of peers that are not members."""
         is_here = self._catalogue.is_here
         self._forget_empty([pool for pool in self.all() if pool.to and not is_here(pool.to)])
@@ -304,15 +305,16 @@ class Pools:
         self._ask(pool, min(pool.asked, pool.demand(self._parameters.units, now)))
         self._give_back(pool, slots, count)
 
-    def wake(self, now: int) -> None:
+    def wake(self, now: Now) -> None:
         """Handle the pools whose timers are due."""
+        mono = now.monotonic_ns
         for pool in tuple(self._timed):
-            if pool.again_at <= now:
+            if pool.again_at <= mono:
                 pool.again_at = NEVER
                 self.touch(pool)
-            if pool.check_at <= now:
+            if pool.check_at <= mono:
                 pool.check_at = NEVER
-                self._look_for_idle(pool, now)
+                self._look_for_idle(pool, mono)
                 self.touch(pool)
 
     def _look_for_idle(self, pool: Pool, now: int) -> None:
@@ -347,7 +349,7 @@ class Pools:
                 least = pool.again_at
         return least
 
-    def check(self, tasks: Iterable[Task]) -> None:
+    def check_counters(self, tasks: Iterable[Task]) -> None:
         """Check the counters of every pool against `tasks`, which must be all tasks."""
         pools = self.all()
         parked, running, delayed, aside = (dict.fromkeys(pools, 0) for _ in range(4))

@@ -17,6 +17,7 @@ from protocols.machine import Now
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.messages import NIL, UNDO
 from protocols.tasks.options import version_of_new_history
+from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool
@@ -40,7 +41,7 @@ def needed_version(task: Task) -> int:
     return max(task.envelope.mesh_version, INTRODUCED["forks.groups"] if must_skip else 0)
 
 
-class Versions:
+class Versions(Part):
     """Moves one custodian's tasks between the versions of their skills."""
 
     def __init__(
@@ -121,7 +122,7 @@ class Versions:
             pool.aside += change * task.is_aside
             self._pools.touch(pool)
 
-    def follow_hosts(self, now: Now) -> None:
+    def hosts_changed(self, now: Now) -> None:
         """Move queued calls that named no version to the latest one, if nobody hosts theirs."""
         for pool in self._pools.all():
             if len(pool.queue) and self._is_replaced(pool):

@@ -6,6 +6,7 @@ from protocols.machine import Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import NOT_HERE, PENDING, UNKNOWN
+from protocols.tasks.parts import Part
 from protocols.tasks.replication.index import PagedOut
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.snapshots import kept_of
@@ -18,7 +19,7 @@ LOADED_BYTES = 8 * 1024 * 1024
 """A step that has paged in this much pages in only what a request names."""
 
 
-class LedPartitions:
+class LedPartitions(Part):
     """The partitions of one custodian.
 
     Attributes:

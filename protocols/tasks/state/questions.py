@@ -26,6 +26,7 @@ from protocols.tasks.messages import (
     Question,
     QuestionView,
 )
+from protocols.tasks.parts import Part
 from protocols.tasks.records import KeptStep, QuestionsToldRecorded
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.selection import actor_around
@@ -81,7 +82,7 @@ def audiences_of(principal: str, *roles: str) -> list[tuple[str, str]]:
     return [each for each in named if each[1]]
 
 
-class Questions:
+class Questions(Part):
     """The questions of one custodian."""
 
     def __init__(self, store: TaskStore, outbox: CustodianOutbox) -> None:

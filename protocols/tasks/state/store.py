@@ -24,6 +24,7 @@ from protocols.machine import Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import CALL, DONE, NIL, OPEN
 from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.records import Frozen, KeptStep, Redriven, WorkflowStatus
 from protocols.tasks.state.adoption_window import AdoptionWindow
 from protocols.tasks.state.mailbox import UNREAD
@@ -112,7 +113,7 @@ class Shelf:
         assert self.bytes == size, "tasks-add-up: bytes on a shelf"
 
 
-class TaskStore:
+class TaskStore(Part):
     """Tasks by id, attempts out by peer, children by parent.
 
     Attributes:
@@ -441,10 +442,10 @@ class TaskStore:
                 shelf.take(task)
                 shelf.put(task, since, self._below(task))
 
-    def forget_old(self, monotonic_ns: int) -> None:
+    def wake(self, now: Now) -> None:
         """Forget the settled tasks whose retention time has passed."""
         for shelf in (self._ended, self._dead, self._runs):
-            while shelf.is_over(monotonic_ns):
+            while shelf.is_over(now.monotonic_ns):
                 self._forget(shelf)
 
     def redrivable(self, skill: str, with_failed: bool) -> list[Task]:

@@ -3,6 +3,7 @@
 from protocols.credentials import CLOCK_TOLERANCE_S
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.parts import TimedPart
 from protocols.tasks.replication.index import NUMBER_LENGTH, number_key
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -13,7 +14,7 @@ SWEEP_NS = 300 * SECOND_NS
 """How often a partition that has tokens is searched for expired ones."""
 
 
-class TokenExpiry:
+class TokenExpiry(TimedPart):
     """Sweeps the partitions that one peer leads, one portion in each step."""
 
     def __init__(self, partitions: LedPartitions, outbox: CustodianOutbox) -> None:
@@ -23,13 +24,17 @@ class TokenExpiry:
         """When each partition that has tokens is swept next."""
         self.due = NEVER
 
+    def leadership_started(self, partition: int, now: Now) -> None:
+        """Continue what an earlier leader has left."""
+        self._watch(partition, now)
+
     def add(self, partition: int, token: str, expiry_s: int, now: Now) -> None:
         """Have a token's rows deleted once it has expired by every tolerable clock."""
         key = EXPIRIES + number_key(expiry_s + CLOCK_TOLERANCE_S) + token.encode()
         self._partitions.change(partition).rows.changes[key] = b""
         self._schedule(partition, now.monotonic_ns + SWEEP_NS)
 
-    def watch(self, partition: int, now: Now) -> None:
+    def _watch(self, partition: int, now: Now) -> None:
         """Plan the next sweep of a partition, if it has any tokens."""
         if self._partitions.by_number[partition].rows.first(EXPIRIES, 1):
             self._schedule(partition, now.monotonic_ns + SWEEP_NS)
@@ -46,7 +51,7 @@ class TokenExpiry:
             elif self._delete_portion(partition, now.wall_ns // SECOND_NS):
                 self._schedule(partition, now.monotonic_ns)
             else:
-                self.watch(partition, now)
+                self._watch(partition, now)
         self.due = max(min(self._sweeps.values(), default=NEVER), now.monotonic_ns + MILLISECOND_NS)
 
     def _schedule(self, partition: int, at: int) -> None:

@@ -29,6 +29,7 @@ from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.submission import Group, Planned, Submissions
 from protocols.tasks.options import TaskSpec
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions, follows_deployments
@@ -53,7 +54,7 @@ STARTED_LIMIT = 10_000
 fields_decoder = msgspec.msgpack.Decoder(dict[str, msgspec.Raw])
 
 
-class Deliveries:
+class Deliveries(Part):
     """The deliveries of one custodian's subscriptions.
 
     Attributes:
@@ -94,10 +95,14 @@ class Deliveries:
         self._events, self._bytes = EVENTS_PER_WAKE, BYTES_PER_WAKE
         self._must_declare = self.is_due = False
 
-    def hosts_changed(self) -> None:
+    def hosts_changed(self, now: Now) -> None:
         """Have the declarations read again, because skills or leaderships have changed."""
         if self._catalogue.subscribers:
             self._must_declare = self.is_due = True
+
+    def leadership_started(self, partition: int, now: Now) -> None:
+        """Have the subscriptions of a partition served."""
+        self.hosts_changed(now)
 
     def touch(self, subscriptions: Iterable[Subscription]) -> None:
         """Note that these subscriptions may be able to go on."""
@@ -106,10 +111,10 @@ class Deliveries:
                 self._queue[subscription] = None
                 self.is_due = True
 
-    def wake(self, now: int) -> None:
+    def wake(self, now: Now) -> None:
         """Allow another portion, and open the windows that have been full for long enough."""
         self._events, self._bytes = EVENTS_PER_WAKE, BYTES_PER_WAKE
-        for subscription in [each for each, due in self._full.items() if due <= now]:
+        for subscription in [each for each, due in self._full.items() if due <= now.monotonic_ns]:
             del self._full[subscription]
             is_short = self._leaders.is_short_of_space(subscription.partition)
             subscription.recent = subscription.progress.started if is_short else 0

@@ -14,8 +14,8 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import SubscriptionTerms
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.leaders import Leaders
+from protocols.tasks.parts import Part
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.partition import Partition
 from protocols.tasks.topics.log import (
     RETENTION_BYTES,
     RETENTION_MS,
@@ -37,7 +37,7 @@ class Topic(NamedTuple):
     subscriptions: dict[str, Subscription]
 
 
-class LedTopics:
+class LedTopics(Part):
     """The topics of one custodian. Their heads are in memory, and their events are not.
 
     Attributes:
@@ -50,10 +50,10 @@ class LedTopics:
         self.by_partition: dict[int, dict[str, Topic]] = {}
         self.declared = catalogue.subscriptions
 
-    def load(self, partition: Partition) -> None:
+    def leadership_started(self, partition: int, now: Now) -> None:
         """Read the topics of a partition whose leadership starts."""
-        rows = partition.rows
-        topics = self.by_partition[partition.number] = {}
+        rows = self._partitions.by_number[partition].rows
+        topics = self.by_partition[partition] = {}
         for key, value in rows.all_before_step(TOPICS):
             name = key.removeprefix(TOPICS).decode()
             topics[name] = Topic(Log(rows, name, msgspec.msgpack.decode(value, type=LogHead)), {})
@@ -61,7 +61,11 @@ class LedTopics:
             topic, name = key.removeprefix(SUBSCRIPTIONS).decode().split("\0")
             log, subscriptions = topics[topic]
             progress = msgspec.msgpack.decode(value, type=Progress)
-            subscriptions[name] = Subscription(partition.number, log, name, progress)
+            subscriptions[name] = Subscription(partition, log, name, progress)
+
+    def leadership_ended(self, partition: int) -> None:
+        """Forget the topics of a partition."""
+        del self.by_partition[partition]
 
     def partition_of(self, topic: str) -> int | None:
         """Return the partition of a topic, or None while the number of partitions is unknown."""

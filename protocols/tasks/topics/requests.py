@@ -212,7 +212,7 @@ class TopicRequests:
             partition.actors.discard(found.prefix)
             self._cleaning.watch(partition.actors, now)
             self._topics.save(partition.number, topic)
-            self._deliveries.hosts_changed()  # Another one may have waited for its place.
+            self._deliveries.hosts_changed(now)  # Another one may have waited for its place.
         return self._view(topic)
 
     def await_subscription(

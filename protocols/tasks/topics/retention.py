@@ -2,6 +2,7 @@
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
+from protocols.tasks.parts import TimedPart
 from protocols.tasks.replication.index import NUMBER_LENGTH
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.rows import PartitionRows
@@ -15,7 +16,7 @@ PAUSE_NS = SECOND_NS
 """Once nothing is left to delete, what falls due within this time shares the next commit."""
 
 
-class Retention:
+class Retention(TimedPart):
     """Trims the topics of one custodian, one portion in each step.
 
     Attributes:
@@ -32,7 +33,11 @@ class Retention:
         """By partition, from when there may be something to delete."""
         self.due = NEVER
 
-    def review(self, partition: int, now: Now) -> None:
+    def leadership_started(self, partition: int, now: Now) -> None:
+        """Continue what an earlier leader has left."""
+        self._review(partition, now)
+
+    def _review(self, partition: int, now: Now) -> None:
         """Work out when a partition next has something to delete."""
         rows = self._partitions.by_number[partition].rows
         walls = [expiry_of(each.log.head) for each in self._topics.by_partition[partition].values()]
@@ -58,7 +63,7 @@ class Retention:
         late = [partition for partition, wall in self._walls.items() if wall <= now.wall_ns]
         if late and not self._outbox.is_full:
             has_more = self._delete_portion(late[0], now.wall_ns)
-            self.review(late[0], now)
+            self._review(late[0], now)
             if has_more or len(late) > 1:
                 self.due = now.monotonic_ns + MILLISECOND_NS
 

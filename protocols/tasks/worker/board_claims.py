@@ -12,6 +12,7 @@ Invariants:
 import random
 
 from protocols.machine import Now
+from protocols.signals import MemberDown
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import ClaimSeen, OfferGone, OfferSeen
 from protocols.tasks.events import PlacesClaimed
@@ -25,6 +26,7 @@ from protocols.tasks.parameters import (
     PLACES_LIMIT,
     TaskParameters,
 )
+from protocols.tasks.parts import Part
 from protocols.tasks.worker.jobs import Occupancy
 from protocols.tasks.worker.worker import Worker
 
@@ -55,7 +57,7 @@ def key_of(seen: OfferSeen) -> tuple[str, str]:
     return seen.skill, seen.version
 
 
-class BoardClaims:
+class BoardClaims(Part):
     """The offers that this peer has seen, and its claims."""
 
     def __init__(
@@ -117,9 +119,9 @@ class BoardClaims:
             before = offer.claims.get(command.claimer, 0)
             offer.claims[command.claimer] = max(before, command.places)
 
-    def peer_down(self, peer: bytes) -> None:
+    def member_down(self, member: MemberDown, now: Now) -> None:
         """Forget the offers of a member that is gone."""
-        for key in [key for key in self._offers if key[0] == peer]:
+        for key in [key for key in self._offers if key[0] == member.peer]:
             del self._offers[key]
 
     def assigned(self, link: bytes, message: Assign) -> None:
@@ -153,19 +155,20 @@ class BoardClaims:
             elif offer.due == NEVER:
                 offer.due = now + self._rng.randrange(spread_ns * (1 + self._busyness(offer)))
 
-    def wake(self, now: int) -> None:
+    def wake(self, now: Now) -> None:
         """Make the claims that are due."""
+        mono = now.monotonic_ns
         for (custodian, tag), offer in self._offers.items():
-            if offer.due > now:
+            if offer.due > mono:
                 continue
             offer.due = NEVER
             self._is_changed = True
-            count = min(self._free(offer, now), offer.left)
+            count = min(self._free(offer, mono), offer.left)
             if count > 0:
                 places = offer.claims.get(self._me, 0) + count
                 offer.claims[self._me] = places
                 offer.reserved = count
-                offer.reserved_until = now + self._parameters.claim_patience_ns
+                offer.reserved_until = mono + self._parameters.claim_patience_ns
                 load_ms = self._catalogue.load_of(self._me)
                 number = offer.seen.number
                 claim = PlacesClaimed(custodian, tag, self._me, number, places, load_ms)

@@ -18,7 +18,8 @@ import msgspec
 
 from mesh.limits import NotAValue, check_value
 from protocols.errors import Refused
-from protocols.machine import MILLISECOND_NS
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.signals import MemberUp
 from protocols.tasks.bounds import Report, TurnWanted
 from protocols.tasks.commands import KeepStep, RecallSteps, SubmitTasks, TaskSpec
 from protocols.tasks.events import (
@@ -67,6 +68,7 @@ from protocols.tasks.messages import (
 from protocols.tasks.options import Call, call_of, spans_of
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.state.mailbox import require_version
 from protocols.tasks.worker.jobs import HeldJob
 from protocols.versions import ActiveVersion
@@ -158,7 +160,7 @@ class _Attempt:
         self.pause = 0
 
 
-class StepClient:
+class StepClient(Part):
     """The requests that the attempts at this peer send to their leaders."""
 
     def __init__(
@@ -441,11 +443,11 @@ class StepClient:
         self._count -= 1
         self._bytes -= request.size
 
-    def custodian_up(self, peer: bytes, now: int) -> None:
+    def member_up(self, member: MemberUp, now: Now) -> None:
         """Repeat at once the pending requests to a leader that is back, and poll its open steps."""
         for attempt in self._attempts.values():
-            if attempt.custodian == peer:
-                self._hurry(attempt, now)
+            if attempt.custodian == member.peer:
+                self._hurry(attempt, now.monotonic_ns)
 
     def adopted(self, job: HeldJob, before: bytes, now: int) -> None:
         """Move an adopted job's pending requests to its new leader, and repeat them at once."""
@@ -468,20 +470,21 @@ class StepClient:
         attempt.look_at = now + pause
         self._due = min(self._due, attempt.look_at)
 
-    def wake(self, now: int) -> None:
+    def wake(self, now: Now) -> None:
         """Repeat the requests that are due."""
-        if self._due > now:
+        mono = now.monotonic_ns
+        if self._due > mono:
             return
         self._due = NEVER
         for attempt in self._attempts.values():
             for request in attempt.asked.values():
-                if request.next_at <= now:
+                if request.next_at <= mono:
                     request.pause = min(request.pause * 2, self._parameters.resend_most_ns)
-                    request.next_at = now + request.pause
+                    request.next_at = mono + request.pause
                     self._outbox.send(attempt.custodian, request.message)
                 self._due = min(self._due, request.next_at)
-            if attempt.look_at <= now:
-                self._look(attempt, now)
+            if attempt.look_at <= mono:
+                self._look(attempt, mono)
             self._due = min(self._due, attempt.look_at)
 
     def _look(self, attempt: _Attempt, now: int) -> None:
@@ -498,7 +501,7 @@ class StepClient:
         """Return when `wake` should be called next."""
         return self._due if self._attempts else NEVER
 
-    def check(self, running: set[tuple[bytes, str, int]]) -> None:
+    def check_running(self, running: set[tuple[bytes, str, int]]) -> None:
         """Check the module's invariant, given the running attempts that are not being stopped."""
         for key, attempt in self._attempts.items():
             assert key in running or not (attempt.asked or attempt.waiting), (

@@ -14,13 +14,14 @@ Invariants:
 
 import msgspec
 
-from protocols.machine import SECOND_NS
+from protocols.machine import SECOND_NS, Now
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import AddPart, ReadParts
 from protocols.tasks.events import PartsRead
 from protocols.tasks.messages import BATCH_LIMIT, INPUT_LIMIT, PartsTold, PartsWanted
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, PAGE_BYTES
+from protocols.tasks.parts import TimedPart
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.skills import fault_of
 from protocols.tasks.state.steps import busy
@@ -62,7 +63,7 @@ class _Read(msgspec.Struct):
     redirects: int = 0
 
 
-class Streams:
+class Streams(TimedPart):
     """The parts that one peer's handlers have yielded, and the requests that wait for parts."""
 
     def __init__(
@@ -200,23 +201,24 @@ class Streams:
         self._bytes -= source.size
         return source
 
-    def wake(self, now: int) -> None:
+    def wake(self, now: Now) -> None:
         """Drop the parts of attempts that have ended, and expire requests that got no parts."""
-        if self.due > now:
+        mono = now.monotonic_ns
+        if self.due > mono:
             return
         for task, source in tuple(self._sources.items()):
             if self._worker.running(task, source.attempt) is None:
                 self._drop(task)
-        for request in [each for each, read in self._reading.items() if read.until <= now]:
+        for request in [each for each, read in self._reading.items() if read.until <= mono]:
             self._redirects.pop(self._reading.pop(request).task, None)
             self._outbox.emit(PartsRead(request))
         self._waiting = {
             task: left
             for task, waiting in self._waiting.items()
-            if (left := [each for each in waiting if each[2] > now])
+            if (left := [each for each in waiting if each[2] > mono])
         }
         self._waiting_count = sum(map(len, self._waiting.values()))
-        self.due = now + LOOK_NS if self._sources or self._reading or self._waiting else NEVER
+        self.due = mono + LOOK_NS if self._sources or self._reading or self._waiting else NEVER
 
     def check(self) -> None:
         """Check the invariant in the module docstring."""

@@ -18,7 +18,7 @@ import msgspec
 
 from mesh.limits import NotAValue, check_value
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
-from protocols.signals import CapacityChanged, Labels, SlotsGranted
+from protocols.signals import CapacityChanged, Labels, MemberUp, SlotsGranted
 from protocols.tasks import commands
 from protocols.tasks.events import (
     AttemptsRan,
@@ -64,6 +64,7 @@ from protocols.tasks.parameters import (
     TERM,
     TaskParameters,
 )
+from protocols.tasks.parts import Part
 from protocols.tasks.worker.delivery import Delivery
 from protocols.tasks.worker.jobs import (
     ENDED,
@@ -91,7 +92,7 @@ UNHEEDED_NS = 5 * SECOND_NS
 Jobs = dict[tuple[str, int], HeldJob]
 
 
-class Worker:
+class Worker(Part):
     """The attempts that this peer holds."""
 
     def __init__(
@@ -453,10 +454,10 @@ class Worker:
         held = self._jobs.get(custodian, {}).values()
         self.cancel(custodian, CancelJobs(tuple(map(key_of, held))))
 
-    def forget_peer(self, custodian: bytes) -> None:
+    def forget_peer(self, peer: bytes) -> None:
         """Drop what only serves to recognise repeated messages from a forgotten leader."""
-        self._delivery.forget_acknowledged(custodian)
-        for key in [key for key in self._given_back if key[0] == custodian]:
+        self._delivery.forget_acknowledged(peer)
+        for key in [key for key in self._given_back if key[0] == peer]:
             del self._given_back[key]
 
     def _let_go(self, custodian: bytes, outcomes: list[Outcome]) -> None:
@@ -468,9 +469,9 @@ class Worker:
             if not self._jobs:
                 self._beat_at = NEVER
 
-    def custodian_up(self, peer: bytes, now: Now) -> None:
+    def member_up(self, member: MemberUp, now: Now) -> None:
         """Retransmit the unacknowledged results to a leader that is back."""
-        self._delivery.hurry(peer, now.monotonic_ns)
+        self._delivery.hurry(member.peer, now.monotonic_ns)
 
     # The agents' side.
 
@@ -635,7 +636,7 @@ class Worker:
     def check(self) -> None:
         """Check the invariants of the worker and its parts."""
         check_held(self._jobs, self._hosted.values(), self._bytes)
-        self._step_client.check(
+        self._step_client.check_running(
             {
                 (job.custodian, *job.key)
                 for jobs in self._jobs.values()

@@ -34,6 +34,7 @@ from protocols.tasks.messages import (
     Step,
 )
 from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.records import StepsRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -53,7 +54,7 @@ RETRIED = "its parent's attempt failed"
 SUPERSEDED = "an earlier attempt of its parent gave the result"
 
 
-class Consequences:
+class Consequences(Part):
     """Applies the consequences of the ends of one custodian's tasks and attempts."""
 
     def __init__(

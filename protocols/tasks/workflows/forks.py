@@ -33,6 +33,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.options import converter
 from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.records import Envelope, KeptStep
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -72,7 +73,7 @@ class _Plan(msgspec.Struct):
     asked_at: int = 0
 
 
-class Forks:
+class Forks(Part):
     """Forks the runs of one custodian."""
 
     def __init__(
@@ -186,9 +187,11 @@ class Forks:
             plan.asked_at, self._plans[key] = now, plan
         return None
 
-    def wake(self, now: int) -> None:
+    def wake(self, now: Now) -> None:
         """Drop the plans that nobody asks for any more."""
-        for key in [key for key, plan in self._plans.items() if plan.asked_at + PLAN_NS <= now]:
+        for key in [
+            key for key, plan in self._plans.items() if plan.asked_at + PLAN_NS <= now.monotonic_ns
+        ]:
             del self._plans[key]
 
     def _told(

@@ -20,6 +20,7 @@ from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import ASK, CLOSE, DONE, NIL, OPEN, RECEIVE, SLEEP, Question, Step
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER, TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.records import KeptStep, StepsRecorded
 from protocols.tasks.state import mailbox
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -32,7 +33,7 @@ from protocols.tasks.state.timers import STALE_LIMIT
 from protocols.tasks.workflows.step_replies import StepReplies
 
 
-class OpenSteps:
+class OpenSteps(Part):
     """The open steps of one custodian's tasks."""
 
     def __init__(

@@ -11,12 +11,13 @@ from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import BATCH_LIMIT, OPEN, FollowTasks, StepsTold, StepTold
 from protocols.tasks.parameters import PAGE_BYTES
+from protocols.tasks.parts import Part
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.steps import told_bytes, told_of
 from protocols.tasks.state.task import Task
 
 
-class StepReplies:
+class StepReplies(Part):
     """Sends one custodian's replies about steps."""
 
     def __init__(self, followers: Followers, promotion: Promotion, outbox: CustodianOutbox) -> None:

@@ -52,6 +52,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.options import Call, spec_of
 from protocols.tasks.parameters import NEVER, PAGE_BYTES, WANTED_LIMIT, TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Request
 from protocols.tasks.records import KeptStep, StepsRecorded
 from protocols.tasks.state.commit_outbox import CustodianOutbox
@@ -92,7 +93,7 @@ class _KeysUndecided(Exception):
         self.child = child
 
 
-class StepRequests:
+class StepRequests(Part):
     """Records the steps that attempts request from this custodian."""
 
     def __init__(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import PeerBarred
 from protocols.tasks import events
 from protocols.tasks.lifecycle.queries import views_of
@@ -90,7 +90,7 @@ def opened() -> tuple[Breakers, Breaker]:
 def test_after_its_pause_a_breaker_is_half_open_and_a_success_closes_it() -> None:
     breakers, breaker = opened()
     assert breakers.deadline() == PAUSE_FIRST_NS
-    breakers.wake(PAUSE_FIRST_NS)
+    breakers.wake(Now(PAUSE_FIRST_NS, 0))
     assert (breaker.state, breaker.is_barred) == (HALF_OPEN, False)
     breakers.succeeded(breaker, 1, PAUSE_FIRST_NS)
     assert breaker.state == CLOSED
@@ -103,7 +103,7 @@ def test_a_probe_that_fails_opens_it_for_twice_as_long_up_to_a_limit() -> None:
     for _ in range(7):
         pauses.append(breaker.until - now)
         now = breaker.until
-        breakers.wake(now)
+        breakers.wake(Now(now, 0))
         fail(breakers, breaker, 1, has_ended=True, now=now)
         breakers.check()
     assert pauses[:3] == [PAUSE_FIRST_NS, 2 * PAUSE_FIRST_NS, 4 * PAUSE_FIRST_NS]
@@ -113,7 +113,7 @@ def test_a_probe_that_fails_opens_it_for_twice_as_long_up_to_a_limit() -> None:
 def half_open() -> tuple[Breakers, Breaker]:
     """B's, whose probe has begun."""
     breakers, breaker = opened()
-    breakers.wake(PAUSE_FIRST_NS)
+    breakers.wake(Now(PAUSE_FIRST_NS, 0))
     breakers.probing(breaker, PAUSE_FIRST_NS)
     return breakers, breaker
 

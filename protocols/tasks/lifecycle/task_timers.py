@@ -1,0 +1,84 @@
+"""Acts on the timers of tasks: it queues retries, expires tasks, and stops unclaimed children."""
+
+from itertools import islice
+
+from protocols.machine import Now
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.lifecycle.stopping import Stopping
+from protocols.tasks.parameters import LATE_NS, TaskParameters
+from protocols.tasks.parts import Part
+from protocols.tasks.placement.exclusive import waits_for
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import EXPIRED, RUNNING, WAITING, Task
+from protocols.tasks.state.timers import CLAIM, RETRY, Timers
+from protocols.tasks.state.waiting import awaits
+
+
+class TaskTimers(Part):
+    """Runs a portion of the timers between two wakes."""
+
+    def __init__(
+        self,
+        parameters: TaskParameters,
+        store: TaskStore,
+        timers: Timers,
+        pools: Pools,
+        outcomes: Outcomes,
+        attempts: Attempts,
+        stopping: Stopping,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._parameters = parameters
+        self._store = store
+        self._timers = timers
+        self._pools = pools
+        self._outcomes = outcomes
+        self._attempts = attempts
+        self._stopping = stopping
+        self._outbox = outbox
+        self.left = parameters.portion_tasks
+        """How many more timers may run before the next wake."""
+
+    def deadline(self) -> int:
+        """Return when the first timer ends."""
+        return self._timers.next()
+
+    def wake(self, now: Now) -> None:
+        """Allow another portion of timers and of stopped descendants, and run the timers."""
+        self._store.allowance = self.left = self._parameters.portion_tasks
+        self.run(now)
+
+    def run(self, now: Now) -> None:
+        """Run the timers that are due."""
+        mono = now.monotonic_ns
+        is_late = mono - self._timers.next() > LATE_NS
+        for what, task in islice(self._timers.due(mono), self.left):
+            self.left -= 1
+            self._pools.touch(task.pool)
+            if what == RETRY:
+                self._outcomes.due(task)
+            elif what == CLAIM and is_late:
+                # This process was paused, so the attempts' requests may still be unread.
+                self._attempts.await_claims(task, now)
+            elif what == CLAIM:
+                self._stopping.claimed(task, now)
+            else:
+                why = f"its deadline passed {_meanwhile(task, self._outbox)}"
+                self._attempts.stop(task, EXPIRED, "Expired", why, now)
+
+
+def _meanwhile(task: Task, outbox: CustodianOutbox) -> str:
+    """Describe what an undecided task is doing, for the message of its expiry."""
+    if task.waits_for:
+        return f"while it waited for {task.waits_for}"
+    if task.current is not None and outbox.is_held(task.current.ticket):
+        return "while its attempt waited to be replicated"
+    if task.state == RUNNING:
+        return "with an attempt under way"
+    if task.state == WAITING:
+        awaited = awaits(task)
+        return f"while it waited for {awaited}" if awaited else "before the next attempt was due"
+    return f"while it waited for {waits_for(task) or 'a free slot'}"

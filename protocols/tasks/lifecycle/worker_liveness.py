@@ -1,0 +1,64 @@
+"""Notices that workers have restarted, gone or fallen silent, and has their attempts retried."""
+
+from protocols.machine import Now
+from protocols.signals import MemberDown, MemberUp
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.reclaiming import Reclaiming
+from protocols.tasks.messages import Beat
+from protocols.tasks.parameters import LATE_NS, MEMBERS_LIMIT, NEVER, TaskParameters
+from protocols.tasks.parts import TimedPart
+from protocols.tasks.placement.pools import Pools
+
+
+class WorkerLiveness(TimedPart):
+    """Watches the peers that run this leader's attempts."""
+
+    def __init__(
+        self, parameters: TaskParameters, pools: Pools, attempts: Attempts, reclaiming: Reclaiming
+    ) -> None:
+        self._parameters = parameters
+        self._pools = pools
+        self._attempts = attempts
+        self._reclaiming = reclaiming
+        self._boots: dict[bytes, int] = {}
+        self.due = NEVER
+        """When to look for missing heartbeats next."""
+
+    def beat(self, link: bytes, message: Beat, now: Now) -> None:
+        """Handle a worker's heartbeat."""
+        self._attempts.beat(link, message, now)
+        self._reclaiming.beat(link, message, now)
+
+    def member_up(self, member: MemberUp, now: Now) -> None:
+        """Note that a member is up. A higher boot number means that its old process is gone."""
+        before = self._boots.get(member.peer)
+        self._boots[member.peer] = member.boot
+        if len(self._boots) > 2 * MEMBERS_LIMIT:
+            del self._boots[next(iter(self._boots))]
+        if before is not None and member.boot > before:
+            self._pools.peer_down(member.peer)
+            self._attempts.peer_lost(member.peer, "its peer was started again", True, now)
+        self._pools.touch_spread()
+        self._attempts.cleared(member.peer)
+
+    def member_down(self, member: MemberDown, now: Now) -> None:
+        """Note that a member or its process is gone, and retry its attempts elsewhere."""
+        self._pools.peer_down(member.peer)
+        why = f"its peer is gone: {member.reason}"
+        self._attempts.peer_lost(member.peer, why, member.has_ended, now)
+        self._pools.touch_spread()
+
+    def forget_peer(self, peer: bytes) -> None:
+        """Drop what is known about a peer that gossip has forgotten. Its attempts are long lost."""
+        self._boots.pop(peer, None)
+
+    def wake(self, now: Now) -> None:
+        """Give up the attempts whose leases have ended, or whose heartbeats have stopped."""
+        mono = now.monotonic_ns
+        self._attempts.wake_leases(now)
+        if mono - self.due > LATE_NS:
+            # After a pause the heartbeats are still unread, so no worker counts as silent.
+            self.due = mono + self._parameters.beat_ns
+        elif self.due <= mono:
+            self.due = NEVER
+            self._attempts.sweep(now)

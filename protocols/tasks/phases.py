@@ -1,0 +1,225 @@
+"""What the tasks machine does after it has applied an input: a command, a message or a wake.
+
+Applying an input changes only the tasks that it names, and leaves notes such as `gate.touched` and
+`pools.dirty`. The phases work off these notes in a fixed order. So the tasks of one input share
+their commits and messages, and no part is entered again while it is at work.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from protocols.effects import Effect, Emit
+from protocols.machine import Now
+from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.events import Drained
+from protocols.tasks.following import CLIENTS, Following
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.dispatcher import Dispatcher
+from protocols.tasks.lifecycle.followers import Followers
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.lifecycle.stray_results import StrayResults
+from protocols.tasks.lifecycle.task_timers import TaskTimers
+from protocols.tasks.lifecycle.worker_liveness import WorkerLiveness
+from protocols.tasks.limits.cache import Cache
+from protocols.tasks.limits.gatekeeper import Gatekeeper
+from protocols.tasks.limits.settlements import UncommittedSettlements
+from protocols.tasks.local_store.imports import Imports
+from protocols.tasks.local_store.interrupted import InterruptedCalls
+from protocols.tasks.local_store.promotion import Promotion
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.paging.backlog import Backlog
+from protocols.tasks.paging.pager import Pager
+from protocols.tasks.paging.unloading import Unloading
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.placement.exclusive import Exclusion
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.replication.channels import Channels
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.requests.submissions import ClientSubmissions
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.task import Task
+from protocols.tasks.state.timers import Timers
+from protocols.tasks.topics.deliveries import Deliveries
+from protocols.tasks.worker.board_claims import BoardClaims
+from protocols.tasks.worker.worker import Worker
+from protocols.tasks.workflows.consequences import Consequences
+from protocols.tasks.workflows.key_claims import KeyClaims
+from protocols.tasks.workflows.open_steps import OpenSteps
+from protocols.tasks.workflows.shared_children import SharedChildren
+from protocols.tasks.workflows.step_replies import StepReplies
+from protocols.tasks.workflows.step_requests import UNREPLICATED, StepRequests
+
+
+@dataclass(kw_only=True, eq=False, repr=False, slots=True)
+class Phases:
+    """The order of the work that follows every input, and the parts that do this work."""
+
+    # The leader's side.
+    interrupted: InterruptedCalls
+    pager: Pager
+    timers: Timers
+    task_timers: TaskTimers
+    claims: KeyClaims
+    step_requests: StepRequests
+    strays: StrayResults
+    shared: SharedChildren
+    consequences: Consequences
+    deliveries: Deliveries
+    gate: Gate
+    gatekeeper: Gatekeeper
+    settlements: UncommittedSettlements
+    open_steps: OpenSteps
+    replies: StepReplies
+    outcomes: Outcomes
+    followers: Followers
+    dispatcher: Dispatcher
+    exclusion: Exclusion
+    promotion: Promotion
+    unloading: Unloading
+    channels: Channels
+    partitions: LedPartitions
+    backlog: Backlog
+    attempts: Attempts
+    liveness: WorkerLiveness
+    commit_outbox: CustodianOutbox
+    # The side of clients and workers.
+    me: bytes
+    catalogue: Catalogue
+    cache: Cache
+    following: Following
+    submissions: ClientSubmissions
+    imports: Imports
+    worker: Worker
+    board_claims: BoardClaims
+    outbox: TaskOutbox
+    count_local_tasks: Callable[[], int]
+
+    finished_at: int = 0
+    """When the last input was finished."""
+    has_told_drained: bool = False
+
+    def finish_input(self, now: Now) -> tuple[Effect, ...]:
+        """Run all phases, and return the effects that may leave."""
+        mono, following = now.monotonic_ns, self.following
+        self.cache.has_touched = False
+
+        # 1. Submit what this peer's clients are still waiting to have accepted.
+        if following.lost:
+            lost, following.lost = following.lost, []
+            self.submissions.submit_again(lost, now)
+        self.submissions.wake(now)
+
+        # 2. Bring back the tasks whose turn or time has come.
+        has_frozen, probed = False, self.promotion.to_probe
+        self.interrupted.end_step(mono)
+        is_paging = self.pager.is_due(now)
+        if is_paging:
+            self.pager.page_in(now)
+
+        # 3. Advance the tasks as far as they can go.
+        self._advance(now)
+
+        # 4. Move tasks from the local store into their partitions, which may let them go further.
+        written: list[Task] = []
+        frozen = self.promotion.move(now)
+        while self.promotion.has_moved:
+            has_frozen = has_frozen or bool(frozen)
+            self.unloading.leave(frozen)
+            self.step_requests.keys_changed((UNREPLICATED,), now)
+            self._advance(now)
+            written += self.partitions.write()
+            self.partitions.commit()
+            self.promotion.written()
+            frozen = self.promotion.move(now)
+
+        # 5. Send what is meant for other partitions.
+        self.claims.end_step(mono)
+        if self.channels.due <= mono:
+            self.channels.send(mono)
+
+        # 6. Write the changed tasks as rows, page out idle ones, and commit.
+        if is_paging or written or self.partitions.has_changes or self.backlog.turned_away:
+            self.pager.page_out(written + self.partitions.write(), now)
+            self.partitions.commit()
+        self.settlements.written()
+
+        # 7. Keep track of the attempts and tasks that have left.
+        if self.liveness.due == NEVER:
+            self.liveness.due = self.attempts.sweep_at(mono)
+        if has_frozen or self.promotion.to_probe != probed:
+            self.imports.look_again()
+        self.imports.end_step(mono)
+        if left := self.unloading.left:
+            following.add(CLIENTS, [task.id for task in left], self.me, mono)
+            left.clear()
+
+        # 8. Release the leader's effects that wait for no commit, and let the worker start jobs.
+        return self.finish_worker_input(now, self.commit_outbox.end_step(mono))
+
+    def finish_worker_input(
+        self, now: Now, released: tuple[Effect, ...] = ()
+    ) -> tuple[Effect, ...]:
+        """Run the last phase, which is the only one for an input that concerns only the worker."""
+        self.finished_at = mono = now.monotonic_ns
+        self.worker.end_step(now)
+        self.board_claims.look(mono)
+        self.following.end_step(mono)
+        own = self.outbox.take()
+        if self.worker.is_draining and not self.has_told_drained:
+            released += self._tell_drained()
+        return own + released
+
+    def _advance(self, now: Now) -> None:
+        mono = now.monotonic_ns
+
+        # 3a. Expire tasks. After a takeover or a pause, they would be placed before the next wake.
+        if self.timers.next() <= mono:
+            self.task_timers.run(now)
+
+        # 3b. Pass news and ends on to steps, callers, descendants and subscriptions.
+        if self.claims.news:
+            news, self.claims.news = self.claims.news, set()
+            self.step_requests.keys_changed(news, now)
+        self.strays.end_step()
+        self.shared.end_step(now)
+        self.consequences.follow(now)
+        if self.deliveries.is_due:
+            self.deliveries.follow(now)
+
+        # 3c. Admit the tasks that their limits and actors allow.
+        if self.gate.touched or self.settlements.ready or self.gatekeeper.due <= mono:
+            self._admit(now)
+
+        # 3d. Report the steps and tasks that have ended.
+        self.open_steps.looked(now)
+        self.replies.end_step()
+        if self.outcomes.has_ended:
+            self._tell_ended()
+
+        # 3e. Assign queued tasks to slots, and ask for the leases of exclusive ones.
+        self.dispatcher.dispatch(now)
+        self.exclusion.end_step(now)
+
+    def _admit(self, now: Now) -> None:
+        """Enforce limits until nothing changes: a task's end can bring others to the gate."""
+        while True:
+            self.gatekeeper.follow(now)
+            self.consequences.follow(now)
+            if self.deliveries.is_due:
+                self.deliveries.follow(now)
+            if not self.gate.touched:
+                break
+        self.gatekeeper.end_step(now)
+
+    def _tell_ended(self) -> None:
+        self.outcomes.has_ended = False
+        mark = self.commit_outbox.mark()
+        self.followers.ended(self.outcomes.flush(is_local=True))
+        self.commit_outbox.local_since(mark)
+        self.followers.ended(self.outcomes.flush(is_local=False))
+
+    def _tell_drained(self) -> tuple[Effect, ...]:
+        if not self.worker.owes_nothing({self.me, *self.catalogue.members}):
+            return ()
+        self.has_told_drained = True
+        return (Emit(Drained(self.count_local_tasks())),)
