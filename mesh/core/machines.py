@@ -90,8 +90,7 @@ def make_machines(
     partitions = Partitions(
         keyring.peer, settings.partitions, store, five, trust.outcasts, gossip.may_hold_replicas
     )
-    rows = partitions.rows if settings.tasks_on_partitions else None
-    standby = partitions.standby_has
+    rows, standby = partitions.rows, partitions.standby_has
     return Machines(
         gossip,
         Auction(keyring.peer, settings.auction, two, entropy, boot),

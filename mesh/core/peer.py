@@ -49,6 +49,7 @@ from mesh.core.routing import (
     GOSSIP,
     INTERNAL,
     MACHINE_OF,
+    PARTITION_NEWS,
     PARTITIONS,
     RECORD_KINDS,
     ROUTED,
@@ -148,6 +149,7 @@ class PeerCore:
         self.partitions = machines.partitions
         self.trust = self.gossip.trust
         self._admission = Admission(self.trust, keyring)
+        self._tasks_on_partitions = settings.tasks_on_partitions
         self._barrier = VersionBarrier(settings.software, self.version, self.gossip)
         self._backups, self._cut_barrier = machines.backups, CutBarrier()
         self._early = EarlyMessages()
@@ -505,7 +507,9 @@ class PeerCore:
                 event = effect.event
                 if type(event) in OBSERVED:
                     self._observe(event)
-                if type(event) in ROUTED:
+                if type(event) in ROUTED and (
+                    self._tasks_on_partitions or type(event) not in PARTITION_NEWS
+                ):
                     self._enqueue(route(event))
                 if type(event) not in INTERNAL:
                     add(name, effect, False)

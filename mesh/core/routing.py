@@ -221,6 +221,15 @@ ROUTES: dict[type[msgspec.Struct], Callable[[Any], list[Routed]]] = {
 
 ROUTED = frozenset((*TAKERS, *ROUTES))
 """Events that some machine takes."""
+PARTITION_NEWS = frozenset(
+    (
+        partition_events.LeadershipStarted,
+        partition_events.LeadershipEnded,
+        partition_events.RouteChanged,
+        partition_events.Committed,
+    )
+)
+"""The events through which the tasks machine learns of partitions."""
 
 
 def route(event: msgspec.Struct) -> list[Routed]:

@@ -21,5 +21,5 @@ class CoreSettings(msgspec.Struct, frozen=True):
     blobs: BlobParameters = BlobParameters()
     partitions: PartitionParameters = PartitionParameters()
     tasks_on_partitions: bool = True
-    """False leaves the partitions to a simulation that commits rows of its own."""
+    """False makes the partitions unreachable for tasks, and leaves their rows to a simulation."""
     software: Software = Software()

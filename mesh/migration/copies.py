@@ -23,6 +23,7 @@ from protocols.tasks.records import (
     TasksRecorded,
     TasksRedrivenRecorded,
 )
+from protocols.tasks.replication.rows import leads_nothing
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
 
@@ -76,7 +77,7 @@ def restore(records: Sequence[msgspec.Struct], peer: bytes, reader: Reader, now:
 
 def _restored(records: Iterable[msgspec.Struct], now: Now) -> Tasks | None:
     keyring, rng = Ed25519Keyring(NOBODY, NOBODY), random.Random(0)
-    machine = Tasks(keyring, 1, KEEP_ALL, rng, compile_schema, Trust(NOBODY), rows=None)
+    machine = Tasks(keyring, 1, KEEP_ALL, rng, compile_schema, Trust(NOBODY), leads_nothing)
     try:
         machine.restore(records, now)
     except (AssertionError, LookupError, ValueError):

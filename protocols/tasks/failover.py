@@ -174,7 +174,7 @@ class Failover(Part):
         outbox: CustodianOutbox,
         parts: Parts,
         on_loaded: Callable[[int, Now], None],
-        rows: RowsOf | None,
+        rows: RowsOf,
     ) -> None:
         self._store = store
         self._questions = questions
@@ -254,7 +254,6 @@ class Failover(Part):
 
     def _rows_of(self, number: int) -> Rows | None:
         """Return the rows of a partition, or None if its leadership has ended already."""
-        assert self._rows is not None, "a custodian without partitions leads one"
         try:
             return self._rows(number)
         except Refused:

@@ -40,20 +40,17 @@ class Leaders(Part):
     """The routes of all partitions.
 
     Attributes:
-        is_standalone: There are no partitions, so this peer keeps all its tasks in its local store
-            and answers for them as a leader would.
         count: How many partitions there are, or 0 until this peer has heard of them.
         stored_count: How many this peer's store said that there are, when the peer started.
         terms: The partitions that this peer leads, with the term that their attempts carry.
     """
 
-    def __init__(self, me: bytes, boot: int, catalogue: Catalogue, is_standalone: bool) -> None:
+    def __init__(self, me: bytes, boot: int, catalogue: Catalogue) -> None:
         self._me = me
         self._boot = boot
         self._drained: dict[str, tuple[bytes, int]] = {}
         """The peers that were drained and their last boots, by their part of a local hint."""
         self._catalogue = catalogue
-        self.is_standalone = is_standalone
         self.count = 0
         self.stored_count = 0
         self.terms: dict[int, int] = {}
@@ -144,11 +141,11 @@ class Leaders(Part):
 
     def partition_of(self, task: str) -> int:
         """Return the partition of an id. Until their number is known, none has a leader."""
-        return LOCAL if self.is_standalone else partition_of(task, self.count or 1)
+        return partition_of(task, self.count or 1)
 
     def of(self, partition: int, now: int) -> bytes:
         """Return the peer to ask for a partition, or no bytes if none is reachable."""
-        if self.is_standalone or partition in self.terms:
+        if partition in self.terms:
             return self._me
         route = self._routes.get(partition)
         if route is None or now < self._denied_until.get(partition, 0):
@@ -157,8 +154,6 @@ class Leaders(Part):
 
     def why_unavailable(self, partition: int) -> str:
         """Return why a request for a partition got no answer, and what to try."""
-        if self.is_standalone:
-            return "the peer that has it does not answer"
         which = (
             f"partition {partition} has no leader" if self.count else "no partition has a leader"
         )
@@ -184,7 +179,7 @@ class Leaders(Part):
 
     def absent_keepers(self, task: str) -> list[bytes]:
         """Return the absent peers that have to answer before a task is reported as unknown."""
-        if self.is_standalone or not self._may_roam(task):
+        if not self._may_roam(task):
             return self._named_and_away(task)
         replicas = self.replicas(self.partition_of(task))
         return [
@@ -251,7 +246,7 @@ class Leaders(Part):
         client has moved to.
         """
         is_lone = self.has_one_voter(self.partition_of(task))
-        return self.is_standalone or (is_lone and self._has_hint(task))
+        return is_lone and self._has_hint(task)
 
     def _has_hint(self, task: str) -> bool:
         return task.endswith(hint_for(self.partition_of(task)))
@@ -310,8 +305,7 @@ class Leaders(Part):
 
     def are_all_reachable(self, now: int) -> bool:
         """Return whether every partition has a leader that can be asked."""
-        known = self.count > 0 and all(self.of(each, now) for each in range(self.count))
-        return known or self.is_standalone
+        return self.count > 0 and all(self.of(each, now) for each in range(self.count))
 
     def may_be_electing(self, patience_ns: int, now: int) -> bool:
         """Return whether a missing leader is worth waiting for, because it was lost just now."""
@@ -346,7 +340,7 @@ class Leaders(Part):
     @property
     def may_be_unknown(self) -> bool:
         """Whether no member may know this peer yet, so that only a local id would lead to it."""
-        return not (self.count or self.is_standalone)
+        return not self.count
 
     def hint(self, number: int, now: int) -> str:
         """Return the hint for a client's keys.

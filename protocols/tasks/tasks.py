@@ -72,7 +72,6 @@ from protocols.tasks.worker.worker import Worker
 from protocols.trust import Trust
 from protocols.versions import NEWEST_VERSION, ActiveVersion
 
-OF_PARTITIONS = frozenset((PartitionLed, PartitionLost, PartitionRouted, RowsCommitted))
 FOR_THE_WORKER = frozenset(
     (messages.Assign, messages.ResultsAck, messages.StepsTold, commands.KeepStep)
 )
@@ -90,7 +89,7 @@ class Tasks:
         rng: random.Random,
         compile_schema: Compile,
         trust: Trust,
-        rows: RowsOf | None = None,
+        rows: RowsOf,
         version: ActiveVersion | None = None,
         standby_has: StandbyHas = lambda partition, keys: None,
     ) -> None:
@@ -104,8 +103,7 @@ class Tasks:
             compile_schema: compiles JSON Schema text into a check, which returns None or
                 what is wrong and where. It raises ValueError for an invalid schema.
             trust: who may vouch for peers that answer questions, and who has been revoked.
-            rows: reads the partitions that this peer leads. Without it there are no partitions,
-                and all tasks stay in the local store.
+            rows: reads the partitions that this peer leads.
             version: the mesh version, by default the newest.
             standby_has: reads the replicas of partitions whose only voter is another peer.
         """
@@ -113,7 +111,7 @@ class Tasks:
         self._me = me = keyring.peer
         self._outbox = outbox = TaskOutbox(boot)
         self._catalogue = catalogue = Catalogue(me, parameters, compile_schema, outbox, trust)
-        self._leaders = leaders = Leaders(me, boot, catalogue, is_standalone=rows is None)
+        self._leaders = leaders = Leaders(me, boot, catalogue)
         self._following = following = Following(parameters, catalogue, leaders, outbox)
         self._step_client = StepClient(boot, parameters, outbox, following, version)
         self._worker = Worker(me, boot, parameters, outbox, self._step_client)
@@ -179,8 +177,6 @@ class Tasks:
         if type(command) is commands.JobsEnded:
             self._worker.ended(command)
             return self._phases.finish_worker_input(now)
-        if self._leaders.is_standalone and type(command) in OF_PARTITIONS:
-            return ()
         handler = self._COMMANDS.get(type(command))
         if handler is None:
             raise Refused(
@@ -573,10 +569,9 @@ class Tasks:
 
     def _leaders_changed(self, now: Now, peer: bytes = b"", partition: int = LOCAL) -> None:
         """Note that tasks may have moved, because a peer came or went or a leader changed."""
-        if not self._leaders.is_standalone:
-            # A denial ends without an event, so it does not count here.
-            self._store.adoptions.lacks_leader = not self._leaders.are_all_reachable(NEVER)
-            self._store.adoptions.restart(now.monotonic_ns)
+        # A denial ends without an event, so it does not count here.
+        self._store.adoptions.lacks_leader = not self._leaders.are_all_reachable(NEVER)
+        self._store.adoptions.restart(now.monotonic_ns)
         self._ask_again(now, peer, partition)
 
     def _ask_again(self, now: Now, peer: bytes, partition: int = LOCAL) -> None:

@@ -2,7 +2,7 @@
 
     python -m tests.benchmarks.machine_tasks [--profile]
 
-One custodian and two workers in memory, no-op tasks in batches, every message
+One custodian and two workers in memory, no-op calls on the fast path in batches, every message
 and record encoded and decoded as in production; what encoding and decoding cost
 is counted apart. Slots are held from the start, as in steady state.
 """
@@ -18,12 +18,14 @@ from typing import Any
 
 import msgspec
 
+from mesh.limits import DRAWN_MARK
 from protocols.effects import Effect, Perform, Persist, Send
 from protocols.machine import SECOND_NS, Now
 from protocols.signals import SlotsGranted, SlotsWon
 from protocols.tasks import commands, events, messages
 from protocols.tasks.messages import Outcome
 from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.replication.rows import leads_nothing
 from protocols.tasks.skills import SkillSpec
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
@@ -45,7 +47,15 @@ class Bench:
 
     def __init__(self) -> None:
         self.machines = {
-            peer: Tasks(KeyOf(peer), 1, TaskParameters(), random.Random(1), _no_schema, Trust(MESH))
+            peer: Tasks(
+                KeyOf(peer),
+                1,
+                TaskParameters(),
+                random.Random(1),
+                _no_schema,
+                Trust(MESH),
+                leads_nothing,
+            )
             for peer in (CUSTODIAN, *WORKERS)
         }
         self.spent = {"custodian": 0, "workers": 0, "codec": 0}
@@ -121,15 +131,16 @@ class Bench:
         raw = msgspec.Raw(msgspec.msgpack.encode({"x": 1}))
         target = self.settled + tasks
         submitted = 0
+        ending = DRAWN_MARK + self.machines[CUSTODIAN].hint(0)
         while self.settled < target:
             while submitted < tasks and submitted - (self.settled - target + tasks) < PENDING:
                 specs = tuple(
                     commands.TaskSpec(
-                        SPEC.name, raw, key=f"{target}/{submitted + i}" if keyed else ""
+                        SPEC.name, raw, key=f"{target}/{submitted + i}{ending}" if keyed else ""
                     )
                     for i in range(BATCH)
                 )
-                submit = commands.SubmitTasks(1, specs)
+                submit = commands.SubmitTasks(1, specs, is_awaited=True)
                 self.step(CUSTODIAN, lambda m, now, x=submit: m.submit(x, now))  # type: ignore[misc]
                 submitted += BATCH
             self.drain()

@@ -3,6 +3,7 @@
     python -m tests.benchmarks.questions
 
 One peer in memory that is asked by itself; records and messages are encoded as in production.
+It reaches no partition, so the questions are in its local store.
 """
 
 import random
@@ -17,6 +18,7 @@ from protocols.machine import SECOND_NS, Now
 from protocols.tasks.commands import AnswerQuestion, ListQuestions, SubmitTasks, TaskSpec
 from protocols.tasks.events import QuestionOpened
 from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.replication.rows import leads_nothing
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
@@ -37,7 +39,9 @@ class Bench:
 
     def _machine(self) -> Tasks:
         rng = random.Random(1)
-        return Tasks(KeyOf(ME), 1, TaskParameters(), rng, compile_schema, Trust(MESH))
+        return Tasks(
+            KeyOf(ME), 1, TaskParameters(), rng, compile_schema, Trust(MESH), leads_nothing
+        )
 
     def now(self) -> Now:
         mono = time.monotonic_ns()
@@ -65,7 +69,7 @@ class Bench:
     def ask(self) -> None:
         for number in range(QUESTIONS):
             question = raw({"text": f"Number {number}?", "options": ["yes", "no"]})
-            self.give(SubmitTasks(number, (TaskSpec(PEOPLE, question),)))
+            self.give(SubmitTasks(number, (TaskSpec(PEOPLE, question),), is_local=True))
 
     def restart(self) -> None:
         self.machine = self._machine()

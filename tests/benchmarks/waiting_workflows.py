@@ -3,7 +3,8 @@
     python -m tests.benchmarks.waiting_workflows
 
 Each asked one question and was put away. One tasks machine, alone in its process; its records
-are encoded as in production, and read back from a list.
+are encoded as in production, and read back from a list. It reaches no partition, so the workflows
+are in its local store.
 """
 
 import functools
@@ -24,6 +25,7 @@ from protocols.tasks import commands, messages
 from protocols.tasks.messages import ASK, AWAY, NOTE, Noted, Question, Step
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import RECORDS
+from protocols.tasks.replication.rows import leads_nothing
 from protocols.tasks.skills import SkillSpec
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
@@ -80,7 +82,9 @@ class Bench:
         done = 0
         while done < count:
             specs = tuple(commands.TaskSpec(SPEC.name, value) for _ in range(SLOTS))
-            self.absorb(self.machine.submit(commands.SubmitTasks(1, specs), self.clock()))
+            self.absorb(
+                self.machine.submit(commands.SubmitTasks(1, specs, is_local=True), self.clock())
+            )
             while self.started:
                 job = self.started.pop()
                 step = Step("1", ASK, QUESTION.text, msgspec.Raw(encode(QUESTION)))
@@ -96,7 +100,8 @@ class Bench:
         value = msgspec.Raw(encode({"score": 0.7, "why": "it says what it is about" * 4}))
         self.absorb(
             self.machine.submit(
-                commands.SubmitTasks(1, (commands.TaskSpec(SPEC.name, value),)), self.clock()
+                commands.SubmitTasks(1, (commands.TaskSpec(SPEC.name, value),), is_local=True),
+                self.clock(),
             )
         )
         job = self.started.pop()
@@ -111,7 +116,13 @@ class Bench:
 def machine(boot: int) -> Tasks:
     """The custodian, as it starts."""
     return Tasks(
-        KeyOf(CUSTODIAN), boot, TaskParameters(), random.Random(1), _no_schema, Trust(MESH)
+        KeyOf(CUSTODIAN),
+        boot,
+        TaskParameters(),
+        random.Random(1),
+        _no_schema,
+        Trust(MESH),
+        leads_nothing,
     )
 
 

@@ -232,12 +232,6 @@ class Submissions:
         actors = {target: self._actor_of(spec) for target, spec in alike.items()}
         if not any(actors.values()):
             return None
-        if self._leaders.is_standalone:
-            raise Refused(
-                "Unavailable",
-                "this peer cannot run actors: their memory is stored in replicated partitions, "
-                "and a standalone peer has none",
-            )
         found = list(specs)
         for index, spec in enumerate(specs):
             if (actor := actors[_target_of(spec)]) is None:
@@ -286,7 +280,7 @@ class Submissions:
         """The hint that puts new ids where a task is, or where it will be once it is imported."""
         if parent.partition != LOCAL:
             return hint_for(parent.partition)
-        return "" if self._leaders.is_standalone else hint_beside(parent.id, self._me)
+        return hint_beside(parent.id, self._me)
 
     def accept(
         self,

@@ -17,7 +17,6 @@ from hashlib import blake2b
 from mesh.limits import RATES_PREFIX, REGISTER_PREFIXES
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import Amount
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.limits.rates import has_passed
 from protocols.tasks.limits.registers import RECEIPT_NS, decoded, partition_of_register
@@ -46,8 +45,6 @@ class RegisterRows(TimedPart):
         self._leaders = leaders
         self._partitions = partitions
         self._outbox = outbox
-        self._in_memory: dict[str, bytes] = {}
-        """The registers of a peer without partitions."""
         self._offsets: dict[int, int] = {}
         """How far the time of each partition is ahead of the monotonic clock, in nanoseconds."""
         self._fresh: set[str] = set()
@@ -89,8 +86,8 @@ class RegisterRows(TimedPart):
         if self.due > now.monotonic_ns:
             return
         self.due = NEVER
-        for partition in (LOCAL, *self._partitions.by_number):
-            rows = self._rows(partition) or {}
+        for partition, led in self._partitions.by_number.items():
+            rows = led.registers
             time_ms = self._time_ms(partition, rows, now)
             for name in [name for name in rows if name.startswith((RECEIPTS, RATES_PREFIX))]:
                 if name.startswith(RECEIPTS):
@@ -116,18 +113,11 @@ class RegisterRows(TimedPart):
         return time_ns // MILLISECOND_NS
 
     def _rows(self, partition: int) -> dict[str, bytes] | None:
-        if self._leaders.is_standalone:
-            return self._in_memory
         led = self._partitions.by_number.get(partition)
         return None if led is None else led.registers
 
     def _set(self, partition: int, name: str, value: bytes | None) -> None:
-        if partition != LOCAL:
-            self._partitions.change(partition).set_register(name, value)
-        elif value is None:
-            self._in_memory.pop(name, None)
-        else:
-            self._in_memory[name] = value
+        self._partitions.change(partition).set_register(name, value)
 
 
 def _row_name(key: str) -> str:

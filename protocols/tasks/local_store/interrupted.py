@@ -77,7 +77,7 @@ class InterruptedCalls(TimedPart):
 
     def hold(self) -> None:
         """Hold the open calls that were read from the journal, before any of them is queued."""
-        for task in () if self._leaders.is_standalone else self._store.tasks.values():
+        for task in self._store.tasks.values():
             # A call with a local id is submitted again only at this peer.
             if not task.is_awaited or local_hint_in(task.id):
                 continue

@@ -103,16 +103,12 @@ class Promotion(Part):
 
     def awaited(self, tasks: Iterable[str], now: int) -> None:
         """Take note of calls that stay local for the present, because their clients await them."""
-        if self._leaders.is_standalone:
-            return
         if not self._awaited or self._awaited[-1][0] < now + OPEN_NS:
             self._awaited.append((now + OPEN_NS + SLOW_NS, []))
         self._awaited[-1][1].extend(tasks)
 
     def sent(self, tasks: list[Task], now: int) -> None:
         """Take note that attempts at local tasks have gone out."""
-        if self._leaders.is_standalone:
-            return
         out = self._out
         if out and now < out[-1][0] - LONG_NS:
             out[-1][1].extend(tasks)
@@ -121,18 +117,18 @@ class Promotion(Part):
 
     def want(self, task: Task) -> None:
         """Move a task with this step if that is possible, and otherwise as soon as it is."""
-        if task.partition == LOCAL and not self._leaders.is_standalone:
+        if task.partition == LOCAL:
             self._wanted[task] = None
 
     def want_later(self, task: Task) -> None:
         """Move a task in its turn, because nobody awaits it who could submit it again."""
-        if task.partition == LOCAL and not self._leaders.is_standalone:
+        if task.partition == LOCAL:
             task.is_awaited = False
             self.put_off(task)
 
     def want_all(self) -> None:
         """Move every local task in its turn."""
-        for task in () if self._leaders.is_standalone else self._store.tasks.values():
+        for task in self._store.tasks.values():
             if task.partition == LOCAL:
                 self.put_off(task)
 
@@ -167,8 +163,7 @@ class Promotion(Part):
 
     def unreachable(self, hint: str) -> None:
         """Take note that work with this hint is accepted because no partition was reachable."""
-        if not self._leaders.is_standalone:
-            self._unreachable[hint[-HINT_LENGTH:]] = None
+        self._unreachable[hint[-HINT_LENGTH:]] = None
 
     def confirmed(self, partition: int) -> None:
         """Take note that a partition has confirmed an import."""
@@ -316,7 +311,7 @@ class Promotion(Part):
         """Freeze all open local runs, and return their tasks, which have to leave the store."""
         store = self._store
         chosen: dict[Task, None] = {}
-        for task in () if self._leaders.is_standalone else store.tasks.values():
+        for task in store.tasks.values():
             if task.partition == LOCAL and task.state in UNDECIDED and task not in chosen:
                 chosen |= group_of(task, store)
         if chosen:

@@ -121,7 +121,7 @@ class LedPartitions(Part):
             The task; the partition that has claimed its id; `UNKNOWN` if the partition has no such
             task; `NOT_HERE` if this peer cannot say; or `PENDING` if it will be able to soon.
         """
-        is_leader = partition in self.by_number or self._leaders.is_standalone
+        is_leader = partition in self.by_number
         task = self._store.tasks.get(task_id)
         if task is not None and (is_leader or partition == LOCAL or task.partition != LOCAL):
             return task
@@ -129,8 +129,6 @@ class LedPartitions(Part):
             return PENDING
         if not is_leader:
             return NOT_HERE
-        if self._leaders.is_standalone:
-            return UNKNOWN
         if must_confirm:
             self.confirm(partition)
         forward = self.by_number[partition].forward(task_id)

@@ -14,6 +14,7 @@ from collections.abc import Set as AbstractSet
 from itertools import count
 from typing import Protocol
 
+from protocols.errors import Refused
 from protocols.signals import RowChanges
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.tables import Row, Staged
@@ -57,6 +58,11 @@ RowsOf = Callable[[int], Rows]
 """Returns the rows of a partition, or raises `Refused` if this peer does not lead it."""
 StandbyHas = Callable[[int, AbstractSet[bytes]], bool | None]
 """Returns whether this peer's copy of a one-voter partition has one of these rows, if known."""
+
+
+def leads_nothing(partition: int) -> Rows:
+    """Act as the `RowsOf` of a peer that holds no replica."""
+    raise Refused("NotLeader", f"this peer does not lead partition {partition}")
 
 
 class PartitionRows:

@@ -267,16 +267,13 @@ class ClientSubmissions:
         try:
             return self._submissions.checks.plan(order.command, now)
         except Refused as refused:
-            may_be_repeated = order.has_callers_keys and not self._leaders.is_standalone
-            if refused.kind not in LAGGING or not may_be_repeated:
+            if refused.kind not in LAGGING or not order.has_callers_keys:
                 raise
             order.lacks_host = True
             return None
 
     def _hint(self, command: SubmitTasks, now: int) -> str:
         """Return the hint for the ids that this peer draws. For calls, it names this peer."""
-        if self._leaders.is_standalone:
-            return ""
         parent = self._store.tasks.get(command.tasks[0].parent)
         if parent is not None:
             return self._submissions.hint_below(parent)
@@ -288,7 +285,7 @@ class ClientSubmissions:
     ) -> str | None:
         """Return the hint for new ids if a submission starts in the local store, or else None."""
         command, leaders = order.command, self._leaders
-        if leaders.is_standalone or not command.tasks:
+        if not command.tasks:
             return ""
         if order.has_callers_keys:
             return None

@@ -244,11 +244,11 @@ class Surveys:
 
     def _is_covered(self, survey: _Survey) -> bool:
         leaders = self._leaders
-        return leaders.is_standalone or (leaders.count > 0 and not self._missing(survey))
+        return leaders.count > 0 and not self._missing(survey)
 
     def _missing(self, survey: _Survey) -> tuple[int, ...]:
         leaders = self._leaders
-        count = 0 if leaders.is_standalone else leaders.count or leaders.stored_count or 1
+        count = leaders.count or leaders.stored_count or 1
         return tuple([each for each in range(count) if each not in survey.covered])
 
     def _ask_for_more(self, peer: bytes, survey: _Survey, page: AboutAll, now: int) -> None:

@@ -446,8 +446,6 @@ class StepRequests(Part):
         if not call.key or self._submissions.is_for_actor(call):
             return None
         self._check_circle(index, task, call.key)
-        if self._leaders.is_standalone:
-            return None
         if task.partition == LOCAL:
             self._promotion.want(task)
             raise _KeysUndecided(UNREPLICATED)
