@@ -4,7 +4,6 @@ from protocols.machine import Now
 from protocols.tasks import messages
 from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.cancelling import Cancels
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.erasure import Erasure
 from protocols.tasks.lifecycle.queries import Queries
@@ -69,6 +68,11 @@ class Answering:
         Every answer for a partition is confirmed by its majority, because a leader that has been
         replaced may not know it yet.
         """
+        mark = self._outbox.mark()
+        self._answer(link, message, now)
+        self._partitions.answered(mark)
+
+    def _answer(self, link: bytes, message: AboutOne, now: Now) -> None:
         partitions = self._partitions
         if type(message) is messages.FindTask and self._show_paged_out(link, message, now):
             return
@@ -87,12 +91,11 @@ class Answering:
             self._outbox.send(link, redirect, prompt=is_prompt)
             return
         partitions.confirm(found.partition)
-        mark = self._outbox.mark()
         self._carry_out(link, message, found, now)
         # A message or an answer has its task replicated, and is acknowledged after that.
         is_gift = isinstance(message, messages.MessageGiven | messages.AnswerGiven)
-        if found.partition == LOCAL and not is_gift:
-            self._outbox.local_since(mark)
+        if is_gift and found.partition not in partitions.by_number:
+            partitions.note_read(partitions.partition_of(found.id))
 
     def _show_paged_out(self, link: bytes, message: messages.FindTask, now: Now) -> bool:
         """Answer a lookup without paging the task in, if it is paged out. Return whether it is."""

@@ -163,7 +163,7 @@ class Custodian:
             timers, catalogue, outbox, may_submit, version,
         )  # fmt: skip
         self.fork_groups = fork_groups = ForkGroups(store, partitions, outcomes, version)
-        self.replies = replies = StepReplies(self.followers, promotion, outbox)
+        self.replies = replies = StepReplies(self.followers, outbox)
         self.open_steps = open_steps = OpenSteps(
             parameters, store, outcomes, self.attempts, self.questions, replies, promotion, outbox
         )

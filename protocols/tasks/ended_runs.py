@@ -98,7 +98,9 @@ class EndedRuns:
                 size += steps.cost
             runs.append(msgspec.Raw(encode(run)))
             size += len(runs[-1])
-        self._commit_outbox.send(link, EndsTold(message, tuple(runs), reached, last))
+        self._commit_outbox.send_for(
+            partition.number, link, EndsTold(message, tuple(runs), reached, last)
+        )
 
 
 def _as_it_ended(partition: Partition, task: str, feed: int) -> tuple[KeptTask, bool] | None:

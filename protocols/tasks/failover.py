@@ -308,7 +308,7 @@ class Failover(Part):
         if number in self._loading:
             self._stop_loading(number)
             # Loading may have made commits.
-            return self._outbox.lose(number, self._pager.remaining(), now.monotonic_ns)
+            return self._outbox.lose(number)
         if self._partitions.by_number.pop(number, None) is None:
             return []
         self._leaders.ended(number, now.monotonic_ns)
@@ -318,7 +318,7 @@ class Failover(Part):
         tasks = {task.id: task for task in store.tasks.values() if task.partition == number}
         self._unloading.leave(tasks.values())
         self._gate.resume(number)
-        untold = self._outbox.lose(number, self._pager.remaining(), now.monotonic_ns)
+        untold = self._outbox.lose(number)
         paged_out = [
             task
             for task in self._followers.followed

@@ -72,9 +72,11 @@ class Forwarded:
             self._outbox.blame(link, "a submission of tasks without proper ids")
             return
         ids = [spec.id or keyed_id(spec.space, spec.key) for spec in specs]
+        mark = self._outbox.mark()
         answer = self._redirect(message, ids, now)
         if answer is not None:
             self._outbox.send(link, answer, prompt=isinstance(answer, Redirect))
+            self._partitions.answered(mark, message.partition)
             return
         try:
             answer = self._accept(link, message, specs, now)
@@ -93,10 +95,11 @@ class Forwarded:
         is_single = not isinstance(answer, SubmitAnswer) or answer.copies <= 1
         if isinstance(answer, SubmitAnswer) and answer.refusal and not is_busy:
             self._partitions.confirm(message.partition)  # A successor may have these tasks.
-        mark = self._outbox.mark()
         self._outbox.send(link, answer, prompt=is_busy and all(task is None for task in tasks))
         if is_local and is_single and (message.is_awaited or message.partition == LOCAL):
-            self._outbox.local_since(mark)
+            self._outbox.rests_on(mark, LOCAL)
+        else:
+            self._partitions.answered(mark, message.partition)
 
     def _redirect(
         self, message: SubmitBatch, ids: list[str], now: Now

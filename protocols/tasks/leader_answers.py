@@ -84,7 +84,7 @@ class PartitionHandlers:
         """Answer a request, or say that this peer cannot do so now."""
         partitions, outbox, number = self._partitions, self._outbox, message.request
         partition = partitions.by_number.get(message.partition)
-        if partition is None or outbox.is_full:
+        if partition is None or outbox.is_full_for(partition.number):
             is_coming = partition is not None or message.partition in partitions.loading
             outbox.send(link, Redirect(number, PENDING if is_coming else NOT_HERE), prompt=True)
             return
@@ -97,12 +97,14 @@ class PartitionHandlers:
         except Refused as refused:
             retry_ns, text = refused.retry_after_ns, refused.message[:TEXT_LIMIT]
             retry_ms = -1 if retry_ns is None else retry_ns // MILLISECOND_NS
-            outbox.send(link, LeaderAnswer(number, b"", refused.kind, text, retry_ms))
+            outbox.send_for(
+                partition.number, link, LeaderAnswer(number, b"", refused.kind, text, retry_ms)
+            )
             return
         if answer is None:
             outbox.send(link, Redirect(number, PENDING), prompt=True)
         else:
-            outbox.send(link, LeaderAnswer(number, encode(answer)))
+            outbox.send_for(partition.number, link, LeaderAnswer(number, encode(answer)))
 
     def _carry_out(self, partition: Partition, request: Request, now: Now) -> msgspec.Struct | None:
         match request:

@@ -193,7 +193,7 @@ class Phases:
         # 3d. Report the steps and tasks that have ended.
         self.open_steps.looked(now)
         self.replies.end_step()
-        if self.outcomes.has_ended:
+        if self.outcomes.unreported:
             self._tell_ended()
 
         # 3e. Assign queued tasks to slots, and ask for the leases of exclusive ones.
@@ -212,11 +212,10 @@ class Phases:
         self.gatekeeper.end_step(now)
 
     def _tell_ended(self) -> None:
-        self.outcomes.has_ended = False
-        mark = self.commit_outbox.mark()
-        self.followers.ended(self.outcomes.flush(is_local=True))
-        self.commit_outbox.local_since(mark)
-        self.followers.ended(self.outcomes.flush(is_local=False))
+        for partition in sorted(self.outcomes.unreported):
+            mark = self.commit_outbox.mark()
+            self.followers.ended(self.outcomes.flush(partition))
+            self.commit_outbox.rests_on(mark, partition)
 
     def _tell_drained(self) -> tuple[Effect, ...]:
         if not self.worker.owes_nothing({self.me, *self.catalogue.members}):

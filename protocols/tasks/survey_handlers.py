@@ -11,6 +11,7 @@ from protocols.tasks.messages import KEEPERS_LIMIT, AboutAll
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import Task
 from protocols.tasks.workflows.all_questions import AllQuestions
 
 Survey = messages.TasksTold | messages.RedriveTold | messages.QuestionsFound | messages.KeeperFound
@@ -44,6 +45,7 @@ class SurveyHandlers:
         """
         answer: Survey | None
         is_miss = False
+        asker: Task | None = None
         match message:
             case messages.TasksWanted():
                 answer = self._queries.listed(message)
@@ -58,6 +60,7 @@ class SurveyHandlers:
             case messages.KeeperWanted():
                 answer = self._all_questions.keeper(message)
                 is_miss = not answer.task
+                asker = None if is_miss else self._queries.read(answer.task, with_steps=False)
                 if is_miss:
                     answer = replace(answer, keepers=self._absent(message.question))
         if answer is None:
@@ -68,7 +71,11 @@ class SurveyHandlers:
         importing = tuple(self._store.importing)
         if self._store.frozen and not self._leaders.count:
             importing = tuple(range(messages.PARTITIONS_LIMIT))  # They may belong to any.
-        self._outbox.send(link, replace(answer, partitions=led, importing=importing))
+        answer = replace(answer, partitions=led, importing=importing)
+        if asker is None:
+            self._outbox.send(link, answer)
+        else:
+            self._outbox.send_about(asker, link, answer)
 
     def _absent(self, question: str) -> tuple[bytes, ...]:
         return tuple(self._leaders.absent_keepers_of_question(question)[:KEEPERS_LIMIT])

@@ -570,8 +570,9 @@ class Tasks:
     def _leaders_changed(self, now: Now, peer: bytes = b"", partition: int = LOCAL) -> None:
         """Note that tasks may have moved, because a peer came or went or a leader changed."""
         # A denial ends without an event, so it does not count here.
-        self._store.adoptions.lacks_leader = not self._leaders.are_all_reachable(NEVER)
-        self._store.adoptions.restart(now.monotonic_ns)
+        every = range(self._leaders.count or 1)
+        has_leader = [bool(self._leaders.of(each, NEVER)) for each in every]
+        self._store.adoptions.routes_changed(partition, has_leader, now.monotonic_ns)
         self._ask_again(now, peer, partition)
 
     def _ask_again(self, now: Now, peer: bytes, partition: int = LOCAL) -> None:

@@ -47,6 +47,16 @@ def _awaited_keys_stay_local() -> Patch:
     return patch.object(submissions, "drawn_hint", lambda key: "aaa")
 
 
+def _takes_loss_for_commit() -> Patch:
+    lose = commit_outbox.CustodianOutbox.lose
+
+    def release(self: commit_outbox.CustodianOutbox, partition: int) -> list[str]:
+        self.committed(partition, self.last(partition), 3, 0)
+        return lose(self, partition)
+
+    return patch.object(commit_outbox.CustodianOutbox, "lose", release)
+
+
 _FAILOVERS = ("one-partition", "custody-brief")
 
 REPLICATION_MUTANTS = (
@@ -57,7 +67,7 @@ REPLICATION_MUTANTS = (
     ),
     Mutant(
         "a deposed leader says what it never committed",
-        lambda: patch.object(commit_outbox, "_without", lambda effect, tasks: effect),
+        _takes_loss_for_commit,
         _FAILOVERS,
     ),
     Mutant("a new leader forgets steps", lambda: _loads_without(steps=()), _FAILOVERS),

@@ -264,7 +264,9 @@ class ActorCalls:
         left = list(turn.turn.callers)
         # What its descendants have reserved will never be settled with the caller.
         used = self.budgets.used_by(turn)
-        while left and not (self._partitions.has_loaded_enough or self._outbox.is_full):
+        while left and not (
+            self._partitions.has_loaded_enough or self._outbox.is_full_for(turn.partition)
+        ):
             caller = left.pop(0)
             spent = used if caller == turn.turn.payer else NOTHING
             ended = Ended(caller, turn.id, told_of(turn), spent, turn.envelope.version)

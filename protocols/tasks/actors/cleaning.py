@@ -45,7 +45,7 @@ class Cleaning(Part):
         first = min(led, key=lambda each: each.actors.cleaning_wall_ns, default=None)
         if first is not None and first.actors.cleaning_wall_ns <= now.wall_ns:
             self._partitions.confirm(first.number)
-            self._ticket = self._outbox.ticket()
+            self._ticket = self._outbox.ticket(first.number)
             _expire(first.actors, now.wall_ns)
             _delete_garbage(first.actors)
             _schedule(first.actors)

@@ -155,16 +155,15 @@ class Attempts:
             self._pools.drop_forbidden(pool)
         for slots, tasks in pool.fill(now.monotonic_ns):
             ready = [task for task in tasks if self._gate.may_run(task, now)]
-            if ready:
-                self._bind(pool, slots, ready, now)
+            patience = 1 + (len(slots.running) + len(ready)) // slots.count
+            # An assignment waits for its commit, so each partition gets its own.
+            for partition in dict.fromkeys([task.partition for task in ready]):
+                mine = [task for task in ready if task.partition == partition]
+                self._bind(pool, slots, mine, patience, now)
 
-    def _bind(self, pool: Pool, slots: Slots, tasks: list[Task], now: Now) -> None:
-        outbox = self._outbox
-        is_local = tasks[-1].partition == LOCAL
-        others = [task for task in tasks if (task.partition == LOCAL) != is_local]
-        if others:
-            self._bind(pool, slots, others, now)
-            tasks = [task for task in tasks if (task.partition == LOCAL) == is_local]
+    def _bind(self, pool: Pool, slots: Slots, tasks: list[Task], patience: int, now: Now) -> None:
+        outbox, partition = self._outbox, tasks[0].partition
+        is_local = partition == LOCAL
         mark = outbox.mark()
         peer, lot = slots.peer, slots.lot
         shown = "" if pool.has_no_lots else lot
@@ -174,8 +173,7 @@ class Attempts:
         if not running:
             slots.answered_at = now.monotonic_ns
         mono, wall = now.monotonic_ns, now.wall_ns
-        patience = 1 + (len(running) + len(tasks)) // slots.count
-        ticket = 0 if is_local else outbox.ticket()
+        ticket = outbox.ticket(partition)
         keys: list[JobKey] = []
         jobs: list[Job] = []
         size, has_tokens = 0, False
@@ -211,12 +209,13 @@ class Attempts:
             outbox.persist(AttemptsRecorded(wall, peer, lot, started, tokens))
         outbox.send(peer, Assign(shown, pool.skill, pool.version, tuple(jobs), pool.requires))
         outbox.emit(AttemptsStarted(peer, lot, pool.skill, started))
+        outbox.rests_on(mark, partition)
         if is_local:
-            outbox.local_since(mark)
             self._promotion.sent(tasks, mono)
         else:
             for task in tasks:
                 outbox.touch(task)
+                self._store.adoptions.expect(task, self._leaders.count)
 
     def _term_of(self, task: Task) -> int:
         return TERM if task.partition == LOCAL else self._leaders.terms[task.partition]
@@ -241,6 +240,7 @@ class Attempts:
                 if attempt is task.current or attempt.status in GIVEN_UP:
                     keys = self._inherited.setdefault(attempt.peer, {})
                     keys[JobKey(task.id, attempt.number)] = None
+                    self._store.adoptions.expect(task, self._leaders.count)
                 if attempt.status in TOLD_TO_STOP:
                     self._lingering.add(task, attempt, now)
         for peer, keys in tuple(self._inherited.items()):
@@ -352,7 +352,8 @@ class Attempts:
         self._suspected.pop(link, None)
         tasks = self._store.tasks
         sums: dict[Slots, list[int]] = {}
-        is_blamed = is_replicated = is_for_another = False
+        is_blamed = is_for_another = False
+        partitions: set[int] = set()
         absent: list[str] = []
         for outcome in message.outcomes if self._lingering.attempts else ():
             self._lingering.end(link, outcome.task, outcome.attempt)
@@ -360,11 +361,12 @@ class Attempts:
             task = tasks.get(outcome.task)
             if task is None:
                 is_for_another |= self._store.may_lack(outcome.task, now.monotonic_ns)
-                is_replicated = True  # It may have been paged out before its end was committed.
+                # Any partition may have paged it out before its end was committed.
+                partitions.update(self._partitions.by_number)
                 if outcome.status == OK:
                     absent.append(outcome.task)
                 continue
-            is_replicated = is_replicated or task.partition != LOCAL
+            partitions.add(task.partition)
             attempt = task.current
             if attempt is None or attempt.number != outcome.attempt or attempt.peer != link:
                 attempt = task.attempt(outcome.attempt, link)
@@ -376,7 +378,7 @@ class Attempts:
             has_stopped = outcome.status != LOST and outcome.error_kind != NOT_STOPPED
             if attempt.token and has_stopped:
                 attempt.is_over = True
-                self._exclusion.heard_end(task.id, attempt.number)
+                self._exclusion.heard_end(task, attempt.number)
             if task.state in SETTLED:
                 self._stopped(task, attempt if has_stopped else None)
                 continue
@@ -400,13 +402,12 @@ class Attempts:
         self._outcomes.judge(link, now)
         if is_for_another or self._exclusion.is_unsure(link, message.batch):
             return
-        if absent and not all(map(self._partitions.is_paged_out_and_ended, absent)):
-            self._strays.hold(link, message.batch, absent, now.monotonic_ns)
+        if absent and not all(map(self._partitions.paged_out_as_ended, absent)):
+            self._strays.hold(link, message, absent, now.monotonic_ns)
             return
         mark = self._outbox.mark()
         self._outbox.send(link, ResultsAck((message.batch,)))
-        if not is_replicated:
-            self._outbox.local_since(mark)
+        self._outbox.rests_on(mark, *partitions)
 
     def _stopped(self, task: Task, attempt: Attempt | None) -> None:
         """Note that the handler of an ended turn no longer runs, so that the next one may start."""
@@ -604,7 +605,7 @@ class Attempts:
         """
         self._suspected.pop(link, None)
         tasks = self._store.tasks
-        unwanted: list[JobKey] = []
+        unwanted: dict[int, list[JobKey]] = {}
         waiting = {(key.task, key.attempt) for key in message.waiting}
         self._exclusion.still_held(link, message)
         self._lingering.beat(link, message, now.monotonic_ns)
@@ -612,20 +613,22 @@ class Attempts:
             for key in keys:
                 task = tasks.get(key.task)
                 if task is None:
-                    if self._partitions.is_paged_out_and_ended(key.task):
-                        unwanted.append(key)
+                    if (led := self._partitions.paged_out_as_ended(key.task)) is not None:
+                        unwanted.setdefault(led.number, []).append(key)
                     continue
                 attempt = task.current
                 if attempt is None:
                     if task.state in SETTLED:
-                        unwanted.append(key)
+                        unwanted.setdefault(task.partition, []).append(key)
                 elif attempt.number == key.attempt and attempt.peer == link:
                     attempt.seen = now.monotonic_ns
                     attempt.is_heard = True
                     if (key.task, key.attempt) in waiting:
                         attempt.queued_at = now.monotonic_ns
-        for at in range(0, len(unwanted), BATCH_LIMIT):
-            self._outbox.send(link, CancelJobs(tuple(unwanted[at : at + BATCH_LIMIT])))
+        for partition, jobs in unwanted.items():
+            for at in range(0, len(jobs), BATCH_LIMIT):
+                cancel = CancelJobs(tuple(jobs[at : at + BATCH_LIMIT]))
+                self._outbox.send_for(partition, link, cancel)
 
     def progress(self, link: bytes, message: Progress) -> None:
         """Handle a progress report from a running handler."""
@@ -634,8 +637,8 @@ class Attempts:
             return
         if task.current.number == message.attempt and task.current.peer == link:
             task.progress = message.text
-            self._outbox.emit(
-                TaskProgressed(task.id, message.attempt, message.fraction, message.text)
+            self._outbox.emit_about(
+                task, TaskProgressed(task.id, message.attempt, message.fraction, message.text)
             )
 
     def parked(self, link: bytes, message: Parked, now: Now) -> None:

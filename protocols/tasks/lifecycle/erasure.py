@@ -174,7 +174,7 @@ class Erasure:
         for task in run.spared if is_whole else (*run.spared, *run.ready):
             self._detach(task, erased, now)
         if not is_whole:
-            self._tickets[top.id] = self._outbox.ticket()
+            self._tickets[top.id] = self._outbox.ticket(top.partition)
             for task in erased.values():
                 if task.envelope.is_workflow:
                     self._outcomes.warn(task, (PARTLY_ERASED,), now)

@@ -68,12 +68,15 @@ class Followers(Part):
 
     def asked(self, peer: bytes, message: FollowTasks) -> None:
         """Report the state of some tasks to a peer, and notify it later when the open ones end."""
-        ends: list[TaskEnd] = []
-        moved: list[tuple[str, int]] = []
-        size, is_local = 0, True
+        answers: dict[int, tuple[list[TaskEnd], list[tuple[str, int]]]] = {}
+        size = 0
         for task_id in message.tasks:
             found = self._locate(task_id, message.partition)
-            is_local = is_local and isinstance(found, Task) and found.partition == LOCAL
+            if isinstance(found, Task):
+                partition = found.partition
+            elif (partition := message.partition) not in self._partitions.by_number:
+                partition = self._partitions.partition_of(task_id)
+            ends, moved = answers.get(partition) or answers.setdefault(partition, ([], []))
             if found == UNKNOWN:
                 ends.append(TaskEnd(task_id, ""))
             elif found == PENDING:
@@ -89,12 +92,12 @@ class Followers(Part):
             else:
                 size += len(found.value)
                 ends.append(end_of(told_of(found)))
-        mark = self._outbox.mark()
-        self._tell(peer, ends, message.round)
-        if is_local:
-            self._outbox.local_since(mark)
-        if moved:
-            self._outbox.send(peer, TasksEnded((), message.round, tuple(moved)))
+        for partition, (ends, moved) in answers.items():
+            mark = self._outbox.mark()
+            self._tell(peer, ends, message.round)
+            if moved:
+                self._outbox.send(peer, TasksEnded((), message.round, tuple(moved)))
+            self._outbox.rests_on(mark, partition)
 
     def _locate(self, task_id: str, partition: int) -> Task | int:
         """Find a task without paging it in. `PENDING` also stands for one that is still open."""

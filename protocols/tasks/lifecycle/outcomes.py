@@ -124,7 +124,7 @@ class Change(NamedTuple):
 
 
 class _Ended:
-    """What ended in this step: of local tasks, or of replicated ones."""
+    """What ended in this step, in one partition or in the local store."""
 
     __slots__ = ("ended_wall", "endings", "ends", "failed", "settled", "settled_wall", "timed")
 
@@ -164,21 +164,21 @@ class Outcomes:
         self._rng = rng
         self._suspicions = Suspicions(parameters)
         self._crashed: dict[Task, tuple[str, str]] = {}
-        self._local = _Ended()
-        self._replicated = _Ended()
+        self._ended_in: dict[int, _Ended] = {}
         self.stand_ins: list[Task] = []
         """Stand-ins that have just begun to wait for their shared tasks."""
-        self.has_ended = False
-        """Whether there is anything to `flush`."""
+        self.unreported: dict[int, _Ended] = {}
+        """The partitions that have anything to `flush`."""
         self.changed: list[Change] = []
         """The events that affect steps, in order."""
 
     def _ended_as(self, task: Task) -> _Ended:
-        self.has_ended = True
-        if task.partition == LOCAL:
-            return self._local
         self._outbox.touch(task)
-        return self._replicated
+        ended = self.unreported.get(task.partition)
+        if ended is None:
+            ended = self._ended_in.get(task.partition) or _Ended()
+            self.unreported[task.partition] = self._ended_in[task.partition] = ended
+        return ended
 
     # The task ends.
 
@@ -347,7 +347,7 @@ class Outcomes:
 
     def cached(self, task: Task, value: msgspec.Raw, confidence: int, now: Now) -> None:
         """End a task with the cached result of an identical task."""
-        self._outbox.emit(CacheHit(task.id, task.envelope.skill))
+        self._outbox.emit_about(task, CacheHit(task.id, task.envelope.skill))
         self._done_without_attempt(task, value, confidence, now)
 
     def _done_without_attempt(
@@ -670,9 +670,10 @@ class Outcomes:
 
     # Steps, and restarts.
 
-    def flush(self, is_local: bool) -> tuple[Settled, ...]:
-        """Record, report and return the ends of local or replicated tasks since the last call."""
-        ended, outbox = self._local if is_local else self._replicated, self._outbox
+    def flush(self, partition: int) -> tuple[Settled, ...]:
+        """Record, report and return the ends in an `unreported` partition since the last call."""
+        ended, outbox = self.unreported.pop(partition), self._outbox
+        is_local = partition == LOCAL
         if ended.ends and is_local:
             outbox.persist(EndsRecorded(ended.settled_wall, tuple(ended.ends)))
         ended.ends.clear()

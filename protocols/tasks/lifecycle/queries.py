@@ -125,10 +125,13 @@ class Queries:
         """Return the full view of a task, with its input and the details of its placement."""
         view = self._view(task, paged_out=paged_out)
         lots = dict.fromkeys(attempt.lot for attempt in view.history)
+        children = self._lists.children(task, CHILDREN_LIMIT)
+        for child in filter(None, map(self._store.tasks.get, children)):
+            self._partitions.note_read(child.partition)  # A client may have put it elsewhere.
         has_input = task.input != NIL and len(task.input) <= INPUT_SHOWN_BYTES
         return msgspec.structs.replace(
             view,
-            children=self._lists.children(task, CHILDREN_LIMIT),
+            children=children,
             input=bytes(task.input) if has_input else b"",
             requires=task.envelope.requires,
             breakers=tuple(views_of(self._breakers, view.skill, now.monotonic_ns)),

@@ -72,11 +72,14 @@ class Reclaiming:
         )
 
     def _ask(self, peer: bytes, tasks: Iterable[Task], now: int) -> None:
-        keys: list[JobKey] = []
+        by_partition: dict[int, list[JobKey]] = {}
         for task in tasks:
             assert task.current is not None, "one-attempt-out: nothing is out"
             task.current.reclaimed_at = now
             if not relies_on_key(task):  # A return can cost a task its lease.
+                keys = by_partition.setdefault(task.partition, [])
                 keys.append(JobKey(task.id, task.current.number))
-        for at in range(0, len(keys), BATCH_LIMIT):
-            self._outbox.send(peer, ReclaimJobs(tuple(keys[at : at + BATCH_LIMIT])))
+        for partition, keys in by_partition.items():
+            for at in range(0, len(keys), BATCH_LIMIT):
+                reclaim = ReclaimJobs(tuple(keys[at : at + BATCH_LIMIT]))
+                self._outbox.send_for(partition, peer, reclaim)

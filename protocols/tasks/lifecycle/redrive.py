@@ -324,8 +324,10 @@ class Redrives(Part):
             self._submissions.resume(task, now)
             self._gate.note(task, redriven_by=by, redrive_nonce=request.nonce)
         self._gate.write()
-        if children := tuple([task.id for task, entry in entries.items() if entry.is_child]):
-            self._outbox.emit(TasksResumed(children))
+        children = [task for task, entry in entries.items() if entry.is_child]
+        for partition in dict.fromkeys([task.partition for task in children]):
+            mine = [task for task in children if task.partition == partition]
+            self._outbox.emit_about(mine[0], TasksResumed(tuple([task.id for task in mine])))
 
 
 def _tie_again(store: TaskStore, task: Task) -> None:

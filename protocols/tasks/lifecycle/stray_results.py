@@ -8,7 +8,7 @@ tasks, and acknowledges their results when it learns that they have ended or are
 from collections.abc import Sequence
 
 from protocols.tasks.following import CUSTODIAN, Following
-from protocols.tasks.messages import BATCH_LIMIT, ResultsAck
+from protocols.tasks.messages import BATCH_LIMIT, Results, ResultsAck
 from protocols.tasks.state.adoption_window import AdoptionWindow
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 
@@ -25,14 +25,16 @@ class StrayResults:
         self._following = following
         self._adoptions = adoptions
         self._outbox = outbox
-        self._batches: dict[tuple[bytes, int], set[str]] = {}
+        self._batches: dict[tuple[bytes, int], tuple[set[str], set[int]]] = {}
+        """The tasks that each batch waits for, and the partitions of all its ids."""
 
-    def hold(self, worker: bytes, batch: int, tasks: Sequence[str], now: int) -> None:
+    def hold(self, worker: bytes, results: Results, tasks: Sequence[str], now: int) -> None:
         """Acknowledge a worker's batch once these tasks have ended."""
-        if (worker, batch) in self._batches:
+        if (worker, results.batch) in self._batches:
             return
-        if sum(map(len, self._batches.values())) + len(tasks) <= STRAYS_LIMIT:
-            self._batches[worker, batch] = set(tasks)
+        if sum([len(each) for each, _ in self._batches.values()]) + len(tasks) <= STRAYS_LIMIT:
+            partitions = self._adoptions.partitions_of(each.task for each in results.outcomes)
+            self._batches[worker, results.batch] = (set(tasks), partitions)
             self._following.add(CUSTODIAN, tasks, b"", now)
 
     def end_step(self) -> None:
@@ -40,10 +42,10 @@ class StrayResults:
         if not (self._batches and self._following.for_custodian):
             return
         ended = {end.task for end in self._following.for_custodian}
-        for (worker, batch), tasks in tuple(self._batches.items()):
+        for (worker, batch), (tasks, partitions) in tuple(self._batches.items()):
             tasks.difference_update(tasks & ended)
             if not tasks:
                 del self._batches[worker, batch]
                 # After a change of leaders, the batch's other outcomes may not have been committed.
-                if not self._adoptions.is_open:
+                if not self._adoptions.is_open(partitions):
                     self._outbox.send(worker, ResultsAck((batch,)))

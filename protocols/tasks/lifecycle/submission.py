@@ -301,13 +301,13 @@ class Submissions:
         ids: list[str] = []
         recorded: list[tuple[Envelope, tuple[Accepted, ...]]] = []
         store, outbox = self._store, self._outbox
-        if partition != LOCAL and outbox.is_full:
+        if outbox.is_full_for(partition):
             raise Refused(
                 "Busy",
                 "too many writes are waiting for the disks of the replicas: try again shortly",
                 BUSY_RETRY_NS,
             )
-        mark, is_local = outbox.mark(), partition == LOCAL
+        mark, partitions = outbox.mark(), {partition}
         for group in groups:
             envelope = group.envelope
             parent = store.tasks.get(envelope.parent) if envelope.parent else None
@@ -339,7 +339,7 @@ class Submissions:
                     task, entry = there, self._joined(there, spec)
                 ids.append(task.id)
                 if task.partition != LOCAL:
-                    is_local = False
+                    partitions.add(task.partition)
                     continue
                 if entry is not None:
                     entries.append(entry)
@@ -354,8 +354,7 @@ class Submissions:
             outbox.persist(TasksRecorded(now.wall_ns, tuple(recorded)))
         for event in _accepted(command.request, ids, groups, self._leaders.copies(partition)):
             outbox.emit(event)
-        if is_local:
-            outbox.local_since(mark)
+        outbox.rests_on(mark, *partitions)
         return ids
 
     def _add(self, task: Task, spec: TaskSpec, is_anew: bool, now: Now) -> None:

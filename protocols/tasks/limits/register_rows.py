@@ -72,7 +72,9 @@ class RegisterRows(TimedPart):
         time_ms = self._time_ms(partition, rows, now)
         self._set(partition, CLOCK, encode(time_ms))
         value = message.wanted if is_made else rows.get(name)
-        self._outbox.send(link, SwapAnswer(message.writer, message.number, is_made, value, time_ms))
+        self._outbox.send_for(
+            partition, link, SwapAnswer(message.writer, message.number, is_made, value, time_ms)
+        )
 
     def leadership_started(self, partition: int, now: Now) -> None:
         """Schedule the cleanup of the rows of a partition that this peer now leads."""

@@ -126,7 +126,7 @@ class Imports:
             # It waits for the journal, which has the tasks as frozen by then, but for no commit.
             mark = self._outbox.mark()
             self._resender.send(transfer, chunk)
-            self._outbox.local_since(mark)
+            self._outbox.rests_on(mark, LOCAL)
 
     def progress(self, link: bytes, message: ImportProgress, now: int) -> None:
         """Take a leader's word on how much of a transfer it has."""
@@ -148,7 +148,7 @@ class Imports:
             del self._store.frozen[task]
         self._outbox.persist(TasksCopiedRecorded(transfer.tasks, is_certain=True))
         self._followers.moved(transfer.tasks)
-        self._store.adoptions.restart(now)
+        self._store.adoptions.restart((message.partition,), now)
 
     # Receiving.
 
@@ -156,7 +156,9 @@ class Imports:
         """Take a chunk, and import the tasks if it is the last one."""
         partition, key = message.partition, (link, message.partition)
         received = sum([len(each.data) for each in self._incoming.values()])
-        is_full = self._outbox.is_full or received + len(message.data) > RECEIVED_BYTES
+        is_full = (
+            self._outbox.is_full_for(partition) or received + len(message.data) > RECEIVED_BYTES
+        )
         if partition not in self._partitions.by_number or is_full:
             return
         transfer = self._incoming.get(key)
@@ -178,7 +180,9 @@ class Imports:
             ids = [each.task.accepted.task for each in new]
             self._interrupted.importing(partition, ids, now.monotonic_ns)
             self._restore(partition, new, left_out, now)
+        mark = self._outbox.mark()
         self._outbox.send(link, ImportProgress(message.number, partition, len(transfer.data)))
+        self._partitions.answered(mark, partition)
 
     def _split(
         self, partition: int, tasks: list[Frozen], now: Now

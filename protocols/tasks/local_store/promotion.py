@@ -142,13 +142,10 @@ class Promotion(Part):
                 del backlog[forgotten]
         backlog[task] = None
 
-    def stays_local(self, task: Task) -> bool:
-        """Return whether a task is local, and cannot become part of this step's commits."""
-        return task.partition == LOCAL and not (self._wanted and self._can_move_at_once(task))
-
     def _can_move_at_once(self, task: Task) -> bool:
-        is_led = self._leaders.partition_of(task.id) in self._leaders.terms
-        if not is_led or self.is_held_back(task) or self._outbox.is_full:
+        partition = self._leaders.partition_of(task.id)
+        is_led = partition in self._leaders.terms
+        if not is_led or self.is_held_back(task) or self._outbox.is_full_for(partition):
             return False
         if task in self._store.interrupted and task.state in UNDECIDED:
             return False  # Once it is recorded, its twin could not replace it.
@@ -268,7 +265,7 @@ class Promotion(Part):
             partition in self._store.importing
             or (is_only_voter and bool(self._store.interrupted))
             or any(each.partition == partition for each in self._uncommitted)
-            or self._outbox.is_full
+            or self._outbox.is_full_for(partition)
         )
 
     def _take_batch(self, ending: str) -> list[Task]:

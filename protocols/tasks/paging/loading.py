@@ -190,7 +190,7 @@ class Loader(Part):
         if not is_led or partition.index.paged_out(family.head) is None:
             return False
         partitions.confirm(partition.number)
-        self._ticket = self._outbox.ticket()
+        self._ticket = self._outbox.ticket(partition.number)
         is_last = family.is_reduced
         ids = family.left if is_last else family.next_portion()
         # Their rows are read again, because an expiry may have been moved.

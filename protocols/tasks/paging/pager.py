@@ -6,8 +6,8 @@ its timers ends, or when its lane of the queue has room. One step does a bounded
 work, and what is not urgent waits until the previous portion has been committed.
 """
 
-from collections import OrderedDict, deque
-from collections.abc import Callable, Container
+from collections import OrderedDict
+from collections.abc import Callable
 
 from msgspec.structs import replace
 
@@ -182,8 +182,6 @@ class Pager(Part):
         self._ahead, self._moves = AHEAD_PER_WAKE, MOVES_PER_WAKE
         self._background = self._stalled = 0
         """The tickets of the last step that served timers, and of the last that had to wait."""
-        self._just_left: deque[tuple[int, int, list[str]]] = deque()
-        """The tickets, partitions and ids of the families whose effects may still be held."""
 
     def deadline(self) -> int:
         """Return when there is work to do that waits for no commit."""
@@ -225,11 +223,6 @@ class Pager(Part):
         """Forget a partition."""
         self._timers.pop(partition, None)
         self._expiries.pop(partition, None)
-        self._just_left = deque([each for each in self._just_left if each[1] != partition])
-
-    def remaining(self) -> Container[str]:
-        """Return the ids of the tasks here that held effects may be about."""
-        return {*self._store.tasks, *[task for _, _, ids in self._just_left for task in ids]}
 
     def forget(self, task: Task) -> None:
         """Stop counting a task as idle, for example because it leaves memory."""
@@ -294,7 +287,7 @@ class Pager(Part):
     def _ticket_in(self, number: int) -> int:
         """Return a ticket that is held until a partition has committed this step."""
         self._partitions.confirm(number)
-        return self._outbox.ticket()
+        return self._outbox.ticket(number)
 
     def _fill(self, lane: bytes, most: int, now: Now) -> int:
         """Refill a lane's window from its overflow and from disk. Return how many were loaded."""
@@ -400,8 +393,6 @@ class Pager(Part):
             while min(left, self._moves) > 0 and (oldest := idle.next(mono)) is not None:
                 count = self._page_out_idle(oldest, now, idle)
                 left, self._moves = left - count, self._moves - count
-        while self._just_left and not self._outbox.is_held(self._just_left[0][0]):
-            self._just_left.popleft()
         self._idle_due = min([idle.deadline() for idle in self._idle])
         self._look_at = NEVER
         if self._wall_due < NEVER:
@@ -519,7 +510,6 @@ class Pager(Part):
             self._gate.forget(task)
             self._outbox.changed.pop(task.id, None)
             task.input, task.value, task.steps = NIL, NIL, None  # Stale timers still refer to it.
-        self._just_left.append((self._outbox.ticket(), number, [task.id for task in family]))
 
 
 def _is_large(family: list[Task]) -> bool:

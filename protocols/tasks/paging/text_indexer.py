@@ -86,7 +86,7 @@ class Indexer(Part):
         self._due = mono + (LOOK_NS if worked_on is None else PAUSE_NS)
         if worked_on is not None and worked_on.rows.changes:
             self._partitions.confirm(worked_on.number)
-            self._ticket = self._outbox.ticket()
+            self._ticket = self._outbox.ticket(worked_on.number)
 
     def _build(self) -> Partition | None:
         builder, self._builder = self._builder, None

@@ -75,6 +75,7 @@ class _Stopping:
     peer: bytes
     name: str
     token: int
+    partition: int
     request: int = 0
 
 
@@ -108,9 +109,9 @@ class Exclusion(TimedPart):
         self._suspended = 0
         """How many of the active leases are held for suspended workflows."""
         self._asked: dict[int, Lease] = {}
-        self._releases: OrderedDict[int, tuple[str, int, int, int]] = OrderedDict()
-        """Releases that have not been answered yet: the name, the token, the time of the next try,
-        and the number of tries left."""
+        self._releases: OrderedDict[int, tuple[str, int, Task | None, int, int]] = OrderedDict()
+        """Releases that have not been answered yet: the name, the token, the task if it is known,
+        the time of the next try, and the number of tries left."""
         self._lapsing: OrderedDict[tuple[str, int], tuple[str, int]] = OrderedDict()
         self._stopping: OrderedDict[tuple[str, int], _Stopping] = OrderedDict()
         """By task and attempt. Unlike `_lapsing`, these stay when their task is paged out."""
@@ -151,7 +152,7 @@ class Exclusion(TimedPart):
         if lease.is_suspended:
             self._drop(lease)
             if lease.token:
-                self._release(name, lease.token)
+                self._release(name, lease.token, lease.task)
 
     def _resume(self, lease: Lease) -> None:
         """Make a workflow that is resuming wait until the log has confirmed its lease."""
@@ -181,7 +182,7 @@ class Exclusion(TimedPart):
         if lease is not None:
             self._drop(lease)
             if lease.token:
-                self._release(lease.name, lease.token)
+                self._release(lease.name, lease.token, lease.task)
         return was_aside
 
     def may_run(self, task: Task, now: Now) -> bool:
@@ -191,7 +192,7 @@ class Exclusion(TimedPart):
             return True
         if lease is not None:
             self._drop(lease)
-            self._release(lease.name, lease.token)
+            self._release(lease.name, lease.token, lease.task)
         self.enter(task, True)
         return False
 
@@ -216,14 +217,14 @@ class Exclusion(TimedPart):
             return
         self._drop(lease)
         if attempt.is_over:
-            self._release(lease.name, lease.token)
+            self._release(lease.name, lease.token, lease.task)
             return
         self._lapsing[(task.id, attempt.number)] = (lease.name, lease.token)
         if len(self._lapsing) > LAPSING_LIMIT:
             self._lapsing.popitem(last=False)
         if attempt.status in ("cancelled", "timeout"):
             self._stopping[task.id, attempt.number] = _Stopping(
-                attempt.peer, lease.name, lease.token
+                attempt.peer, lease.name, lease.token, task.partition
             )
             if len(self._stopping) > LAPSING_LIMIT:
                 self._stopping.popitem(last=False)
@@ -245,17 +246,18 @@ class Exclusion(TimedPart):
             if held.request == command.request:
                 held.request = 0
                 if command.is_done:
-                    self._outbox.send(held.peer, Extended((LeaseEnd(*key, command.ends_ms),)))
+                    extended = Extended((LeaseEnd(*key, command.ends_ms),))
+                    self._outbox.send_for(held.partition, held.peer, extended)
                 elif command.reason == "ended":
                     del self._stopping[key]
                 return
 
-    def heard_end(self, task: str, number: int) -> None:
+    def heard_end(self, task: Task, number: int) -> None:
         """Release the lease of an abandoned attempt that is now known to have ended."""
-        self._stopping.pop((task, number), None)
-        lapsing = self._lapsing.pop((task, number), None)
+        self._stopping.pop((task.id, number), None)
+        lapsing = self._lapsing.pop((task.id, number), None)
         if lapsing is not None:
-            self._release(*lapsing)
+            self._release(*lapsing, task)
 
     def left(self, task: Task) -> None:
         """Forget a task that is no longer led here. Its new leader decides on lease and result."""
@@ -270,7 +272,7 @@ class Exclusion(TimedPart):
             lease.pending = None
         self._drop(lease)
         if lease.token and task.current is None and not is_between_steps(task):
-            self._release(lease.name, lease.token)
+            self._release(lease.name, lease.token, lease.task)
 
     def restored(self, task: Task, attempt: Attempt, now: int) -> bool:
         """Restore and renew the lease of an attempt from before a restart or a failover.
@@ -345,9 +347,9 @@ class Exclusion(TimedPart):
             )
         )
 
-    def _release(self, name: str, token: int) -> None:
+    def _release(self, name: str, token: int, task: Task | None) -> None:
         self._counter += 1
-        self._releases[self._counter] = (name, token, 0, RELEASE_TRIES)
+        self._releases[self._counter] = (name, token, task, 0, RELEASE_TRIES)
         self.due = 0
         if len(self._releases) > RELEASES_LIMIT:
             self._releases.popitem(last=False)
@@ -382,15 +384,19 @@ class Exclusion(TimedPart):
         self._ask(lease, ACQUIRE, now)
 
     def _give_back(self, now: Now) -> None:
-        for request, (name, token, due, tries) in tuple(self._releases.items()):
+        for request, (name, token, task, due, tries) in tuple(self._releases.items()):
             if due > now.monotonic_ns:
                 continue
             if not tries:
                 del self._releases[request]
                 continue
             again = now.monotonic_ns + LEASE_AGAIN_NS
-            self._releases[request] = (name, token, again, tries - 1)
-            self._outbox.emit(LeaseAsked(request, RELEASE, name, "", token, 0))
+            self._releases[request] = (name, token, task, again, tries - 1)
+            release = LeaseAsked(request, RELEASE, name, "", token, 0)
+            if task is None:
+                self._outbox.emit(release)
+            else:
+                self._outbox.emit_about(task, release)
         self._time()
 
     # The log's answers.
@@ -438,7 +444,7 @@ class Exclusion(TimedPart):
         lease = self._active.get(command.name)
         is_ours = lease is not None and lease.token == command.token
         if command.verb == ACQUIRE and command.is_done and not is_ours:
-            self._release(command.name, command.token)
+            self._release(command.name, command.token, None)
 
     def _acquired(self, lease: Lease, command: LeaseTold, now: Now) -> None:
         if not command.is_done:
@@ -452,7 +458,7 @@ class Exclusion(TimedPart):
         if lease.until <= now.monotonic_ns:
             # By this peer's clock the lease has already expired, so it is safer to wait.
             lease.why = f"a lease of {lease.name!r} that has not ended by this peer's clock"
-            self._release(lease.name, lease.token)
+            self._release(lease.name, lease.token, lease.task)
             lease.token, lease.due = 0, now.monotonic_ns + HELD_MOST_NS
             return
         if self._was_overtaken(lease.task, command.since or command.token):
@@ -516,7 +522,7 @@ class Exclusion(TimedPart):
         return over
 
     def _time(self) -> None:
-        least = min((due for _, _, due, _ in self._releases.values()), default=NEVER)
+        least = min((due for *_, due, _ in self._releases.values()), default=NEVER)
         for lease in self._active.values():
             least = min(least, lease.due)
             if lease.state == HELD and lease.task.current is not None:

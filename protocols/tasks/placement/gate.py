@@ -189,7 +189,7 @@ class Gate:
     def note_limited(self, task: Task, waited_ms: int) -> None:
         """Record that a task has just finished waiting this long for a rate limit."""
         self.note(task, limited_ms=task.account.limited_ms + waited_ms)
-        self._outbox.emit(TaskLimited(task.id, waited_ms))
+        self._outbox.emit_about(task, TaskLimited(task.id, waited_ms))
 
     def write(self) -> None:
         """Store the changed accounts: in the journal for local tasks, and otherwise as rows."""

@@ -116,7 +116,9 @@ class Channels:
                 continue
             sending.sent = [position for position, _ in batch]
             if self._resender.try_leader(sending, now):
+                mark = self._outbox.mark()
                 self._resender.send(sending, ChannelBatch(source, target, tuple(batch)))
+                self._outbox.rests_on(mark, source)
 
     def acknowledged(self, link: bytes, message: ChannelAck, now: int) -> None:
         """Delete the messages that their target has applied, and go on with the next ones."""
@@ -141,7 +143,11 @@ class Channels:
         """Apply the new messages of a batch, and acknowledge them once that is committed."""
         source, target = message.source, message.target
         is_led = target in self._partitions.by_number
-        if not is_led or self._outbox.is_full or link != self._leaders.of(source, now.monotonic_ns):
+        if (
+            not is_led
+            or self._outbox.is_full_for(target)
+            or link != self._leaders.of(source, now.monotonic_ns)
+        ):
             return
         rows, key = self._partitions.change(target).rows, INCOMING + b"%02x" % source
         reached = _pair_at(rows, key)
@@ -151,7 +157,9 @@ class Channels:
                     break
                 reached = position
         rows.changes[key] = encode(reached)
+        mark = self._outbox.mark()
         self._outbox.send(link, ChannelAck(source, target, reached))
+        self._partitions.answered(mark, target)
 
 
 def _key(target: int) -> bytes:

@@ -54,9 +54,23 @@ class LedPartitions(Part):
         return self.by_number[partition]
 
     def confirm(self, partition: int) -> None:
-        """Hold what this step says until a majority has confirmed that this peer still leads."""
+        """Hold what this step says of a partition until a majority has confirmed this leader."""
         if partition != LOCAL:
             self._touched[partition] = True
+
+    def note_read(self, partition: int) -> None:
+        """Note that an answer shows something of a partition, which need not be confirmed."""
+        if partition in self.by_number:
+            self._touched.setdefault(partition, False)
+
+    def answered(self, mark: int, *partitions: int) -> None:
+        """Let the effects since a mark rest on these partitions, and on all that a request used.
+
+        Those are the partitions that this step has confirmed, changed or noted as read so far.
+        """
+        outbox = self._outbox
+        used = {*partitions, *self._touched, *outbox.changed.values(), *outbox.stepped.values()}
+        outbox.rests_on(mark, *used)
 
     def partition_of(self, task_id: str) -> int:
         """Return the partition that an id belongs to."""
@@ -68,10 +82,12 @@ class LedPartitions(Part):
         found = None if led is None else led.index.paged_out(task_id)
         return None if led is None or found is None else (led, found)
 
-    def is_paged_out_and_ended(self, task_id: str) -> bool:
-        """Return whether any of these partitions has paged a task out after it ended."""
-        found = (led.index.paged_out(task_id) for led in self.by_number.values())
-        return any(each is not None and each.state in SETTLED for each in found)
+    def paged_out_as_ended(self, task_id: str) -> Partition | None:
+        """Return the partition that has paged a task out after it ended, if one of these has."""
+        for led in self.by_number.values():
+            if (found := led.index.paged_out(task_id)) is not None and found.state in SETTLED:
+                return led
+        return None
 
     def has_erased_any(self, ids: Sequence[str]) -> bool:
         """Return whether one of these partitions has the tombstone of one of these tasks."""

@@ -222,7 +222,9 @@ class Partition:
         written = self._written.get(task.id)
         if written is None:
             self.deletion.make_way_for(task.id)
-            written = self._written[task.id] = _Written(self._next_rank, self._outbox.ticket())
+            written = self._written[task.id] = _Written(
+                self._next_rank, self._outbox.ticket(self.number)
+            )
             self._next_rank += 1
             self.index.set_resident(task.id, True)
         prefix = tables.prefix_of(task.id)

@@ -1,56 +1,107 @@
 """The time that new leaders get to adopt running attempts, after tasks may have moved.
 
-While the window is open, this peer neither acknowledges nor refuses results and steps of tasks that
-it does not hold, because their workers would then drop what the new leader still needs.
+Each partition has a window. While it is open, this peer neither acknowledges nor refuses results
+and steps of the partition's tasks that it does not hold, because their workers would then drop what
+the new leader still needs.
+
+A worker names only a task's id, and a keyed child is a *guest*: it is stored in another partition
+than that of its id. So the window of a partition whose guests may report here counts for all ids.
+That is a partition in which this process has sent or adopted an attempt at a guest. An earlier
+process may have done so in any, so each window also counts for all ids until it has closed once.
 
 Only time in which this peer runs counts. After a pause, its view of the leaders is out of date, and
-workers' messages may be read before the news. So the window is closed by a timer, and a late timer
+workers' messages may be read before the news. So a window is closed by a timer, and a late timer
 starts it again. Noticing every pause takes a timer that ticks, which an idle peer is spared: the
-first message that is held back starts the window again, with ticks.
+first message that is held back starts the open windows again, with ticks.
 """
 
+from collections.abc import Container, Iterable, Sequence
+
 from protocols.machine import SECOND_NS
+from protocols.tasks.ids import LOCAL, partition_of
 from protocols.tasks.parameters import LATE_NS, NEVER
+from protocols.tasks.state.task import Task
 
 ADOPTION_NS = 5 * SECOND_NS
 """How long a new leader may take to adopt the attempts that are out."""
 
 
 class AdoptionWindow:
-    """One peer's window.
+    """The windows of all partitions at one peer. They share one timer.
 
     Attributes:
-        lacks_leader: Some partition has no reachable leader, which keeps the window open.
         due: When to call `wake`.
     """
 
     def __init__(self) -> None:
-        self.lacks_leader = False
         self.due = NEVER
-        self._closes_at = 0
+        self._count = 1
+        self._leaderless: set[int] = set()
+        self._closes_at: dict[int, int] = {}
+        """The windows whose time is running. Those of leaderless partitions stay open after it."""
+        self._closed_once: set[int] = set()
+        self._with_guests: set[int] = set()
         self._is_ticking = False
 
-    @property
-    def is_open(self) -> bool:
-        """Whether a leader may still be about to adopt an attempt that reports to this peer."""
-        return self.lacks_leader or self.due != NEVER
+    def expect(self, task: Task, count: int) -> None:
+        """Note that attempts at a task in one of `count` partitions will report to this peer."""
+        if task.partition != partition_of(task.id, count):
+            self._with_guests.add(task.partition)
 
-    def restart(self, now: int) -> None:
-        """Note that tasks may have just moved to another leader."""
-        self._closes_at = now + ADOPTION_NS
-        self.due = now + LATE_NS if self._is_ticking else self._closes_at
+    def routes_changed(self, partition: int, has_leader: Sequence[bool], now: int) -> None:
+        """Note that a partition may have another leader. `LOCAL` means that any may have.
 
-    def holds_back(self, now: int) -> bool:
+        `has_leader` says for each partition whether it has a reachable leader now.
+        """
+        self._count = len(has_leader)
+        before = self._leaderless
+        self._leaderless = {each for each, is_led in enumerate(has_leader) if not is_led}
+        moved = range(self._count) if partition == LOCAL else (partition,)
+        self.restart((*moved, *sorted(before - self._leaderless)), now)
+
+    def restart(self, partitions: Iterable[int], now: int) -> None:
+        """Note that tasks of these partitions may have just moved to another leader."""
+        if now - self.due > LATE_NS:
+            partitions = (*partitions, *self._closes_at)  # `wake` will not see this pause.
+        self._closes_at |= dict.fromkeys(partitions, now + ADOPTION_NS)
+        if self._is_ticking:
+            self._close(now)
+        else:
+            self.due = now + ADOPTION_NS
+
+    def partitions_of(self, tasks: Iterable[str]) -> set[int]:
+        """Return the partitions that these ids belong to, for `is_open`."""
+        return {partition_of(task, self._count) for task in tasks}
+
+    def is_open(self, partitions: Container[int]) -> bool:
+        """Return whether an attempt with an id of these partitions may still be adopted."""
+        return self._any_counts((*self._leaderless, *self._closes_at), partitions)
+
+    def _any_counts(self, windows: Iterable[int], partitions: Container[int]) -> bool:
+        return any(
+            each in partitions or each in self._with_guests or each not in self._closed_once
+            for each in windows
+        )
+
+    def holds_back(self, task: str, now: int) -> bool:
         """Return whether a message about a task that is not here has to stay unanswered."""
-        if self.due != NEVER and not self._is_ticking:
+        own = (partition_of(task, self._count),)
+        if not self._is_ticking and self._any_counts(self._closes_at, own):
             self._is_ticking = True
-            self.restart(now)
-        return self.is_open
+            self.restart(self._closes_at, now)
+        return self.is_open(own)
 
     def wake(self, now: int) -> None:
-        """Close the window if its time has passed without a pause."""
+        """Close the windows whose time has passed without a pause."""
         if now - self.due > LATE_NS:
-            self.restart(now)
+            self.restart(self._closes_at, now)
         elif now >= self.due:
-            self._is_ticking = now < self._closes_at
-            self.due = min(now + LATE_NS, self._closes_at) if self._is_ticking else NEVER
+            self._close(now)
+
+    def _close(self, now: int) -> None:
+        for partition in [each for each, at in self._closes_at.items() if at <= now]:
+            del self._closes_at[partition]
+            if partition not in self._leaderless:
+                self._closed_once.add(partition)
+        self._is_ticking = bool(self._closes_at)
+        self.due = min(now + LATE_NS, *self._closes_at.values()) if self._is_ticking else NEVER

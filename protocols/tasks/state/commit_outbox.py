@@ -1,9 +1,16 @@
-"""The outbox of a custodian, in which effects wait for the commits before them.
+"""The outbox of a custodian, in which effects wait for the commits that they may reveal.
 
-Whatever a step sends or reports is held until every commit of that step and of all earlier steps
-has been reported. So nothing that depends on a change, or on a read, leaves before a majority has
-confirmed it. The exceptions are marked: prompt messages, signals between the machines of this peer,
-and effects that concern tasks in the local store.
+Each message or event *rests on* some partitions: on all of them, unless its author names fewer. It
+is held until these partitions have reported every commit of its step and of all earlier steps. So
+nothing that depends on a change, or on a read, leaves before a majority has confirmed it. The local
+store makes no commits, so what rests only on `LOCAL` leaves at once. So do prompt messages, and
+signals between the machines of this peer.
+
+Each partition has a queue of its uncommitted steps. An effect is held by the last step in each of
+its partitions' queues, and leaves when all of these have let go of it. If one of them is abandoned
+with its leadership, the effect is dropped, whatever its type. An effect that rests on several
+partitions can therefore be overtaken or lost because of any of them, so it should be one that its
+receiver asks for again. Attempts and ends are reported separately for each partition.
 
 An acknowledgement is made before its commit, and the partition's voters may change in between. So
 its number of copies, which counts the voters that are up, is lowered to one if the commit turns out
@@ -17,12 +24,12 @@ anyway. It is postponed until another step has something to commit or to say, so
 round of Raft. That halves the syncs of a busy actor.
 
 Invariants:
-    nothing-early: held effects leave in order, and only after the commits that they wait for.
+    nothing-early: an effect leaves only after the commits of the partitions that it rests on, and
+        effects that rest on the same partitions leave in order.
 """
 
 from collections import deque
-from collections.abc import Container
-from typing import NamedTuple
+from collections.abc import Iterable
 
 import msgspec
 from msgspec.structs import replace
@@ -49,7 +56,7 @@ from protocols.tasks.state.task import Task
 
 HELD_LIMIT = 65_536
 HELD_BYTES = 64 * 1024 * 1024
-"""Above this many held effects, or bytes of uncommitted rows, nothing more is accepted."""
+"""Above this many held effects, or bytes of uncommitted rows, the outbox is full."""
 POSTPONED_NS = 10 * MILLISECOND_NS
 """The longest time for which a commit is postponed."""
 
@@ -57,19 +64,55 @@ SIGNALS = frozenset(
     (
         SlotsWanted, SlotsReturned, SlotsRecalled, WorkObserved, PeerBarred, CapacityChanged,
         CompletionObserved, LoadChanged, events.LoadObserved, events.OfferPosted,
-        events.PlacesClaimed, events.ClaimsDecided, events.LeaseAsked,
+        events.PlacesClaimed, events.ClaimsDecided, events.LeaseAsked, events.BreakerChanged,
+        events.RegisterSwapped,
     )
 )  # fmt: skip
 """Events that do not depend on a commit. Most are signals between machines."""
 
 
-class _Held(NamedTuple):
-    """One step: its time, its last commit in each partition, their bytes, and its effects."""
+_Basis = Task | tuple[int, ...] | None
+"""What effects rest on: the partition of a task, some partitions, or all."""
+
+
+class _Held(msgspec.Struct):
+    """An effect that waits, or None once it has been dropped.
+
+    Attributes:
+        holders: How many uncommitted steps hold it.
+        is_single: One of those has turned out to be on a single disk.
+    """
 
     since: int
-    commits: dict[int, int]
+    effect: Effect | None
+    holders: int = 0
+    is_single: bool = False
+
+
+class _Step(msgspec.Struct):
+    """A step's last commit in one partition, the bytes of its rows, and the effects it holds."""
+
+    number: int
     size: int
-    effects: list[Effect]
+    held: list[_Held] = []
+
+
+class _Queue:
+    """The uncommitted steps of one partition. Its numbers go on from one leadership to the next.
+
+    Attributes:
+        last: The number of the last commit that was made.
+        committed: That of the last one that was reported or abandoned.
+        released: How many steps have left the queue.
+        count: How many effects its steps hold.
+        size: The bytes of their rows.
+    """
+
+    __slots__ = ("committed", "count", "last", "released", "size", "steps")
+
+    def __init__(self) -> None:
+        self.steps: deque[_Step] = deque()
+        self.last = self.committed = self.released = self.count = self.size = 0
 
 
 class CustodianOutbox(TaskOutbox):
@@ -83,9 +126,8 @@ class CustodianOutbox(TaskOutbox):
     """
 
     __slots__ = (
-        "_commits", "_committed", "_copies", "_held", "_held_bytes", "_held_count", "_leaving",
-        "_local", "_numbers", "_postponed", "_released", "_size", "changed", "due", "may_postpone",
-        "stepped",
+        "_bases", "_commits", "_held_bytes", "_held_count", "_held_steps", "_leaving", "_postponed",
+        "_queues", "changed", "due", "may_postpone", "stepped",
     )  # fmt: skip
 
     def __init__(self, boot: int, forsaken: dict[bytes, None]) -> None:
@@ -94,20 +136,13 @@ class CustodianOutbox(TaskOutbox):
         self.forsaken = forsaken
         self.changed: dict[str, int] = {}
         self.stepped: dict[str, int] = {}
-        self._numbers: dict[int, int] = {}
-        """The last commit that was made in each partition. Numbers never start again."""
-        self._committed: dict[int, int] = {}
-        self._copies: dict[int, int] = {}
-        """How many disks had the last reported commit of each partition, and all before it."""
+        self._queues: dict[int, _Queue] = {}
         self._commits: dict[int, int] = {}
-        """The commits of this step."""
-        self._size = 0
-        self._local: list[tuple[int, int]] = []
-        """The ranges of this step's effects that concern the local store alone."""
-        self._held: deque[_Held] = deque()
-        self._held_count = self._held_bytes = 0
-        self._released = 0
-        """How many held steps have been released."""
+        """The partitions in which this step has made commits, with their bytes."""
+        self._bases: list[tuple[int, int, _Basis]] = []
+        """The ranges of this step's effects whose authors have said what they rest on."""
+        self._held_steps = self._held_count = self._held_bytes = 0
+        """The sums over all queues."""
         self._leaving: list[Effect] = []
         self._postponed: list[RowsChanged] = []
         self.may_postpone, self.due = False, NEVER
@@ -135,59 +170,109 @@ class CustodianOutbox(TaskOutbox):
 
     def commit(self, partition: int, changes: RowChanges) -> None:
         """Change rows atomically. Without changes, confirm that this peer still leads."""
-        number = self._commits[partition] = self._numbers[partition] = self.last(partition) + 1
-        self._size += sum([len(key) + len(value or b"") for key, value in changes])
-        self._postponed.append(RowsChanged(partition, number, changes))
+        queue = self._queue(partition)
+        queue.last += 1
+        size = sum([len(key) + len(value or b"") for key, value in changes])
+        self._commits[partition] = self._commits.get(partition, 0) + size
+        self._postponed.append(RowsChanged(partition, queue.last, changes))
 
-    def ticket(self) -> int:
-        """Return the ticket that identifies this step to `is_held`. The step must make a commit."""
-        return self._released + len(self._held) + 1
+    def _queue(self, partition: int) -> _Queue:
+        return self._queues.get(partition) or self._queues.setdefault(partition, _Queue())
+
+    def ticket(self, partition: int) -> int:
+        """Identify this step to `is_held`. It must make a commit in the partition, unless local."""
+        if partition == LOCAL:
+            return 0
+        queue = self._queue(partition)
+        return (queue.released + len(queue.steps) + 1) * messages.PARTITIONS_LIMIT + partition
 
     def is_held(self, ticket: int) -> bool:
-        """Return whether the effects of a step have yet to leave. No step has the ticket 0."""
-        return ticket > self._released
+        """Return whether a ticket's partition has yet to commit its step. That is false for 0."""
+        if not ticket:
+            return False
+        step, partition = divmod(ticket, messages.PARTITIONS_LIMIT)
+        return step > self._queues[partition].released
+
+    # What effects rest on.
 
     def mark(self) -> int:
-        """Return the current position in this step's effects, for `local_since`."""
+        """Return the current position in this step's effects, for `rests_on`."""
         return len(self._effects)
 
-    def local_since(self, mark: int) -> None:
-        """Release the effects since a mark at once, because they concern only local tasks."""
-        self._local.append((mark, len(self._effects)))
+    def rests_on(self, mark: int, *partitions: int) -> None:
+        """Declare that the effects since a mark reveal nothing of any partitions but these.
+
+        An effect for which that has been declared already keeps its own partitions.
+        """
+        self._bases.append((mark, len(self._effects), partitions))
+
+    def send_for(self, partition: int, to: bytes, message: msgspec.Struct) -> None:
+        """Send a message that rests on one partition."""
+        mark = len(self._effects)
+        self.send(to, message)
+        self.rests_on(mark, partition)
 
     def send_about(self, task: Task, to: bytes, message: msgspec.Struct) -> None:
-        """Send a message that concerns one task alone. For a local task it waits for no commit."""
-        mark = self.mark()
+        """Send a message that rests on the partition in which a task is when this step ends.
+
+        So it waits if the step goes on to move the task out of the local store.
+        """
+        mark = len(self._effects)
         self.send(to, message)
-        if task.partition == LOCAL:
-            self.local_since(mark)
+        self._bases.append((mark, len(self._effects), task))
+
+    def emit_about(self, task: Task, event: msgspec.Struct) -> None:
+        """Report an event that concerns one task, and waits as with `send_about`."""
+        mark = len(self._effects)
+        self.emit(event)
+        self._bases.append((mark, mark + 1, task))
+
+    # The end of a step.
 
     def end_step(self, now: int) -> tuple[Effect, ...]:
         """Close the step, and return what may leave now."""
         if self._postponed:
             self._propose_unless_postponed(now)
         self.may_postpone = False
-        if not (self._held or self._leaving or self._commits):
-            self._local.clear()
+        if not (self._held_steps or self._leaving or self._commits):
+            self._bases.clear()
             return self.take()
+        for partition, size in self._commits.items():
+            queue = self._queues[partition]
+            queue.steps.append(_Step(queue.last, size))
+            queue.size += size
+            self._held_bytes += size
+            self._held_steps += 1
         leaving, self._leaving = self._leaving, []
-        if self._held or self._commits:
-            is_local = bytearray(len(self._effects))
-            for since, until in self._local:
-                is_local[since:until] = b"\x01" * (until - since)
-            waiting: list[Effect] = []
-            for effect, is_free in zip(self._effects, is_local, strict=True):
-                (waiting if not is_free and _waits(effect) else leaving).append(effect)
-            if waiting or self._commits:
-                self._held.append(_Held(now, self._commits, self._size, waiting))
-                self._held_count += len(waiting)
-                self._held_bytes += self._size
-                self._commits, self._size = {}, 0
-        else:
-            leaving += self._effects
+        leaving += self._hold_effects(now) if self._held_steps and self._effects else self._effects
+        self._commits.clear()
         self._effects.clear()
-        self._local.clear()
+        self._bases.clear()
         return tuple(leaving)
+
+    def _hold_effects(self, now: int) -> list[Effect]:
+        """Hold those of this step's effects that have to wait, and return the others."""
+        bases: list[_Basis] = [None] * len(self._effects)
+        for since, until, basis in reversed(self._bases):
+            bases[since:until] = [basis] * (until - since)
+        free: list[Effect] = []
+        for effect, basis in zip(self._effects, bases, strict=True):
+            held = _Held(now, effect)
+            for partition in self._partitions_in(basis):
+                queue = self._queues.get(partition)
+                if queue is not None and queue.steps and _waits(effect):
+                    queue.steps[-1].held.append(held)
+                    queue.count += 1
+                    held.holders += 1
+            self._held_count += held.holders
+            if not held.holders:
+                free.append(effect)
+        return free
+
+    def _partitions_in(self, basis: _Basis) -> Iterable[int]:
+        if basis is None:
+            return self._queues
+        return basis if isinstance(basis, tuple) else (basis.partition,)
 
     def _propose_unless_postponed(self, now: int) -> None:
         if self.may_postpone:
@@ -203,39 +288,27 @@ class CustodianOutbox(TaskOutbox):
 
     def last(self, partition: int) -> int:
         """Return the number of the last commit that was made in a partition."""
-        return self._numbers.get(partition, 0)
+        return self._queue(partition).last
 
     def is_committed(self, partition: int, number: int) -> bool:
         """Return whether a commit has been reported."""
-        return number <= self._committed.get(partition, 0)
+        return number <= self._queue(partition).committed
 
     def committed(self, partition: int, number: int, copies: int, now: int) -> None:
         """Note that all commits up to a number succeeded, and release the effects that waited."""
-        self._copies[partition] = copies
-        self._release(partition, number, now)
+        for held in self._dequeue(partition, number):
+            held.holders -= 1
+            held.is_single |= copies <= 1
+            effect = held.effect
+            if held.holders or effect is None:
+                continue
+            if (held_ms := (now - held.since) // MILLISECOND_NS) > 0:
+                effect = _aged(effect, held_ms)
+            if not (type(effect) is Send and effect.to in self.forsaken):
+                self._leaving.append(_with_one_copy(effect) if held.is_single else effect)
 
-    def _release(self, partition: int, number: int, now: int) -> None:
-        self._committed[partition] = max(number, self._committed.get(partition, 0))
-        while self._held and all(self.is_committed(*one) for one in self._held[0].commits.items()):
-            step = self._held.popleft()
-            self._released += 1
-            self._held_count -= len(step.effects)
-            self._held_bytes -= step.size
-            is_single = any(self._copies.get(each, 1) <= 1 for each in step.commits)
-            held_ms = (now - step.since) // MILLISECOND_NS
-            effects = [_aged(each, held_ms) for each in step.effects] if held_ms else step.effects
-            self._leaving += [
-                _with_one_copy(effect) if is_single else effect
-                for effect in effects
-                if not (type(effect) is Send and effect.to in self.forsaken)
-            ]
-
-    def lose(self, partition: int, remaining: Container[str], now: int) -> list[str]:
-        """Abandon a partition's open commits, and drop the held effects for tasks that are gone.
-
-        Answers that name no task are dropped too, and their requesters will ask again. Of the steps
-        that were committed, but wait behind another partition, only the attempts are dropped: the
-        next leader may have ended their tasks by the time that they would leave.
+    def lose(self, partition: int) -> list[str]:
+        """Abandon a partition's open commits, and drop the effects that wait for them.
 
         Returns:
             The tasks whose end reports were dropped.
@@ -243,35 +316,57 @@ class CustodianOutbox(TaskOutbox):
         self._postponed = [each for each in self._postponed if each.partition != partition]
         self.due = self.due if self._postponed else NEVER
         untold: list[str] = []
-        is_affected = False
-        for step in self._held:
-            is_affected |= not self.is_committed(partition, step.commits.get(partition, 0))
-            for effect in step.effects if is_affected else ():
-                if type(effect) is Emit and type(effect.event) is events.TasksSettled:
-                    untold += [e.task for e in effect.event.settled if e.task not in remaining]
-            parts = [
-                _without(each, remaining) if is_affected or _starts_attempts(each) else each
-                for each in step.effects
-            ]
-            kept = [part for part in parts if part is not None]
-            self._held_count -= len(step.effects) - len(kept)
-            step.effects[:] = kept
-        self._release(partition, self.last(partition), now)
+        for held in self._dequeue(partition, self.last(partition)):
+            effect, held.effect = held.effect, None
+            if type(effect) is Emit and type(effect.event) is events.TasksSettled:
+                untold += [end.task for end in effect.event.settled]
         return untold
+
+    def _dequeue(self, partition: int, number: int) -> list[_Held]:
+        """Remove a partition's steps up to a commit, and return the effects that they held."""
+        queue = self._queue(partition)
+        queue.committed = max(number, queue.committed)
+        held: list[_Held] = []
+        while queue.steps and queue.steps[0].number <= number:
+            step = queue.steps.popleft()
+            held += step.held
+            queue.released += 1
+            queue.size -= step.size
+            self._held_bytes -= step.size
+            self._held_steps -= 1
+        queue.count -= len(held)
+        self._held_count -= len(held)
+        return held
 
     @property
     def is_full(self) -> bool:
-        """Whether so much waits for the replicas that nothing more should be accepted."""
+        """Whether the partitions together have reached a limit."""
         return self._held_count >= HELD_LIMIT or self._held_bytes >= HELD_BYTES
+
+    def is_full_for(self, partition: int) -> bool:
+        """Return whether so much waits for replicas that a partition should accept nothing more.
+
+        The limits are shared, but a partition may always use an equal share of them. So one that
+        cannot commit does not stop the others, and the total stays near twice the limits.
+        """
+        if not self.is_full:
+            return False
+        queue, shares = self._queues.get(partition), len(self._queues)
+        return queue is not None and (
+            queue.count * shares >= HELD_LIMIT or queue.size * shares >= HELD_BYTES
+        )
 
     def check(self) -> None:
         """Check the invariant in the module docstring, and the counters."""
-        if self._held:
-            first = self._held[0].commits.items()
-            assert not all(self.is_committed(*one) for one in first), "nothing-early: held in vain"
-        count = sum(len(step.effects) for step in self._held)
-        assert self._held_count == count, "nothing-early: effects are counted wrong"
-        assert self._held_bytes == sum(step.size for step in self._held), "nothing-early: bytes"
+        queues = self._queues.values()
+        for queue in queues:
+            steps = queue.steps
+            assert not steps or steps[0].number > queue.committed, "nothing-early: held in vain"
+            assert queue.count == sum(len(step.held) for step in steps), "nothing-early: effects"
+            assert queue.size == sum(step.size for step in steps), "nothing-early: bytes"
+        assert self._held_steps == sum(len(each.steps) for each in queues), "nothing-early: steps"
+        assert self._held_count == sum(each.count for each in queues), "nothing-early: all effects"
+        assert self._held_bytes == sum(each.size for each in queues), "nothing-early: all bytes"
 
 
 def _waits(effect: Effect) -> bool:
@@ -289,11 +384,6 @@ def _waits(effect: Effect) -> bool:
 def _acknowledges(effect: Effect) -> bool:
     is_answer = type(effect) is Send and type(effect.message) is messages.SubmitAnswer
     return is_answer or (type(effect) is Emit and type(effect.event) is events.TasksAccepted)
-
-
-def _starts_attempts(effect: Effect) -> bool:
-    is_assignment = type(effect) is Send and type(effect.message) is messages.Assign
-    return is_assignment or (type(effect) is Emit and type(effect.event) is events.AttemptsStarted)
 
 
 def _aged(effect: Effect, held_ms: int) -> Effect:
@@ -322,48 +412,3 @@ def _with_one_copy(effect: Effect) -> Effect:
         if type(event) is events.TasksAccepted and event.copies > 1:
             return Emit(replace(event, copies=1))
     return effect
-
-
-def _without(effect: Effect, remaining: Container[str]) -> Effect | None:
-    """Return the part of a held effect that is about the tasks that remain."""
-    if isinstance(effect, Send):
-        message = _part_without(effect.message, remaining)
-        return None if message is None else replace(effect, message=message)
-    assert isinstance(effect, Emit), "nothing-early: a custodian holds messages and events only"
-    event = _part_without(effect.event, remaining)
-    return None if event is None else Emit(event)
-
-
-def _part_without(said: msgspec.Struct, remaining: Container[str]) -> msgspec.Struct | None:
-    match said:
-        case messages.Assign() | messages.CancelJobs() | messages.ReclaimJobs():
-            jobs = tuple([job for job in said.jobs if job.task in remaining])
-            return replace(said, jobs=jobs) if jobs else None
-        case messages.TasksEnded():
-            ends = tuple([end for end in said.ends if end.state and end.task in remaining])
-            return replace(said, ends=ends, moved=()) if ends else None
-        case events.TasksSettled():
-            settled = tuple([end for end in said.settled if end.task in remaining])
-            return replace(said, settled=settled) if settled else None
-        case events.AttemptsStarted():
-            started = tuple([key for key in said.attempts if key.task in remaining])
-            return replace(said, attempts=started) if started else None
-        case events.AttemptsFailed():
-            failed = tuple([each for each in said.attempts if each[0] in remaining])
-            return replace(said, attempts=failed) if failed else None
-        case events.TasksTimed():
-            timed = tuple([each for each in said.tasks if each.task in remaining])
-            return replace(said, tasks=timed) if timed else None
-        case events.TasksAccepted() | events.TasksResumed():
-            return said if all(task in remaining for task in said.tasks) else None
-        case (
-            messages.StepsTold()
-            | events.QuestionOpened()
-            | events.StepEnded()
-            | events.CacheHit()
-            | events.TaskLimited()
-        ):
-            return said if said.task in remaining else None
-        case events.BreakerChanged():
-            return said
-    return None

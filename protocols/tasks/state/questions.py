@@ -126,11 +126,12 @@ class Questions(Part):
                 self._announce(question, task, task.steps.by_place[place])
 
     def _announce(self, question: str, task: Task, step: KeptStep) -> None:
-        self._outbox.emit(
+        self._outbox.emit_about(
+            task,
             QuestionOpened(
                 question, task.id, step.place, task.envelope.skill, self._run_of(task), step.body,
                 step.begun_wall_ns, step.due_wall_ns,
-            )
+            ),
         )  # fmt: skip
 
     def closed(self, task: Task, step: KeptStep) -> None:

@@ -163,7 +163,7 @@ class TaskStore(Part):
 
     def may_lack(self, task: str, now: int) -> bool:
         """Whether another peer may be about to adopt the attempts at a task that is not here."""
-        return self.adoptions.holds_back(now) or task in self.frozen
+        return self.adoptions.holds_back(task, now) or task in self.frozen
 
     def touch(self, task: Task | None) -> None:
         """Mark a task as changed, so that its rows are written with this step if it has any."""

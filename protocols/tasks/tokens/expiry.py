@@ -46,7 +46,7 @@ class TokenExpiry(TimedPart):
         partition = min(self._sweeps, key=self._sweeps.__getitem__)
         del self._sweeps[partition]
         if partition in self._partitions.by_number:
-            if self._outbox.is_full:
+            if self._outbox.is_full_for(partition):
                 self._schedule(partition, now.monotonic_ns + SECOND_NS)
             elif self._delete_portion(partition, now.wall_ns // SECOND_NS):
                 self._schedule(partition, now.monotonic_ns)

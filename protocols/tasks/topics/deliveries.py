@@ -179,7 +179,11 @@ class Deliveries(Part):
     ) -> None:
         partition = subscription.partition
         room = min(WINDOW - subscription.recent, STARTED_LIMIT - subscription.progress.started)
-        if room <= 0 or self._outbox.is_full or not self._store.has_room(room, self._bytes):
+        if (
+            room <= 0
+            or self._outbox.is_full_for(partition)
+            or not self._store.has_room(room, self._bytes)
+        ):
             self._full.setdefault(subscription, now.monotonic_ns + WINDOW_NS)
             return
         template = self._template(subscription, skill, terms, now)

@@ -61,7 +61,7 @@ class Retention(TimedPart):
             if partition in self._topics.by_partition:
                 self.watch(partition, wall, now)
         late = [partition for partition, wall in self._walls.items() if wall <= now.wall_ns]
-        if late and not self._outbox.is_full:
+        if late and not self._outbox.is_full_for(late[0]):
             has_more = self._delete_portion(late[0], now.wall_ns)
             self._review(late[0], now)
             if has_more or len(late) > 1:

@@ -197,7 +197,9 @@ class KeyClaims:
         ]
         if unused:
             self._partitions.confirm(message.claimant)
-            self._outbox.send(link, ClaimsUnused(message.claimant, tuple(unused)))
+            self._outbox.send_for(
+                message.claimant, link, ClaimsUnused(message.claimant, tuple(unused))
+            )
 
     # The key's partition.
 
@@ -207,7 +209,9 @@ class KeyClaims:
             (claim.task, claim.stand_in, self._judge(message, claim, now))
             for claim in message.claims
         ]
+        mark = self._outbox.mark()
         self._outbox.send(link, ClaimsAnswer(message.claimant, tuple(verdicts)))
+        self._partitions.answered(mark, message.partition)
 
     def _judge(self, message: ClaimKeys, claim: KeyClaim, moment: Now) -> int:
         partition, claimant, now = message.partition, message.claimant, moment.monotonic_ns
@@ -310,16 +314,16 @@ class KeyClaims:
                 self._outbox.send(leader, ClaimKeys(partition, claimant, batch), prompt=True)
 
     def _send_verifications(self, now: int) -> None:
-        batches: dict[int, list[tuple[str, int]]] = {}
+        batches: dict[tuple[int, int], list[tuple[str, int]]] = {}
         for partition, task in self._to_verify:
             led = self._partitions.by_number.get(partition)
             if led is not None and (forward := led.forward(task)) is not None:
-                batches.setdefault(forward.partition, []).append((task, forward.nonce))
+                batches.setdefault((partition, forward.partition), []).append((task, forward.nonce))
         self._to_verify = {}
-        for claimant, claims in batches.items():
+        for (partition, claimant), claims in batches.items():
             if leader := self._leaders.of(claimant, now):
                 for batch in _batches(claims):
-                    self._outbox.send(leader, VerifyClaims(claimant, batch))
+                    self._outbox.send_for(partition, leader, VerifyClaims(claimant, batch))
 
     def deadline(self) -> int:
         """Return when to call `end_step`."""

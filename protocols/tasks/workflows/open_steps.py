@@ -232,7 +232,7 @@ class OpenSteps(Part):
         """Report that a step no longer waits for outside input, and close its question if any."""
         if step.kind == ASK:
             self._questions.closed(task, step)
-        self._outbox.emit(StepEnded(task.id, step.place, step.kind, state, step.by))
+        self._outbox.emit_about(task, StepEnded(task.id, step.place, step.kind, state, step.by))
 
     def _known(self, task_id: str) -> Task:
         task = self._store.tasks.get(task_id)

@@ -8,7 +8,6 @@ Invariants:
 from collections.abc import Iterable
 
 from protocols.tasks.lifecycle.followers import Followers
-from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import BATCH_LIMIT, OPEN, FollowTasks, StepsTold, StepTold
 from protocols.tasks.parameters import PAGE_BYTES
 from protocols.tasks.parts import Part
@@ -20,19 +19,11 @@ from protocols.tasks.state.task import Task
 class StepReplies(Part):
     """Sends one custodian's replies about steps."""
 
-    def __init__(self, followers: Followers, promotion: Promotion, outbox: CustodianOutbox) -> None:
-        self._promotion = promotion
+    def __init__(self, followers: Followers, outbox: CustodianOutbox) -> None:
         self._followers = followers
         self._outbox = outbox
         self._news: dict[Task, dict[str, None]] = {}
         """The places whose ends are still to be reported to each task's current attempt."""
-
-    def send(self, task: Task, link: bytes, told: StepsTold) -> None:
-        """Send a reply. It waits for commits unless its task stays in the local store."""
-        if self._promotion.stays_local(task):
-            self._outbox.send_about(task, link, told)
-        else:
-            self._outbox.send(link, told)
 
     def answer(self, task: Task, link: bytes, number: int, places: Iterable[str]) -> None:
         """Answer a request. Results that do not fit are reported as open, and follow separately.
@@ -62,7 +53,9 @@ class StepReplies(Part):
                     self.add(task, place)
             else:
                 told.append(told_of(step))
-        self.send(task, link, StepsTold(task.id, task.current.number, number, tuple(told)))
+        self._outbox.send_about(
+            task, link, StepsTold(task.id, task.current.number, number, tuple(told))
+        )
         if late:
             self._followers.asked(link, FollowTasks(tuple(late)))
 
@@ -87,14 +80,16 @@ class StepReplies(Part):
                     continue
                 more = told_bytes(step)
                 if told and (size + more > PAGE_BYTES or len(told) >= BATCH_LIMIT):
-                    self.send(
+                    self._outbox.send_about(
                         task, attempt.peer, StepsTold(task.id, attempt.number, 0, tuple(told))
                     )
                     told, size = [], 0
                 told.append(told_of(step))
                 size += more
             if told:
-                self.send(task, attempt.peer, StepsTold(task.id, attempt.number, 0, tuple(told)))
+                self._outbox.send_about(
+                    task, attempt.peer, StepsTold(task.id, attempt.number, 0, tuple(told))
+                )
 
     def check(self) -> None:
         """Check the invariant in the module docstring."""

@@ -192,7 +192,7 @@ class StepRequests(Part):
             told.append(told_of(step))
         left = count - len(told)
         page = StepsTold(message.task, message.attempt, message.number, tuple(told), left=left)
-        self._replies.send(task, link, page)
+        self._outbox.send_about(task, link, page)
 
     def _current(self, link: bytes, message: StepsWanted | HistoryWanted, now: Now) -> Task | None:
         """Return the task if this is its current attempt at that peer, and otherwise None."""
@@ -231,7 +231,7 @@ class StepRequests(Part):
         if task is None:
             self._outbox.send(link, told)
         else:
-            self._replies.send(task, link, told)
+            self._outbox.send_about(task, link, told)
 
     def _park(self, key: Wanted, message: StepsWanted, now: Now) -> None:
         """Hold a request until the spec of its skill arrives.
@@ -366,7 +366,7 @@ class StepRequests(Part):
     def _check_room(
         self, task: Task, steps: Steps, fresh: dict[str, tuple[int, Step, Body]]
     ) -> None:
-        if task.partition != LOCAL and self._outbox.is_full:
+        if self._outbox.is_full_for(task.partition):
             raise busy(
                 "too many writes are waiting for the disks of the replicas: try again shortly"
             )

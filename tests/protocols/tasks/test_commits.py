@@ -227,7 +227,7 @@ def test_a_leader_that_holds_too_much_back_refuses_all_but_awaited_calls(monkeyp
     made.submit("a", spec())
 
 
-def test_a_deposed_leader_sends_no_attempt_that_waited_behind_another_partition():
+def test_a_deposed_leader_has_no_attempt_left_that_waits_behind_another_partition():
     made = founded(hanging, partitions=2)
     Attempt(made, *made.submit("w", spec(key=made.key_in(1)))).end()  # The slots are won.
     deliver = made._deliver_to_partitions  # noqa: SLF001
@@ -244,11 +244,12 @@ def test_a_deposed_leader_sends_no_attempt_that_waited_behind_another_partition(
     made.offer("a", spec(key=key))
     made.run(50 * MILLISECOND_NS)
     assert made["a"].view(id_of(key)).state == "running"
+    assert made.starts(id_of(key)) == 1
+    before = len(made["a"].seen(events.AttemptsStarted))
     made.transfer(1, "b")
     made.run_until(lambda: made.leader(1) is made["b"])
     del made._deliver_to_partitions  # noqa: SLF001
     made.run(2 * SECOND_NS)
-    started = [
-        each.task for event in made["a"].seen(events.AttemptsStarted) for each in event.attempts
-    ]
+    later = made["a"].seen(events.AttemptsStarted)[before:]
+    started = [each.task for event in later for each in event.attempts]
     assert (id_of(key) in started, made.starts(id_of(key))) == (False, 1)

@@ -45,7 +45,7 @@ def test_it_leaves_at_once_if_another_message_would_wait_for_it(outbox):
 
 
 def test_it_is_dropped_with_its_acknowledgement_when_the_leadership_ends(outbox):
-    outbox.lose(0, (), 1)
+    outbox.lose(0)
     assert outbox.due == NEVER
     assert outbox.end_step(POSTPONED_NS) == ()
 
