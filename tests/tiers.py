@@ -43,6 +43,7 @@ FIRST_TIER_ONLY = {
         "attempts commits dead_letters deadlines exclusive failover fast_path keepers keys "
         "local_store lookups paging questions runs scheduler submission topics transcript worker"
     ),
+    "protocols/tasks/routing": "agenda locator resender",
     "system/deploy": "bootstrap",
     "system/docs": "reference",
     "system/gateway": "routes",
