@@ -9,9 +9,9 @@ from mesh.limits import AMOUNT_LIMIT
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.bounds import NOTHING, Rate, Report, Terms, TurnWanted, only
 from protocols.tasks.messages import LIMIT, SPEND, Step, StepsWanted
+from tests.protocols.tasks.corrupt_values import WORDS, changed, go_on, leaves
 from tests.protocols.tasks.handlers import Handler, call
 from tests.protocols.tasks.mesh import Mesh, hanging, raw, skill, spec
-from tests.protocols.tasks.test_lying_rows import WORDS, changed, go_on, leaves
 
 BOUND = b'{"x-mesh": {"rate": [5, "requests", 1000], "cache_ms": 9000, "reserve": [9, 0, 0, 0]}}'
 BUDGET = (100, AMOUNT_LIMIT, AMOUNT_LIMIT, 60_000)

@@ -10,11 +10,12 @@ from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.mesh import echo, failing, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.paged import in_memory, little_memory
-from tests.protocols.tasks.test_run_requests import answered
+from tests.protocols.tasks.run_requests import answered
 
 PORTION = 4
 RETENTION_NS = 30 * SECOND_NS
 FAILS, SUCCEEDS = failing(), echo()
+CHILDREN = 20
 
 
 def never_open_breakers(monkeypatch):
@@ -99,3 +100,7 @@ class FanOut:
         history = Attempt(self.made, self.task).history()
         steps = [history[f"1.{n + 1}.1"] for n in range(self.count)]
         return [msgspec.msgpack.decode(step.value) for step in steps]
+
+
+def starts(fan):
+    return [fan.made.starts(child) for child in fan.children]

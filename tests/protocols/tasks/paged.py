@@ -4,10 +4,12 @@ import json
 from typing import Any
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import AWAY, Step
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.replication import tables
 from tests.protocols.tasks.attempt import Attempt
+from tests.protocols.tasks.handlers import timed
 from tests.protocols.tasks.mesh import Mesh, skill, spec
 
 LITTLE = {"resident_tasks": 1, "resident_ns": SECOND_NS, "page_out_ns": 10 * MILLISECOND_NS}
@@ -37,3 +39,11 @@ def suspended(made: Mesh, step: Step, **fields: Any) -> str:
     flow.begin(step)
     flow.end(AWAY, [step.place])
     return flow.task
+
+
+def push_out(made, *tasks):
+    """Have other tasks wait, so that these have no room in memory."""
+    made.submit("w", *[spec(terms=Terms(delay_ms=10**9))] * 2)
+    suspended(made, timed("1", "receive", 0, "never"))
+    made.run(2 * SECOND_NS)
+    assert all(is_paged_out(made, task) for task in tasks)

@@ -15,17 +15,18 @@ from protocols.tasks.messages import (
     Step,
 )
 from tests.protocols.tasks.attempt import Attempt
+from tests.protocols.tasks.erasing import known
 from tests.protocols.tasks.fan_outs import (
+    CHILDREN,
     FAILS,
     RETENTION_NS,
     SUCCEEDS,
     FanOut,
     never_open_breakers,
+    starts,
 )
 from tests.protocols.tasks.mesh import spec
-from tests.protocols.tasks.test_erasure import known
-from tests.protocols.tasks.test_portions import CHILDREN, starts
-from tests.protocols.tasks.test_run_requests import answered
+from tests.protocols.tasks.run_requests import answered
 
 
 @pytest.fixture(autouse=True)

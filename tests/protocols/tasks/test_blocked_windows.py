@@ -9,7 +9,7 @@ from tests.protocols.tasks.handlers import workflow
 from tests.protocols.tasks.mesh import echo, hanging, skill, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.paged import little_memory, with_terms
-from tests.protocols.tasks.test_backlog_of_children import both, call, one_child_each
+from tests.protocols.tasks.queued_children import both, call, one_child_each
 
 SPREAD = {"strategy": "least_loaded"}
 CACHED = with_terms("echo", cache_ms=60_000)

@@ -11,9 +11,9 @@ from protocols.tasks.events import WaitingDeclared
 from protocols.tasks.local_store import imports
 from protocols.tasks.messages import AWAY, ImportChunk
 from tests.protocols.tasks.attempt import Attempt
+from tests.protocols.tasks.cut_off_peers import cut_off, imported
+from tests.protocols.tasks.interrupted_calls import fail_over, with_call
 from tests.protocols.tasks.mesh import echo, hanging, raw, skill, spec
-from tests.protocols.tasks.test_interrupted_calls import fail_over, with_call
-from tests.protocols.tasks.test_local_store import cut_off, imported
 from tests.support.core.lone_core import LoneCore
 
 WORK_NS = 10 * SECOND_NS

@@ -10,12 +10,12 @@ from protocols.tasks.replication import tables
 from protocols.tasks.replication.feeds import LATER
 from protocols.tasks.workflows import ended_steps
 from tests.protocols.tasks.attempt import Attempt
+from tests.protocols.tasks.feeds import ask, read
 from tests.protocols.tasks.handlers import note
 from tests.protocols.tasks.mesh import echo, hanging, raw, skill, spec
 from tests.protocols.tasks.mesh_with_partitions import HOSTED, founded
 from tests.protocols.tasks.paged import in_memory, little_memory
-from tests.protocols.tasks.test_feeds import ask, read
-from tests.protocols.tasks.test_run_requests import MARKED, answered
+from tests.protocols.tasks.run_requests import MARKED, answered
 
 
 @pytest.fixture

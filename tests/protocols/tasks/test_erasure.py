@@ -11,11 +11,12 @@ from protocols.tasks.messages import ANEW, EraseWanted, RunAnswer, TasksErased
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.replication import index, tombstones
 from tests.protocols.tasks.attempt import Attempt
+from tests.protocols.tasks.erasing import child_of, erase, known, plan
 from tests.protocols.tasks.handlers import note
 from tests.protocols.tasks.mesh import hanging, id_of, raw, skill, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.paged import is_paged_out, little_memory
-from tests.protocols.tasks.test_run_requests import answered, send, told
+from tests.protocols.tasks.run_requests import answered, send, told
 
 BRIEFLY = {"least_age_ns": SECOND_NS}
 TOMBSTONES = (tombstones.BY_HASH, tombstones.BY_TIME)
@@ -24,24 +25,6 @@ TOMBSTONES = (tombstones.BY_HASH, tombstones.BY_TIME)
 @pytest.fixture(params=[TaskParameters, little_memory], ids=["resident", "paged out"])
 def parameters(request):
     return request.param(**BRIEFLY)
-
-
-def plan(made, task):
-    return answered(made, EraseWanted(0, task, is_dry_run=True), "w").answer
-
-
-def erase(made, task):
-    return answered(
-        made, EraseWanted(0, task, plan(made, task).erased.accepted_wall_ns), "w"
-    ).answer
-
-
-def known(made):
-    return {view.task for view in made.listed("w").views}
-
-
-def child_of(made, parent, place, value=1, **fields):
-    return Attempt(made, *made.answer("w", parent.call(place, value, **fields)).tasks)
 
 
 def ended_run(made):

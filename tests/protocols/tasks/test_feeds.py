@@ -1,6 +1,5 @@
 """Each end of a task has one number in its partition's feeds, whatever happens to the leader."""
 
-import msgspec
 import pytest
 
 from protocols.errors import Refused
@@ -11,25 +10,12 @@ from protocols.tasks import commands, ended_runs, events
 from protocols.tasks.messages import EndsTold, EndsWanted, EraseWanted
 from protocols.tasks.replication import feeds, tables
 from protocols.tasks.replication.feeds import FIRST, LATER, given_between
+from tests.protocols.tasks.feeds import ask, read
 from tests.protocols.tasks.mesh import echo, failing, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded, keeping
 from tests.protocols.tasks.paged import in_memory, little_memory
 
 MEBIBYTE = 1024 * 1024
-
-
-def ask(made, feed=FIRST, after=0, at="w"):
-    """Return the answers that have come within a moment."""
-    made.request += 1
-    wanted = EndsWanted(made.request, 0, feed, after)
-    made[at].command(commands.ReadEnds(wanted))
-    made.run(SECOND_NS // 10)
-    return [each.told for each in made[at].seen(events.EndsRead) if each.told.wanted == wanted]
-
-
-def read(made, feed=FIRST, after=0):
-    (told,) = ask(made, feed, after)
-    return [msgspec.msgpack.decode(each, type=events.EndedRun) for each in told.runs]
 
 
 def numbered(made, feed=FIRST, after=0):

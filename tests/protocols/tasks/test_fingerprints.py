@@ -9,7 +9,7 @@ from protocols.errors import Refused
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.lifecycle import submission
 from tests.protocols.tasks.mesh import raw, spec
-from tests.protocols.tasks.test_recovery import compact, mesh
+from tests.protocols.tasks.restarts import compact, mesh
 
 FIRST, REORDERED = {"b": 1, "a": {"y": 2, "x": 3}}, {"a": {"x": 3, "y": 2}, "b": 1}
 

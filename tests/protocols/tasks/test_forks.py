@@ -14,7 +14,7 @@ from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import note, timed
 from tests.protocols.tasks.mesh import hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
-from tests.protocols.tasks.test_run_requests import OLD, answered, send, told
+from tests.protocols.tasks.run_requests import OLD, answered, send, told
 
 
 def ended_run(**options):

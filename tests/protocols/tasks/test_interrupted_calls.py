@@ -10,27 +10,16 @@ from protocols.tasks.local_store.interrupted import HOLD_NS
 from protocols.tasks.messages import ImportChunk
 from protocols.tasks.records import Frozen, TasksKept
 from protocols.wire import encode
+from tests.protocols.tasks.interrupted_calls import WORK_NS, fail_over, with_call
 from tests.protocols.tasks.mesh import echo, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import HOSTED, founded, keeping
 from tests.support.protocols.members import down
 
-WORK_NS = 20 * SECOND_NS
 LOSSES = [("ab", "a", "b"), ("ab", "b", "a"), ("abc", "a", "b")]
-
-
-def with_call(founders, home):
-    made = founded(echo(WORK_NS), founders=founders, workers=founders)
-    given = spec(key=made.drawn_key(home))
-    (task,) = made.submit(home, given, is_awaited=True)
-    return made, given, task
 
 
 def restart(made, name):
     made.start(name, *HOSTED, run=echo(WORK_NS))
-
-
-def fail_over(made, given, home, other):
-    made.submit(other, given, again=True, homes=(made[home].id,), is_awaited=True)
 
 
 def ends(made, task):

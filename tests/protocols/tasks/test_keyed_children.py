@@ -5,27 +5,15 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.replication.tables import FORWARDS, forward_decoder
 from tests.protocols.tasks.attempt import Attempt
-from tests.protocols.tasks.mesh import hanging, id_of, raw, spec
-from tests.protocols.tasks.mesh_with_partitions import founded, keeping
+from tests.protocols.tasks.keyed_children import caller, mesh
+from tests.protocols.tasks.mesh import id_of, raw, spec
+from tests.protocols.tasks.mesh_with_partitions import keeping
 
 
 @pytest.fixture(params=["aaa", "abc", "aba"])
 def leaders(request):
     """The leaders of the partitions 0 and 1, which hold the callers, and of 2, the key's."""
     return request.param
-
-
-def mesh(leaders, **fields):
-    """Return a mesh with three partitions, and a key of the last one."""
-    made = founded(hanging, partitions=3, **fields)
-    for partition, name in enumerate(leaders):
-        made.lead(name, partition)
-    return made, made.key_in(2)
-
-
-def caller(made, partition, skill="flow"):
-    (task,) = made.submit("w", spec(skill, key=made.key_in(partition)))
-    return Attempt(made, task)
 
 
 def test_a_keyed_child_lives_with_its_caller_and_is_found_by_its_id(leaders):

@@ -8,12 +8,12 @@ from protocols.tasks.messages import ANEW, AWAY, BEGIN, DetailsWanted, EraseWant
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.index import Index
 from tests.protocols.tasks.attempt import Attempt
+from tests.protocols.tasks.erasing import child_of, erase, known, plan
 from tests.protocols.tasks.handlers import note, timed
 from tests.protocols.tasks.mesh import hanging, id_of, raw, skill, spec
 from tests.protocols.tasks.mesh_with_partitions import HOSTED, founded
 from tests.protocols.tasks.paged import in_memory, is_paged_out, little_memory, with_terms
-from tests.protocols.tasks.test_erasure import child_of, erase, known, plan
-from tests.protocols.tasks.test_run_requests import MARKED, answered
+from tests.protocols.tasks.run_requests import MARKED, answered
 
 RETENTION_NS = 20 * SECOND_NS
 

@@ -11,29 +11,11 @@ from protocols.tasks.records import Frozen, TasksKept
 from protocols.tasks.state import commit_outbox
 from protocols.wire import encode
 from tests.protocols.tasks.attempt import Attempt, answer_the_question, questions
+from tests.protocols.tasks.cut_off_peers import cut_off, imported
 from tests.protocols.tasks.handlers import ask, note, timed
 from tests.protocols.tasks.mesh import echo, failing, first, hanging, id_of, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.support.protocols.members import down
-
-
-def cut_off(run=None, **fields):
-    """Return a mesh whose only worker, `c`, reaches no other peer. The leader knows its skills."""
-    made = founded(run, workers="c", founders="abc", **fields)
-    made.isolate("c")
-    made.run(SECOND_NS)
-    return made
-
-
-def imported(made, task):
-    """Heal the mesh, wait for the import of a task, and return its view."""
-    made.heal()
-    made.run_until(lambda: made.is_recorded(task) and not made["c"].tasks.importing)
-    made.run(100 * MILLISECOND_NS)
-    view = made.view(task)
-    assert (view.partition, view.custodian) == (made.partition_of(task), made["a"].id)
-    assert made["c"].tasks.view(task) is None
-    return view
 
 
 def heal_and_probe(made):

@@ -10,13 +10,12 @@ from protocols.tasks.replication import tables
 from protocols.tasks.replication.deletion import DELETING
 from protocols.tasks.replication.rows import PartitionRows
 from tests.protocols.tasks.attempt import Attempt
+from tests.protocols.tasks.erasing import child_of, known
+from tests.protocols.tasks.feeds import read
 from tests.protocols.tasks.handlers import note, timed
 from tests.protocols.tasks.mesh import Mesh, hanging, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
-from tests.protocols.tasks.paged import in_memory, is_paged_out, little_memory
-from tests.protocols.tasks.test_erasure import child_of, known
-from tests.protocols.tasks.test_feeds import read
-from tests.protocols.tasks.test_paging import push_out
+from tests.protocols.tasks.paged import in_memory, is_paged_out, little_memory, push_out
 
 PLACES = [str(number) for number in range(60, 0, -1)]
 RETENTION_NS = 20 * SECOND_NS

@@ -1,9 +1,9 @@
 """Long inputs never make a peer send a message that other peers cannot decode."""
 
 from protocols.tasks import commands, events
-from tests.protocols.tasks import test_questions as questions
+from tests.protocols.tasks import questions
 from tests.protocols.tasks.handlers import ask, begin, workflow
-from tests.protocols.tasks.test_searching import answer, listed, plain
+from tests.protocols.tasks.listing import answer, listed, plain
 
 
 def test_an_invalid_answer_is_refused_however_long_the_options_are() -> None:

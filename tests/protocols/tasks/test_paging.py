@@ -8,25 +8,17 @@ from protocols.tasks import commands, events
 from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import AWAY
 from tests.protocols.tasks.attempt import Attempt, give_answer, questions
+from tests.protocols.tasks.erasing import plan
 from tests.protocols.tasks.handlers import ask, note, timed
 from tests.protocols.tasks.mesh import echo, failing, hanging, id_of, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
-from tests.protocols.tasks.paged import in_memory, is_paged_out, little_memory, suspended
-from tests.protocols.tasks.test_erasure import plan
+from tests.protocols.tasks.paged import in_memory, is_paged_out, little_memory, push_out, suspended
 
 MEBIBYTE = 1024 * 1024
 
 
 def mesh(run=None, **fields):
     return founded(run, parameters=little_memory(), **fields)
-
-
-def push_out(made, *tasks):
-    """Have other tasks wait, so that these have no room in memory."""
-    made.submit("w", *[spec(terms=Terms(delay_ms=10**9))] * 2)
-    suspended(made, timed("1", "receive", 0, "never"))
-    made.run(2 * SECOND_NS)
-    assert all(is_paged_out(made, task) for task in tasks)
 
 
 @pytest.mark.parametrize("fails_over", [False, True])

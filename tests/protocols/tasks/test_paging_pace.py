@@ -8,7 +8,7 @@ from protocols.tasks.paging import pager
 from protocols.tasks.paging.loading import Loader
 from tests.protocols.tasks.mesh import Mesh
 from tests.protocols.tasks.paged import is_paged_out, little_memory
-from tests.protocols.tasks.test_backlog_of_children import call, drain, mesh
+from tests.protocols.tasks.queued_children import call, drain, mesh
 
 FAN_OUT = 20
 

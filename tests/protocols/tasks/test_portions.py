@@ -16,21 +16,22 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.workflows.consequences import Consequences
 from tests.protocols.tasks.attempt import Attempt
-from tests.protocols.tasks.fan_outs import FAILS, SUCCEEDS, FanOut, never_open_breakers
+from tests.protocols.tasks.erasing import known
+from tests.protocols.tasks.fan_outs import (
+    CHILDREN,
+    FAILS,
+    SUCCEEDS,
+    FanOut,
+    never_open_breakers,
+    starts,
+)
 from tests.protocols.tasks.mesh import raw, spec
 from tests.protocols.tasks.paged import in_memory
-from tests.protocols.tasks.test_erasure import known
-
-CHILDREN = 20
 
 
 @pytest.fixture(autouse=True)
 def _closed_breakers(monkeypatch):
     never_open_breakers(monkeypatch)
-
-
-def starts(fan):
-    return [fan.made.starts(child) for child in fan.children]
 
 
 def unwind_only(monkeypatch, portions):

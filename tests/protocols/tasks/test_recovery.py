@@ -7,7 +7,7 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events, messages
 from protocols.tasks.ids import hint_for, with_hint
-from protocols.tasks.parameters import LOOKUPS_LIMIT, TaskParameters
+from protocols.tasks.parameters import LOOKUPS_LIMIT
 from protocols.tasks.records import TasksKept
 from tests.protocols.tasks.mesh import (
     Mesh,
@@ -19,26 +19,11 @@ from tests.protocols.tasks.mesh import (
     skill,
     spec,
 )
+from tests.protocols.tasks.restarts import compact, mesh
 from tests.protocols.tasks.stores import in_both_stores, in_local_store
 
 SOMEWHERE = with_hint("s" * 16, hint_for(0))
 """The id of a call that any peer may have in its local store."""
-
-
-def mesh(*names: str, slots: int = 2, **parameters: int) -> Mesh:
-    made = Mesh(*(names or ("a", "b")), parameters=TaskParameters(**parameters))
-    for name in made.peers:
-        if name == "a":
-            made.start("a")
-        else:
-            made.start(name, (skill(), slots))
-    made.run(10 * MILLISECOND_NS)
-    return made
-
-
-def compact(made: Mesh, name: str) -> None:
-    """A checkpoint: the snapshot replaces all records."""
-    made[name].records = [msgspec.msgpack.encode(r) for r in made[name].tasks.snapshot()]
 
 
 @in_both_stores

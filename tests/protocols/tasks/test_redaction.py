@@ -8,7 +8,7 @@ from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.handlers import note, workflow
 from tests.protocols.tasks.mesh import hanging, skill, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
-from tests.protocols.tasks.test_run_requests import MARKED
+from tests.protocols.tasks.run_requests import MARKED
 
 SKILLS = (skill(), skill("plain"), workflow(), skill("unlock", output_schema=MARKED))
 

@@ -10,7 +10,8 @@ from protocols.tasks.events import TasksRedriven
 from protocols.tasks.messages import ImportChunk, RedriveTold, RedriveWanted
 from protocols.versions import INTRODUCED, NEWEST_VERSION
 from protocols.wire import encode
-from tests.protocols.tasks import test_keyed_children as keyed
+from tests.protocols.tasks import keyed_children as keyed
+from tests.protocols.tasks.attempt import Attempt
 from tests.protocols.tasks.mesh import failing, hanging, id_of, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
 
@@ -91,7 +92,7 @@ def test_the_outcome_is_unknown_if_a_peer_redrives_its_local_task_and_is_cut_off
 def test_the_outcome_is_unknown_if_the_answer_of_the_last_round_is_lost():
     made, key = keyed.mesh("abc")
     made.submit("w", spec("flow", key=key))
-    child, flow = keyed.Attempt(made, id_of(key)), keyed.caller(made, 0)
+    child, flow = Attempt(made, id_of(key)), keyed.caller(made, 0)
     flow.call("1", name="flow", key=key)
     for attempt, kind in ((child, "StepFailed"), (flow, "TaskFailed")):
         made.run(SECOND_NS)

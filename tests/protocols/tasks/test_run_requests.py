@@ -4,33 +4,14 @@ import msgspec
 import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks import commands, events
 from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import AWAY, ExportWanted, MoveWanted, RunAnswer
 from protocols.tasks.workflows import exports
-from tests.protocols.tasks.handlers import Handler, ask, begin, call, note, timed, workflow
+from tests.protocols.tasks.handlers import ask, begin, call, note, timed, workflow
 from tests.protocols.tasks.mesh import hanging, skill, spec, written
 from tests.protocols.tasks.mesh_with_partitions import founded
+from tests.protocols.tasks.run_requests import MARKED, NEW, OLD, answered, running, send, told
 from tests.protocols.tasks.stores import in_both_stores
-
-OLD, NEW = workflow(), workflow(version="2", retries=7)
-MARKED = b'{"sensitive": true}'
-
-
-def send(made, wanted, at="b"):
-    made.request += 1
-    made[at].command(commands.AskAboutRun(made.request, wanted))
-    return made.request
-
-
-def told(made, request, at="b"):
-    return [event for event in made[at].seen(events.RunAnswered) if event.request == request]
-
-
-def answered(made, wanted, at="b"):
-    request = send(made, wanted, at)
-    made.run_until(lambda: told(made, request, at))
-    return told(made, request, at)[0]
 
 
 def export(made, task, after=0, at="b", **fields):
@@ -40,14 +21,6 @@ def export(made, task, after=0, at="b", **fields):
 def move(made, task, revision=None, version="2", at="b", **fields):
     revision = revision or export(made, task, at=at).page.run.revision
     return answered(made, MoveWanted(0, task, version, revision, **fields), at).answer
-
-
-def running(*skills):
-    made, _ = begin(skill("other"), OLD, *skills or (NEW,))
-    (task,) = made["a"].submit(spec("flow", "input", version="1", strategy="least_loaded"))
-    handler = Handler(made, made["a"], task)
-    handler.again()
-    return made, handler
 
 
 def suspended(*skills):

@@ -1,7 +1,5 @@
 """Tasks are looked up, listed, cancelled and redriven at any peer, whoever keeps them."""
 
-from typing import Any
-
 import msgspec
 import pytest
 
@@ -14,32 +12,9 @@ from protocols.tasks.lifecycle import lists
 from protocols.tasks.messages import REDRIVEN_LIMIT
 from protocols.tasks.requests import surveys
 from protocols.wire import Signed, encode
-from tests.protocols.tasks.mesh import Mesh, Peer, failing, hanging, peer_id, skill, spec
-from tests.protocols.tasks.mesh_with_partitions import founded
+from tests.protocols.tasks.listing import answer, listed, plain
+from tests.protocols.tasks.mesh import Peer, failing, hanging, peer_id, spec
 from tests.support.protocols.members import down
-
-
-def answer(made: Mesh, name: str, command: msgspec.Struct, kind: Any, run_ns: int = 0) -> Any:
-    """What a peer is told of its command, within a moment or `run_ns`."""
-    made[name].command(command)
-    made.run(run_ns or 50 * MILLISECOND_NS)
-    return next(event for event in made[name].seen(kind) if event.request == command.request)
-
-
-def listed(made: Mesh, name: str, **fields: Any) -> events.TasksListed:
-    made.request += 1
-    command = commands.ListTasks(made.request, **fields)
-    told: events.TasksListed = answer(made, name, command, events.TasksListed, 3 * SECOND_NS)
-    return told
-
-
-def plain(*names: str) -> Mesh:
-    """Return a mesh of three, in which each of these peers leads a partition and hosts a skill."""
-    leaders = "".join(names)
-    made = founded(workers=leaders, hosted=[(skill(retries=1), 4)], partitions=len(names))
-    made.lead_one_each(leaders)
-    return made
-
 
 # Lists.
 

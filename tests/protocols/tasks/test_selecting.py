@@ -6,8 +6,8 @@ from protocols.tasks.events import TaskLookedUp
 from protocols.tasks.lifecycle.queries import INPUT_SHOWN_BYTES
 from protocols.tasks.messages import Selection
 from protocols.tasks.parameters import INPUT_KEPT_BYTES
+from tests.protocols.tasks.listing import answer, listed, plain
 from tests.protocols.tasks.mesh import hanging, spec
-from tests.protocols.tasks.test_searching import answer, listed, plain
 
 
 def ids(made, **only):

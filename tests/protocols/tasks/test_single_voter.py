@@ -12,7 +12,7 @@ from protocols.tasks.messages import EraseWanted
 from tests.protocols.tasks.mesh import echo, id_of, raw, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.paged import is_paged_out, little_memory
-from tests.protocols.tasks.test_run_requests import answered
+from tests.protocols.tasks.run_requests import answered
 from tests.support.protocols.members import down
 
 

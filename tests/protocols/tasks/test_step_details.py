@@ -7,7 +7,7 @@ from protocols.tasks.messages import NIL, NOTE, DetailsWanted, Noted, RunAnswer,
 from protocols.tasks.workflows import step_details
 from tests.protocols.tasks.handlers import ask, call, note
 from tests.protocols.tasks.mesh import raw, skill
-from tests.protocols.tasks.test_run_requests import MARKED, answered, running, send, told
+from tests.protocols.tasks.run_requests import MARKED, answered, running, send, told
 
 
 def details(made, task, **fields):

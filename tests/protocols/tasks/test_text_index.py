@@ -16,10 +16,10 @@ from protocols.tasks.paging import segment_builder, text_indexer
 from protocols.tasks.replication import index, signatures, text_rows
 from protocols.tasks.replication.text_rows import range_of
 from protocols.tasks.stored import listing, text_candidates
+from tests.protocols.tasks.erasing import erase
 from tests.protocols.tasks.mesh import echo, failing, skill, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.paged import little_memory
-from tests.protocols.tasks.test_erasure import erase
 
 INDEXED = b'{"x-mesh": {"index_text": true}}'
 SECRET = b'{"x-mesh": {"index_text": true}, "sensitive": true}'

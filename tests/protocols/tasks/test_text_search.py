@@ -11,7 +11,7 @@ from tests.protocols.tasks.handlers import workflow
 from tests.protocols.tasks.mesh import hanging, skill, spec
 from tests.protocols.tasks.mesh_with_partitions import founded
 from tests.protocols.tasks.paged import in_memory, little_memory
-from tests.protocols.tasks.test_run_requests import MARKED
+from tests.protocols.tasks.run_requests import MARKED
 
 SKILLS = (
     skill(), workflow(), skill("takes", input_schema=MARKED), skill("gives", output_schema=MARKED)

@@ -26,6 +26,7 @@ from protocols.tasks.tasks import Tasks
 from protocols.tasks.workflows import fork_plan
 from protocols.wire import encode
 from tests.protocols.tasks.attempt import Attempt
+from tests.protocols.tasks.erasing import known
 from tests.protocols.tasks.fan_outs import (
     FAILS,
     RETENTION_NS,
@@ -34,7 +35,6 @@ from tests.protocols.tasks.fan_outs import (
     never_open_breakers,
 )
 from tests.protocols.tasks.mesh import spec
-from tests.protocols.tasks.test_erasure import known
 
 CHILDREN = 160
 LIMITS = {
