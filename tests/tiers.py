@@ -36,14 +36,8 @@ FIRST_TIER_ONLY = {
     "behaviour/topics": "topics",
     "behaviour/undo_and_redrive": "undo_steps",
     "behaviour/workflows": "suspension",
-    "bounds": "budgets later",
     "compatibility/migration": "upgrade",
     "compatibility/upgrades": "barrier version_file",
-    "protocols/tasks": (
-        "attempts commits dead_letters deadlines exclusive failover fast_path keepers keys "
-        "local_store lookups paging questions runs scheduler submission topics transcript worker"
-    ),
-    "protocols/tasks/routing": "agenda locator resender",
     "system/deploy": "bootstrap",
     "system/docs": "reference",
     "system/gateway": "routes",
@@ -59,6 +53,13 @@ FIRST_TIER_ONLY = {
     "unit/mesh/runtime/workers": "retiring worker_host",
     "unit/mesh/testing": "handlers",
     "unit/mesh/web": "fields finding guard timeline",
+    "unit/protocols/tasks": (
+        "attempts commits dead_letters deadlines exclusive failover fast_path keepers keys "
+        "local_store lookups paging questions runs scheduler submission topics transcript worker"
+    ),
+    "unit/protocols/tasks/routing": "agenda locator resender",
+    "unit/protocols/tasks/limits": "budgets",
+    "unit/protocols/tasks/schedules": "later",
     "unit/simulations": "checkers plans",
 }
 """Of these folders, only the modules that are named are in the first tier."""

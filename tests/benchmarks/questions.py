@@ -22,8 +22,8 @@ from protocols.tasks.replication.rows import leads_nothing
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
-from tests.protocols.tasks.keys import MESH, KeyOf
-from tests.protocols.tasks.mesh import RECORD_DECODER, compile_schema, raw
+from tests.support.tasks.keys import MESH, KeyOf
+from tests.support.tasks.mesh import RECORD_DECODER, compile_schema, raw
 
 QUESTIONS = 10_000
 ME = b"a" * 32

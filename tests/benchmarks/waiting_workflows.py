@@ -30,8 +30,8 @@ from protocols.tasks.skills import SkillSpec
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
 from protocols.wire import encode
-from tests.protocols.tasks.keys import MESH, KeyOf
 from tests.support.protocols.members import up
+from tests.support.tasks.keys import MESH, KeyOf
 
 WORKFLOWS = 10_000
 NOTES = 10_000

@@ -8,9 +8,9 @@ from protocols.tasks.replication.index import PagedOut, entry_key, listed_key
 from protocols.tasks.replication.kinds import Kind
 from protocols.tasks.stored.facets import children_range, facet
 from protocols.wire import encode
-from tests.protocols.tasks.mesh import hanging, skill, spec
-from tests.protocols.tasks.mesh_with_partitions import founded
-from tests.protocols.tasks.paged import little_memory
+from tests.support.tasks.founded_mesh import founded
+from tests.support.tasks.mesh import hanging, skill, spec
+from tests.support.tasks.paged import little_memory
 
 
 def test_the_row_of_a_paged_out_task_is_frozen():

@@ -14,7 +14,7 @@ from protocols.tasks.messages import Outcome
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import TasksRecorded
 from protocols.tasks.state.task import SETTLED
-from tests.protocols.tasks.mesh import RECORD_DECODER, Mesh, Peer, skill, spec
+from tests.support.tasks.mesh import RECORD_DECODER, Mesh, Peer, skill, spec
 
 CUSTODIANS = ("a", "b")
 WORKERS = ("u", "v", "w")

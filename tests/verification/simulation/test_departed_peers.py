@@ -25,8 +25,8 @@ from simulations.clients.voting import VotingClients, VotingLoad
 from simulations.faults.evacuations import Evacuations
 from simulations.world.modelled_agents import Behaviour, ModelledSkill
 from simulations.world.world import Layout, World
-from tests.protocols.tasks.mesh_with_partitions import keeping
 from tests.support.simulation.object_graph import mentions, texts_in
+from tests.support.tasks.founded_mesh import keeping
 
 STAYING = 3
 STEP_NS = 250 * MILLISECOND_NS

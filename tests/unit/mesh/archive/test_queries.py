@@ -12,8 +12,8 @@ from mesh.local.values.sensitive import MASK
 from protocols.tasks.marks import ALL_MARKED
 from protocols.tasks.messages import NIL, DetailsPage, MarkedValue, StepDetail, StepTold
 from protocols.wire import encode
-from tests.protocols.tasks.mesh import raw
 from tests.support.storage.scripted_archive import ScriptedMesh, plainly, run
+from tests.support.tasks.mesh import raw
 
 
 def rows(query, archive=None, mesh=None, **parameters):

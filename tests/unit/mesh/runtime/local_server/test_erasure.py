@@ -9,9 +9,9 @@ from protocols.errors import Refused
 from protocols.machine import SECOND_NS
 from protocols.tasks.events import RunAnswered, TasksListed
 from protocols.tasks.ids import LOCAL
-from tests.protocols.tasks.attempt import Attempt
-from tests.protocols.tasks.mesh import hanging, spec
-from tests.protocols.tasks.mesh_with_partitions import founded
+from tests.support.tasks.attempt import Attempt
+from tests.support.tasks.founded_mesh import founded
+from tests.support.tasks.mesh import hanging, spec
 
 
 class Driver:

@@ -1,0 +1,73 @@
+"""A commit that only queues an awaited call waits briefly for another one."""
+
+import pytest
+
+from protocols.effects import Emit
+from protocols.machine import MILLISECOND_NS
+from protocols.signals import RowsChanged
+from protocols.tasks.bounds import Terms
+from protocols.tasks.messages import ResultsAck, SubmitAnswer
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.state.commit_outbox import POSTPONED_NS, CustodianOutbox
+from tests.support.tasks.founded_mesh import founded
+from tests.support.tasks.mesh import id_of, raw, spec
+
+PEER, CHANGES = b"p" * 32, ((b"key", b"value"),)
+FIRST = Emit(RowsChanged(0, 1, CHANGES))
+
+
+@pytest.fixture
+def outbox():
+    outbox = CustodianOutbox(1, {})
+    outbox.may_postpone = True
+    outbox.commit(0, CHANGES)
+    outbox.send(PEER, SubmitAnswer(1, 3))
+    assert outbox.end_step(0) == ()
+    return outbox
+
+
+def test_it_leaves_when_its_time_is_up_and_is_acknowledged_once_committed(outbox):
+    assert outbox.due == POSTPONED_NS
+    assert outbox.end_step(POSTPONED_NS - 1) == ()
+    assert outbox.end_step(POSTPONED_NS) == (FIRST,)
+    outbox.committed(0, 1, 3, POSTPONED_NS)
+    assert [each.message for each in outbox.end_step(POSTPONED_NS)] == [SubmitAnswer(1, 3)]
+
+
+def test_it_leaves_before_the_next_commit(outbox):
+    outbox.commit(0, ())
+    assert outbox.end_step(1) == (FIRST, Emit(RowsChanged(0, 2, ())))
+
+
+def test_it_leaves_at_once_if_another_message_would_wait_for_it(outbox):
+    outbox.send(PEER, ResultsAck((1,)))
+    assert outbox.end_step(1) == (FIRST,)
+
+
+def test_it_is_dropped_with_its_acknowledgement_when_the_leadership_ends(outbox):
+    outbox.lose(0)
+    assert outbox.due == NEVER
+    assert outbox.end_step(POSTPONED_NS) == ()
+
+
+@pytest.mark.parametrize("after_ms", [0, 3, 9, 12])
+@pytest.mark.parametrize("fault", ["crash", "handover"])
+def test_a_caller_gets_its_result_if_the_leader_goes_while_its_call_is_postponed(fault, after_ms):
+    made = founded()
+    made.offer("b", spec(key="k", value=5, terms=Terms(delay_ms=100)), is_awaited=True)
+    made.run(after_ms * MILLISECOND_NS)
+    if fault == "crash":
+        made.crash("a")
+    else:
+        made.transfer(0, "c")
+    made.run_until(lambda: id_of("k") in made["b"].settled)
+    assert (made["b"].settled[id_of("k")].value, made.starts(id_of("k"))) == (raw(5), 1)
+
+
+def test_a_repeated_call_of_an_ended_task_gets_its_result_without_asking_again():
+    made = founded()
+    made.delay_ns = 0  # Messages stay in order, as on a real link.
+    for name in "bc":
+        made.offer(name, spec(key="k", value=5), is_awaited=True)
+        made.run(500 * MILLISECOND_NS)
+        assert made[name].settled[id_of("k")].value == raw(5)
