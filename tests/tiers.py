@@ -54,10 +54,10 @@ FIRST_TIER_ONLY = {
     "unit/mesh/testing": "handlers",
     "unit/mesh/web": "fields finding guard timeline",
     "unit/protocols/tasks": (
-        "attempts commits dead_letters deadlines exclusive failover fast_path keepers keys "
+        "attempts commits dead_letters deadlines exclusive failover fast_path keys "
         "local_store lookups paging questions runs scheduler submission topics transcript worker"
     ),
-    "unit/protocols/tasks/routing": "agenda locator resender",
+    "unit/protocols/tasks/routing": "agenda keepers locator resender",
     "unit/protocols/tasks/limits": "budgets",
     "unit/protocols/tasks/schedules": "later",
     "unit/simulations": "checkers plans",

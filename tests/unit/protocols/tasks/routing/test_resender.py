@@ -13,7 +13,7 @@ from protocols.tasks.routing.resender import (
     Pace,
     Request,
 )
-from tests.protocols.tasks.routing.routes import A, B, C, Routes
+from tests.unit.protocols.tasks.routing.routes import A, B, C, Routes
 
 PACE = Pace(SECOND_NS, 4 * SECOND_NS, RETRY_NS)
 

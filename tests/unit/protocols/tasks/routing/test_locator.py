@@ -7,7 +7,7 @@ from protocols.tasks.ids import hint_for, local_hint_of, peer_tag
 from protocols.tasks.messages import ANY_PARTITION, NOT_HERE, UNKNOWN
 from protocols.tasks.routing.locator import UNKNOWN_KEEPER, Locator, Search
 from protocols.tasks.routing.resender import Pace
-from tests.protocols.tasks.routing.routes import ME, STRANGER, A, B, C, Routes, W
+from tests.unit.protocols.tasks.routing.routes import ME, STRANGER, A, B, C, Routes, W
 
 WAIT_NS = 2 * SECOND_NS
 CALL = "a" * 13 + 2 * peer_tag(W) + hint_for(0)
