@@ -23,9 +23,9 @@ from protocols.tasks.commands import CancelTasks
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.queries import Queries
 from protocols.tasks.lifecycle.stopping import Stopping
-from protocols.tasks.local_store.interrupted import InterruptedCalls
 from protocols.tasks.messages import PENDING, Cancelled, CancelTask, Redirect, TaskFound
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.task import CANCELLED, UNDECIDED, Task
 from protocols.wire import Signed, decode_as, encode, tag_of
 
@@ -83,7 +83,7 @@ class Cancels:
         keyring: Keyring,
         attempts: Attempts,
         stopping: Stopping,
-        interrupted: InterruptedCalls,
+        local: LocalStore,
         mailboxes: Mailboxes,
         queries: Queries,
         outbox: CustodianOutbox,
@@ -91,7 +91,7 @@ class Cancels:
         self._keyring = keyring
         self._attempts = attempts
         self._stopping = stopping
-        self._interrupted = interrupted
+        self._local = local
         self._mailboxes = mailboxes
         self._queries = queries
         self._outbox = outbox
@@ -104,7 +104,7 @@ class Cancels:
             self._outbox.blame(link, str(error))
             return
         self._cancel(task, verified, now)
-        if self._interrupted.may_have_unseen_twin(task, now.monotonic_ns):
+        if self._local.may_have_unseen_twin(task, now.monotonic_ns):
             self._outbox.send(link, Redirect(message.request, PENDING))
         else:
             self._outbox.send(link, TaskFound(message.request, self._queries.shown(task, now)))

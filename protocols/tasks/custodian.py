@@ -56,8 +56,11 @@ from protocols.tasks.limits.registers import Registers
 from protocols.tasks.limits.schedule_control import ScheduleControl
 from protocols.tasks.limits.schedule_firing import ScheduleFiring
 from protocols.tasks.limits.settlements import UncommittedSettlements
+from protocols.tasks.local_store.admission import LocalAdmission
 from protocols.tasks.local_store.interrupted import InterruptedCalls
+from protocols.tasks.local_store.local_tasks import LocalTasks
 from protocols.tasks.local_store.promotion import Promotion
+from protocols.tasks.local_store.shelves import Shelves
 from protocols.tasks.paging.backlog import Backlog
 from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.pager import Pager
@@ -129,43 +132,46 @@ class Custodian:
         self.peer = me = keyring.peer
         self.outbox = outbox
         drawn = rng.getrandbits(64)
-        self.store = store = TaskStore(parameters, outbox.changed, version)
+        shelves = Shelves(parameters)
+        self.store = store = TaskStore(parameters, outbox.changed, version, shelves)
         self.questions = Questions(store, outbox)
         self.partitions = partitions = LedPartitions(leaders, store, self.questions, outbox)
         self.backlog = Backlog(parameters, store, partitions)
-        self.followers = Followers(store, partitions, outbox)
+        self.followers = Followers(partitions, outbox)
+        self.promotion = promotion = Promotion(
+            leaders, store, partitions, self.questions, outbox, standby_has
+        )
+        self.interrupted = InterruptedCalls(me, leaders, store, promotion)
+        self.local = local = LocalTasks(
+            me, leaders, store, shelves, self.questions, partitions, promotion, self.interrupted,
+            self.followers, outbox,
+        )  # fmt: skip
         self.timers = timers = Timers()
         self.breakers = breakers = Breakers()
         self.pools = pools = Pools(me, parameters, outbox, breakers, catalogue, rng)
         self.exclusion = exclusion = Exclusion(me, boot, drawn, pools.dirty, outbox, store)
-        self.gate = gate = Gate(
-            exclusion, self.backlog, pools.dirty, outbox, leaders.partition_of, store
-        )
+        self.gate = gate = Gate(exclusion, self.backlog, pools.dirty, outbox, local, store)
         self.outcomes = outcomes = Outcomes(
             parameters, store, exclusion, gate, catalogue, breakers, timers, outbox, rng
         )
-        self.promotion = promotion = Promotion(
-            leaders, store, partitions, self.questions, outbox, standby_has
-        )
-        self.interrupted = InterruptedCalls(me, leaders, store, gate, promotion)
         direct = DirectTasks(parameters, catalogue, store, pools, self.backlog, outcomes)
         self.versions = Versions(catalogue, pools, gate, outbox, version)
         self.strays = StrayResults(following, store.adoptions, outbox)
         self.attempts = Attempts(
             parameters, store, partitions, pools, breakers, exclusion, gate, outcomes,
             WorkflowOutcomes(store, outcomes, self.versions, outbox), catalogue, timers, leaders,
-            promotion, self.strays, outbox,
+            local, self.strays, outbox,
         )  # fmt: skip
         self.reclaiming = Reclaiming(store, catalogue, outbox)
         ids = Ids(me, boot, drawn)
         self.submissions = Submissions(
-            me, parameters, ids, leaders, store, partitions, pools, gate, outcomes, promotion,
+            me, parameters, ids, leaders, store, partitions, pools, gate, outcomes, local,
             timers, catalogue, outbox, may_submit, version,
         )  # fmt: skip
         self.fork_groups = fork_groups = ForkGroups(store, partitions, outcomes, version)
         self.replies = replies = StepReplies(self.followers, outbox)
         self.open_steps = open_steps = OpenSteps(
-            parameters, store, outcomes, self.attempts, self.questions, replies, promotion, outbox
+            parameters, store, outcomes, self.attempts, self.questions, replies, local, outbox
         )
         self.stopping = Stopping(parameters, store, self.attempts, self.followers)
         self.task_timers = TaskTimers(
@@ -198,7 +204,7 @@ class Custodian:
         )
         self.consequences = Consequences(
             parameters, store, partitions, outcomes, open_steps, self.stopping, withdrawals,
-            promotion, fork_groups, outbox,
+            local, fork_groups, outbox,
         )  # fmt: skip
         self.register_rows = RegisterRows(leaders, partitions, outbox)
         self.settlements = UncommittedSettlements(outbox)
@@ -221,8 +227,8 @@ class Custodian:
             self.actor_calls, version,
         )  # fmt: skip
         self.gatekeeper = Gatekeeper(
-            store, pools, gate, outcomes, registers, self.budgets, self.settlements, firing, cache,
-            self.versions, self.mailboxes, self.actor_calls, self.deliveries,
+            store, local, pools, gate, outcomes, registers, self.budgets, self.settlements, firing,
+            cache, self.versions, self.mailboxes, self.actor_calls, self.deliveries,
         )  # fmt: skip
         forks = Forks(
             parameters, store, partitions, leaders, self.submissions, catalogue, fork_groups, outbox
@@ -232,9 +238,13 @@ class Custodian:
         )
         self.shared = SharedChildren(store, outcomes, self.stopping, following)
         self.claims = KeyClaims(leaders, ids, store, partitions, self.shared, rng, outbox)
+        self.admission = LocalAdmission(
+            me, leaders, store, partitions, self.submissions, local, promotion, may_submit,
+            standby_has,
+        )  # fmt: skip
         self.forwarded = Forwarded(
-            catalogue, leaders, store, partitions, promotion, self.claims, self.submissions,
-            self.followers, outbox, may_submit,
+            catalogue, leaders, store, partitions, self.admission, self.claims, self.submissions,
+            self.followers, outbox,
         )  # fmt: skip
         self.step_requests = StepRequests(
             parameters,
@@ -246,7 +256,7 @@ class Custodian:
             replies,
             leaders,
             self.claims,
-            promotion,
+            local,
             self.gatekeeper,
             turn_steps,
             fork_groups,
@@ -255,11 +265,11 @@ class Custodian:
         )
         self.resumption = Resumption(
             catalogue, store, gate, outcomes, self.attempts, self.submissions, self.stopping,
-            promotion, open_steps, self.shared,
+            local, open_steps, self.shared,
         )  # fmt: skip
         self.unloading = Unloading(store, self.questions, pools, exclusion, gate, outcomes)
         self.loader = Loader(
-            me, parameters, store, self.questions, partitions, self.attempts, self.followers,
+            me, parameters, store, self.questions, partitions, self.attempts, local,
             open_steps, self.unloading, self.begin_recovery, outbox,
         )  # fmt: skip
         self.pager = Pager(
@@ -268,10 +278,10 @@ class Custodian:
         )  # fmt: skip
         self.redrives = Redrives(
             parameters, catalogue, store, partitions, pools, exclusion, gate, outcomes,
-            self.submissions, promotion, fork_groups, self.resumption, self.pager, outbox,
+            self.submissions, local, fork_groups, self.resumption, self.pager, outbox,
         )  # fmt: skip
         self.erasure = Erasure(
-            me, parameters, catalogue, store, partitions, gate, outcomes, self.pager, outbox
+            me, parameters, catalogue, store, partitions, gate, outcomes, local, self.pager, outbox
         )
         self.indexer = Indexer(parameters, catalogue, leaders, partitions, outbox)
         self.lists = Lists(store, partitions, catalogue)
@@ -281,7 +291,7 @@ class Custodian:
         self.all_questions = AllQuestions(self.questions, partitions)
         self.answers = Answers(keyring, trust, store, open_steps, compile_schema, outbox)
         cancels = Cancels(
-            keyring, self.attempts, self.stopping, self.interrupted, self.mailboxes, self.queries,
+            keyring, self.attempts, self.stopping, local, self.mailboxes, self.queries,
             outbox,
         )  # fmt: skip
         self.answering = Answering(
@@ -289,7 +299,7 @@ class Custodian:
             self.queries, self.answers, self.run_requests, self.erasure, cancels, outbox,
         )  # fmt: skip
         self.survey_handlers = SurveyHandlers(
-            leaders, store, partitions, self.queries, self.all_questions, self.redrives, outbox
+            leaders, local, partitions, self.queries, self.all_questions, self.redrives, outbox
         )
         topic_requests = TopicRequests(
             leaders, self.cleaning, self.topics, self.deliveries, self.retention
@@ -310,11 +320,12 @@ class Custodian:
 
         self.parts: tuple[Part, ...] = (
             self.task_timers, open_steps, self.step_requests, self.register_rows, fork_groups,
-            self.liveness, store, direct, breakers, pools, self.pager, self.loader, self.redrives,
-            forks, self.indexer, self.mailboxes, self.cleaning, self.versions, self.topics,
-            self.deliveries, self.retention, self.token_expiry, exclusion, self.stopping, promotion,
-            self.interrupted, self.consequences, self.gatekeeper, self.settlements, self.followers,
-            replies, self.questions, partitions, self.backlog, self.dispatcher,
+            self.liveness, store, local, direct, breakers, pools, self.pager, self.loader,
+            self.redrives, forks, self.indexer, self.mailboxes, self.cleaning, self.versions,
+            self.topics, self.deliveries, self.retention, self.token_expiry, exclusion,
+            self.stopping, promotion, self.interrupted, self.consequences, self.gatekeeper,
+            self.settlements, self.followers, replies, self.questions, partitions, self.backlog,
+            self.dispatcher,
         )  # fmt: skip
         """The parts that are notified, in this order."""
 
@@ -326,7 +337,6 @@ class Custodian:
             self.questions,
             self.pools,
             self.exclusion,
-            self.versions,
             self.outcomes,
             self.resumption,
             now,

@@ -10,7 +10,6 @@ from collections.abc import Callable
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.signals import PartitionLed
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.paging.dormant import DormantTasks
@@ -33,7 +32,6 @@ from protocols.tasks.replication.tables import LETTER, STEP, TASKS, Row, StoredT
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import UNDECIDED
 from protocols.tasks.workflows.key_claims import KeyClaims
 
 
@@ -290,17 +288,8 @@ class Failover(Part):
         if loading.dormant:
             self._waking[number] = loading.dormant
         self._parts.leadership_started(number, now)
-        if partition.index.exists:
-            self._drop_twins_of_paged_out(number, now)
         self._claims.leadership_started(number, now.monotonic_ns)
         self._channels.leadership_started(number)
-
-    def _drop_twins_of_paged_out(self, number: int, now: Now) -> None:
-        """Stop the local calls that the partition has too. Ended ones go when they are wanted."""
-        for task in tuple(self._store.tasks.values()):
-            is_open = task.partition == LOCAL and task.state in UNDECIDED
-            if is_open and self._leaders.partition_of(task.id) == number:
-                self._partitions.page_in(task.id, number, now)
 
     def step_down(self, number: int, now: Now) -> list[str]:
         """Let go of a partition's tasks. Return those whose ends were about to be reported."""

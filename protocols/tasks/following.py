@@ -17,9 +17,9 @@ from protocols.machine import MILLISECOND_NS
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import AttachTasks, TaskSpec
 from protocols.tasks.events import ChildrenSettled, Settled, TasksAttached
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import (
+    ANY_PARTITION,
     BATCH_LIMIT,
     LATER,
     NIL,
@@ -264,7 +264,7 @@ class Following:
 
     # Members and leaders change.
 
-    def ask_again(self, peer: bytes = b"", partition: int = LOCAL) -> None:
+    def ask_again(self, peer: bytes = b"", partition: int = ANY_PARTITION) -> None:
         """Ask at once for the tasks of a peer that came or went, or of a new leader's partition."""
         for followed in self._tasks.values():
             is_there = not followed.peer or followed.peer == peer

@@ -1,7 +1,5 @@
 """A leader takes the submissions that other peers, or this one, forward for their clients."""
 
-from collections.abc import Callable
-
 import msgspec
 from msgspec.structs import replace
 
@@ -9,13 +7,14 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import SubmitTasks, TaskSpec
-from protocols.tasks.ids import LOCAL, is_unkeyed_id, keyed_id
+from protocols.tasks.ids import is_unkeyed_id, keyed_id
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.addressing import disagreement
 from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.lifecycle.submission import InputRefused, Submissions
-from protocols.tasks.local_store.promotion import Promotion
+from protocols.tasks.local_store.admission import LocalAdmission
 from protocols.tasks.messages import (
+    ANY_PARTITION,
     NOT_HERE,
     PENDING,
     UNKNOWN,
@@ -43,23 +42,21 @@ class Forwarded:
         leaders: Leaders,
         store: TaskStore,
         partitions: LedPartitions,
-        promotion: Promotion,
+        admission: LocalAdmission,
         claims: KeyClaims,
         submissions: Submissions,
         followers: Followers,
         outbox: CustodianOutbox,
-        may_submit: Callable[[str], bool],
     ) -> None:
         self._catalogue = catalogue
         self._leaders = leaders
         self._store = store
         self._partitions = partitions
-        self._promotion = promotion
+        self._admission = admission
         self._claims = claims
         self._submissions = submissions
         self._followers = followers
         self._outbox = outbox
-        self._may_submit = may_submit
 
     def submit(self, link: bytes, message: SubmitBatch, now: Now) -> None:
         """Accept the tasks of a message, all or none, and answer once that is committed."""
@@ -88,7 +85,6 @@ class Forwarded:
                 refused.index if isinstance(refused, InputRefused) else -1,
             )  # fmt: skip
         tasks = [self._store.tasks.get(task) for task in ids]
-        is_local = all(task is not None and task.partition == LOCAL for task in tasks)
         # This refusal rests on no commit, and must not wait for the slow disks that cause it.
         is_busy = isinstance(answer, SubmitAnswer) and answer.refusal == "Busy"
         # A call that this submission has moved into its partition is local until the step ends.
@@ -96,8 +92,8 @@ class Forwarded:
         if isinstance(answer, SubmitAnswer) and answer.refusal and not is_busy:
             self._partitions.confirm(message.partition)  # A successor may have these tasks.
         self._outbox.send(link, answer, prompt=is_busy and all(task is None for task in tasks))
-        if is_local and is_single and (message.is_awaited or message.partition == LOCAL):
-            self._outbox.rests_on(mark, LOCAL)
+        if is_single and self._admission.needs_no_commit(message, tasks):
+            self._outbox.rests_on(mark)
         else:
             self._partitions.answered(mark, message.partition)
 
@@ -106,7 +102,7 @@ class Forwarded:
     ) -> Redirect | SubmitAnswer | None:
         """Return why tasks cannot be accepted here, or None if they can."""
         partition = message.partition
-        if partition != LOCAL and partition not in self._partitions.by_number:
+        if partition != ANY_PARTITION and partition not in self._partitions.by_number:
             is_loading = partition in self._partitions.loading
             return Redirect(message.request, PENDING if is_loading else NOT_HERE)
         moved: list[tuple[int, int]] = []
@@ -122,11 +118,11 @@ class Forwarded:
                 found = self._partitions.look_for(task, partition, must_confirm=False)
             if isinstance(found, Task):
                 self._partitions.confirm(found.partition)
-                is_misdirected = partition not in (LOCAL, self._leaders.partition_of(task))
-                if found.partition == LOCAL and is_misdirected:
-                    moved.append((index, NOT_HERE))  # This partition's commit would not hold it.
-                elif partition != LOCAL and self._promotion.is_held_back(found):
-                    return Redirect(message.request, PENDING)  # Nor would this step's commit.
+                obstacle = self._admission.obstacle(found, partition)
+                if obstacle == PENDING:
+                    return Redirect(message.request, PENDING)
+                if obstacle is not None:
+                    moved.append((index, obstacle))
             elif found == PENDING:
                 return Redirect(message.request, PENDING)
             elif found >= 0:
@@ -154,14 +150,7 @@ class Forwarded:
                     if planned.spec.key and planned.spec.id:  # Only turns have ids beside keys.
                         raise disagreement(planned.spec)
         self._leaders.require_space(message.partition for group in groups if group.is_new_work)
-        # A peer that is draining keeps nothing to itself.
-        is_fast = message.is_awaited and self._may_submit("")
-        is_fast = is_fast and not any(group.envelope.is_workflow for group in groups)
-        # A call whose id does not name this peer would not be looked for here.
-        is_fast = is_fast and self._leaders.may_keep_here(
-            planned.task for group in groups for planned in group.tasks
-        )
-        partition = LOCAL if is_fast else message.partition
+        partition, is_fast = self._admission.place(message, groups)
         if message.is_dry_run:
             # Tasks in the log of a leader without a majority are in doubt until it has one again.
             if not self._leaders.was_confirmed(partition, now.monotonic_ns):
@@ -173,11 +162,7 @@ class Forwarded:
         for task in ids if message.is_followed else ():
             self._followers.add(link, task)
             self._outbox.may_postpone = True
-        held = {self._store.tasks[task].partition for task in ids if task in self._store.tasks}
-        if partition != LOCAL:
-            # A call that was on the fast path moves into its partition when this step ends.
-            held = {partition if each == LOCAL else each for each in held}
-        return SubmitAnswer(message.request, min(map(self._leaders.copies, held), default=1))
+        return SubmitAnswer(message.request, self._admission.copies(ids, partition))
 
     def _refuse_erased(self, partition: int, specs: tuple[TaskSpec, ...]) -> None:
         led = self._partitions.by_number.get(partition)

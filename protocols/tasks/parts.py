@@ -40,7 +40,7 @@ class Part:
     def leaders_changed(self, peer: bytes, partition: int, now: Now) -> None:
         """Note that a peer came or went, or that a partition has another leader.
 
-        If the change concerns no peer or no partition, then that argument is empty or `LOCAL`.
+        If the change names no peer or no partition, that argument is empty or `ANY_PARTITION`.
         """
 
     def leadership_started(self, partition: int, now: Now) -> None:

@@ -110,8 +110,8 @@ class Phases:
         self.submissions.wake(now)
 
         # 2. Bring back the tasks whose turn or time has come.
-        has_frozen, probed = False, self.promotion.to_probe
-        self.interrupted.end_step(mono)
+        if released := self.interrupted.end_step(mono):
+            self.gate.recheck(released)
         is_paging = self.pager.is_due(now)
         if is_paging:
             self.pager.page_in(now)
@@ -123,7 +123,6 @@ class Phases:
         written: list[Task] = []
         frozen = self.promotion.move(now)
         while self.promotion.has_moved:
-            has_frozen = has_frozen or bool(frozen)
             self.unloading.leave(frozen)
             self.step_requests.keys_changed((UNREPLICATED,), now)
             self._advance(now)
@@ -146,8 +145,6 @@ class Phases:
         # 7. Keep track of the attempts and tasks that have left.
         if self.liveness.due == NEVER:
             self.liveness.due = self.attempts.sweep_at(mono)
-        if has_frozen or self.promotion.to_probe != probed:
-            self.imports.look_again()
         self.imports.end_step(mono)
         if left := self.unloading.left:
             following.add(CLIENTS, [task.id for task in left], self.me, mono)

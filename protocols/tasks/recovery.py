@@ -1,47 +1,27 @@
-"""Restores a custodian's tasks from records or rows, and writes the records of a snapshot."""
+"""Rebuilds tasks in memory from their stored form."""
 
-from collections.abc import Iterable, Iterator, Mapping
-from itertools import chain, repeat
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
 from protocols.machine import Now
-from protocols.tasks.fingerprints import fingerprint
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.outcomes import OVER, Change, Outcomes
-from protocols.tasks.lifecycle.stopping import UNCLAIMED
 from protocols.tasks.lifecycle.submission import replace
-from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import DONE, NIL, OPEN
 from protocols.tasks.paging.resumption import Resumption
 from protocols.tasks.placement.exclusive import Exclusion, is_between_steps
 from protocols.tasks.placement.pools import Pools
-from protocols.tasks.placement.versions import Versions
 from protocols.tasks.records import (
     Accepted,
-    AccountsRecorded,
-    AttemptsEnded,
-    AttemptsRecorded,
-    Ending,
-    EndsRecorded,
     Envelope,
-    Frozen,
     KeptStep,
     KeptTask,
-    QuestionsToldRecorded,
-    StepsRecorded,
-    TasksCopiedRecorded,
-    TasksErasedRecorded,
-    TasksKept,
-    TasksRecorded,
-    TasksRedrivenRecorded,
 )
-from protocols.tasks.replication.snapshots import kept_of, own, records_of_kept, stored_steps
+from protocols.tasks.replication.snapshots import stored_steps
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.steps import MAIL, Steps, call_of, ended_call, steps_of
+from protocols.tasks.state.steps import MAIL, Steps, ended_call
 from protocols.tasks.state.store import TaskStore, keeps_child
 from protocols.tasks.state.task import (
-    OWN_STATUSES,
     RUNNING,
     SETTLED,
     Attempt,
@@ -64,7 +44,6 @@ class Recovery:
         questions: Questions,
         pools: Pools,
         exclusion: Exclusion,
-        versions: Versions,
         outcomes: Outcomes,
         resumption: Resumption,
         now: Now,
@@ -74,7 +53,6 @@ class Recovery:
         self._questions = questions
         self._pools = pools
         self._exclusion = exclusion
-        self._versions = versions
         self._outcomes = outcomes
         self._resumption = resumption
         self._now = now
@@ -82,86 +60,15 @@ class Recovery:
         self._leaseless: list[Task] = []
         """Tasks whose attempts were in flight under a lease that another task holds now."""
 
-    def apply(self, record: msgspec.Struct) -> None:
-        """Apply one record of the journal. Records must come in the order they were written."""
-        match record:
-            case TasksRecorded():
-                for envelope, entries in record.groups:
-                    for entry in entries:
-                        self._accept(envelope, entry, record.wall_ns)
-            case AttemptsRecorded():
-                # `tokens` is either empty, or has an entry for each attempt, which may be 0.
-                tokens = chain(record.tokens, repeat(0))
-                for key, token in zip(record.attempts, tokens, strict=False):
-                    task = self._undecided(key.task)
-                    if task is not None:
-                        wall = record.wall_ns
-                        self._out(task, key.attempt, record.lot, record.peer, wall, token)
-            case AttemptsEnded():
-                for ending in record.endings:
-                    task = self._undecided(ending.task)
-                    if task is not None:
-                        self._end_attempt(task, ending, record.wall_ns)
-            case EndsRecorded():
-                for end in record.ends:
-                    task = self._undecided(end.task)
-                    if task is not None and end.state in SETTLED:
-                        if end.is_unasked:
-                            self._unname(task)
-                        self._outcomes.restore_end(task, end, record.wall_ns, self._now)
-                        self._end_calls(task, record.wall_ns)
-            case TasksRedrivenRecorded():
-                for one in record.tasks:
-                    task = self._store.tasks.get(one.task)
-                    if task is not None and task.state in SETTLED and task.state != DONE:
-                        self._store.reopen(task, one, Now(self._now.monotonic_ns, record.wall_ns))
-            case StepsRecorded():
-                task = self._undecided(record.task)
-                if task is not None:
-                    if _is_unclaimed(task, record):
-                        self._unname(task)
-                    self._put_steps(task, record)
-            case AccountsRecorded():
-                for task_id, account in record.accounts:
-                    task = self._store.tasks.get(task_id)
-                    if task is not None:
-                        task.account = account
-            case TasksKept():
-                for kept in record.tasks:
-                    self.restore(kept, LOCAL)
-            case QuestionsToldRecorded():
-                self._questions.restore(record.questions)
-            case TasksCopiedRecorded():
-                self._freeze(record)
-            case TasksErasedRecorded():
-                erased = filter(None, map(self._store.tasks.get, record.tasks))
-                self._store.erase([t for t in erased if t.state in SETTLED], self._now.monotonic_ns)
-
-    def _undecided(self, task_id: str) -> Task | None:
+    def undecided(self, task_id: str) -> Task | None:
+        """Return a task if it is here and has not ended."""
         task = self._store.tasks.get(task_id)
         return task if task is not None and task.state not in SETTLED else None
 
-    def _accept(self, envelope: Envelope, entry: Accepted, wall: int) -> None:
-        """Restore an acceptance: of a new task, of a reused id, or for one more asker."""
-        there = self._store.tasks.get(entry.task)
-        asker = (envelope.parent, entry.place)
-        if there is None or there.is_unasked:
-            print_ = fingerprint(envelope.skill, entry.input) if entry.key else b""
-            self._add(envelope, entry, wall, print_, LOCAL)
-        elif there.state not in SETTLED:
-            self._store.ask(entry.task, asker)
-        parent = self._undecided(envelope.parent) if entry.place else None
-        if parent is not None:
-            self._store.ask(entry.task, asker)
-            self._put(
-                parent,
-                call_of(entry.place, envelope.skill, entry.task, wall, entry.step_fingerprint),
-            )
-            parent.advance((entry.place,))
-
-    def _add(
+    def add(
         self, envelope: Envelope, entry: Accepted, wall: int, print_: bytes, partition: int
     ) -> Task:
+        """Restore a task as it was accepted, in place of any other with its id."""
         pool = self._pools.of(envelope)
         # Copy the input, so that one task does not keep the whole record in memory.
         task_input = msgspec.Raw(entry.input).copy()
@@ -172,7 +79,7 @@ class Recovery:
         task.partition, task.is_awaited = partition, entry.is_awaited
         there = self._store.tasks.get(entry.task)
         if there is not None and not there.is_unasked:
-            self._forget(there)
+            self.forget(there)
         if entry.task in self._store.tasks:
             replace(self._store, task)
         else:
@@ -180,7 +87,7 @@ class Recovery:
         self._restored[task] = None
         return task
 
-    def _forget(self, task: Task) -> None:
+    def forget(self, task: Task) -> None:
         """Remove a task that was restored but not queued yet."""
         if task.state not in SETTLED:
             self._exclusion.left(task)
@@ -189,26 +96,9 @@ class Recovery:
         self._store.leave(task)
         self._restored.pop(task, None)
 
-    def _freeze(self, record: TasksCopiedRecorded) -> None:
-        """Restore that tasks were frozen for import, or have arrived in their partition."""
-        store, questions = self._store, self._questions
-        known = [task for task in map(store.tasks.get, record.tasks) if task is not None]
-        if record.is_certain:
-            for task_id in record.tasks:
-                store.frozen.pop(task_id, None)
-        else:
-            for task in known:
-                if task.steps is not None:
-                    self._mend(task, task.steps, task.steps.by_place)
-            store.frozen |= {
-                t.id: Frozen(kept_of(t, store), questions.told_before(t)) for t in known
-            }
-        for task in known:
-            self._forget(task)
-
     # Steps.
 
-    def _put(self, task: Task, *steps: KeptStep) -> None:
+    def put_steps(self, task: Task, *steps: KeptStep) -> None:
         """Restore recorded steps of an undecided task."""
         if task.steps is None:
             task.steps = Steps()
@@ -233,54 +123,20 @@ class Recovery:
                 task.steps.put(ended_call(step, child, child.settled_wall))
         self._store.steps_bytes += task.steps.size - before
 
-    def _put_steps(self, task: Task, record: StepsRecorded) -> None:
-        if record.is_anew:
-            if task.steps is None:
-                task.steps = Steps()
-            # The journal may still show its attempt in flight. That attempt is then lost.
-            self._store.clear_steps(task, msgspec.Raw(record.state).copy(), self._now.monotonic_ns)
-        for step in record.steps:
-            if step.child:
-                self._store.ask(step.child, (task.id, step.place))
-            self._put(task, own(step))
-        task.advance([step.place for step in record.steps if step.kind != MAIL])
-        if record.envelope is not None:
-            self._versions.assign(task, record.envelope)
-        if record.status is not None or record.parts is not None:
-            steps = task.steps = steps_of(task)
-            steps.status = record.status or steps.status
-            before = steps.size
-            if record.parts is not None:
-                steps.put_parts(record.first_part, record.parts)
-            self._store.steps_bytes += steps.size - before
-
-    def _unname(self, task: Task) -> None:
-        """Remove the steps that refer to a task which was stopped for lack of askers."""
-        for parent_id, place in tuple(self._store.askers.get(task.id, ())):
-            parent = self._undecided(parent_id) if place else None
-            self._store.unask(task.id, (parent_id, place))
-            if parent is not None and parent.steps is not None and place in parent.steps.by_place:
-                before = parent.steps.size
-                parent.steps.drop((place,))
-                self._store.steps_bytes += parent.steps.size - before
-
-    def _end_calls(self, task: Task, wall: int) -> None:
+    def end_calls(self, task: Task, wall: int) -> None:
         """End the open calls of a task that has ended."""
         for parent_id, place in tuple(self._store.askers.get(task.id, ())):
-            parent = self._undecided(parent_id) if place else None
+            parent = self.undecided(parent_id) if place else None
             if parent is None or parent.steps is None:
                 continue
             step = parent.steps.by_place.get(place)
             if step is not None and step.state == OPEN:
-                self._put(parent, ended_call(step, task, wall))
+                self.put_steps(parent, ended_call(step, task, wall))
 
-    def _end_attempt(self, task: Task, ending: Ending, wall: int) -> None:
-        self._outcomes.restore_ending(task, ending, wall)
-        is_own = ending.status in OWN_STATUSES and not task.envelope.is_workflow
-        if is_own and task.steps is not None:
-            self._store.clear_steps(task, None, self._now.monotonic_ns)
-
-    def _out(self, task: Task, number: int, lot: str, peer: bytes, wall: int, token: int) -> None:
+    def start_attempt(
+        self, task: Task, number: int, lot: str, peer: bytes, wall: int, token: int
+    ) -> None:
+        """Restore an attempt that is in flight."""
         if task.current is not None:
             self._outcomes.release(task)
         attempt = Attempt(number, lot, peer, None, self._now.monotonic_ns, wall)
@@ -301,7 +157,7 @@ class Recovery:
 
     def restore(self, kept: KeptTask, partition: int, history: Steps | None = None) -> Task:
         """Restore one task from its snapshot form, and its history if that was read separately."""
-        task = self._add(
+        task = self.add(
             kept.envelope, kept.accepted, kept.accepted_wall_ns, kept.fingerprint, partition
         )
         task.accepted_by = kept.accepted_by or task.accepted_by
@@ -317,7 +173,9 @@ class Recovery:
             self._outcomes.restore_end(task, end, kept.settled_wall_ns, self._now)
         elif task.history and not task.history[-1].status:
             last, task.history = task.history[-1], task.history[:-1]
-            self._out(task, last.number, last.lot, last.peer, last.started_wall, last.token)
+            self.start_attempt(
+                task, last.number, last.lot, last.peer, last.started_wall, last.token
+            )
         elif is_between_steps(task) and task.history[-1].token:
             exclusion = self._exclusion
             if exclusion.restored(task, task.history[-1], self._now.monotonic_ns):
@@ -327,7 +185,7 @@ class Recovery:
         task.attempts_before = kept.attempts_before
         task.redriven_wall = kept.redriven_wall_ns
         if end is not None:
-            self._end_calls(task, kept.settled_wall_ns)
+            self.end_calls(task, kept.settled_wall_ns)
         return task
 
     def finish(self, unmended: Mapping[str, list[str]] | None = None) -> None:
@@ -337,13 +195,13 @@ class Recovery:
         whole = {task.id: task.steps.by_place for task in restored if task.steps is not None}
         for task_id, places in {**whole, **(unmended or {})}.items():
             if (task := self._store.tasks.get(task_id)) is not None and task.steps is not None:
-                self._mend(task, task.steps, places)
+                self.mend(task, task.steps, places)
                 self._store.touch(task)
         leaseless = [task for task in self._leaseless if task in self._restored]
         self._resumption.resume(restored, self._restored, self._now, leaseless)
         self._questions.restored(restored)
 
-    def _mend(self, task: Task, steps: Steps, places: Iterable[str]) -> None:
+    def mend(self, task: Task, steps: Steps, places: Iterable[str]) -> None:
         """Reconnect a task's steps to their children, now that all tasks are loaded.
 
         A snapshot stores a child's value only once, so it is copied back into the step. If a
@@ -368,29 +226,3 @@ class Recovery:
         steps.drop(gone)
         if task.state not in SETTLED:
             self._store.steps_bytes += steps.size - before
-
-
-def kept_records(
-    store: TaskStore, questions: Questions, promotion: Promotion
-) -> Iterator[msgspec.Struct]:
-    """The local store of a custodian, for a snapshot of the journal."""
-    frozen = list(promotion.in_journal())
-    local = [task for task in store.tasks.values() if task.partition == LOCAL]
-    told = [each.told for each in frozen] + [questions.told_at(task) for task in local]
-    if any(told):
-        yield QuestionsToldRecorded(tuple(chain.from_iterable(told)))
-    if frozen:
-        yield from records_of_kept(each.task for each in frozen)
-        yield TasksCopiedRecorded(tuple(each.task.accepted.task for each in frozen))
-    yield from records_of_kept(kept_of(task, store) for task in local)
-
-
-def _is_unclaimed(task: Task, record: StepsRecorded) -> bool:
-    """Whether a workflow starts its undo steps here because its parent did not call it again.
-
-    The parent's step was dropped at that moment, and no other record says so.
-    """
-    ending = None if record.status is None else record.status.ending
-    if ending is None or task.ending is not None:
-        return False
-    return ending.is_unasked and ending.error_message == UNCLAIMED

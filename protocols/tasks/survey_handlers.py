@@ -10,7 +10,7 @@ from protocols.tasks.lifecycle.redrive import Redrives
 from protocols.tasks.messages import KEEPERS_LIMIT, AboutAll
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.task import Task
 from protocols.tasks.workflows.all_questions import AllQuestions
 
@@ -23,7 +23,7 @@ class SurveyHandlers:
     def __init__(
         self,
         leaders: Leaders,
-        store: TaskStore,
+        local: LocalStore,
         partitions: LedPartitions,
         queries: Queries,
         all_questions: AllQuestions,
@@ -31,7 +31,7 @@ class SurveyHandlers:
         outbox: CustodianOutbox,
     ) -> None:
         self._leaders = leaders
-        self._store = store
+        self._local = local
         self._partitions = partitions
         self._queries = queries
         self._all_questions = all_questions
@@ -68,10 +68,7 @@ class SurveyHandlers:
         led = tuple(self._partitions.by_number)
         for partition in led if is_miss else ():
             self._partitions.confirm(partition)
-        importing = tuple(self._store.importing)
-        if self._store.frozen and not self._leaders.count:
-            importing = tuple(range(messages.PARTITIONS_LIMIT))  # They may belong to any.
-        answer = replace(answer, partitions=led, importing=importing)
+        answer = replace(answer, partitions=led, importing=self._local.moving_to())
         if asker is None:
             self._outbox.send(link, answer)
         else:

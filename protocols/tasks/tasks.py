@@ -43,18 +43,17 @@ from protocols.tasks.ended_runs import EndedRuns
 from protocols.tasks.events import BreakerView, RosterReceived, TaskView
 from protocols.tasks.failover import Failover
 from protocols.tasks.following import CLIENTS, Following
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.queries import views_of
 from protocols.tasks.limits.cache import Cache
 from protocols.tasks.local_store.imports import Imports
-from protocols.tasks.messages import AboutAll, AboutOne
+from protocols.tasks.local_store.replay import JournalReplay
+from protocols.tasks.messages import ANY_PARTITION, AboutAll, AboutOne
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Parts
 from protocols.tasks.phases import Phases
 from protocols.tasks.records import LabelsRecorded, SpecRecorded
-from protocols.tasks.recovery import kept_records
 from protocols.tasks.replication.rows import RowsOf, StandbyHas
 from protocols.tasks.requests.leader_requests import LeaderRequests
 from protocols.tasks.requests.lookups import Lookups
@@ -138,9 +137,11 @@ class Tasks:
         )  # fmt: skip
         self._submissions = ClientSubmissions(
             me, parameters, catalogue, leaders, store, custodian.submissions, following, outbox,
-            self._may_submit, standby_has,
+            self._may_submit, custodian.admission,
         )  # fmt: skip
-        self._lookups = Lookups(keyring, parameters, catalogue, leaders, store, outbox, version)
+        self._lookups = Lookups(
+            keyring, parameters, catalogue, leaders, store, custodian.local, outbox, version
+        )
         self._requests = LeaderRequests(parameters, leaders, outbox)
         self._surveys = Surveys(me, parameters, catalogue, leaders, self._lookups, outbox, version)
         self._streams = Streams(me, catalogue, self._worker, store, custodian.partitions, outbox)
@@ -163,7 +164,7 @@ class Tasks:
             liveness=custodian.liveness, commit_outbox=custodian.outbox, me=me, catalogue=catalogue,
             cache=self._cache, following=following, submissions=self._submissions,
             imports=self._imports, worker=self._worker, board_claims=self._board_claims,
-            outbox=outbox, count_local_tasks=self._count_local_tasks,
+            outbox=outbox, count_local_tasks=custodian.local.count_open,
         )  # fmt: skip
 
     # The machine.
@@ -232,19 +233,23 @@ class Tasks:
             yield SpecRecorded(spec)
         if self._catalogue.labels_seen:
             yield LabelsRecorded(tuple(self._catalogue.labels_seen))
-        yield from kept_records(self._store, self._custodian.questions, self._custodian.promotion)
+        yield from self._custodian.local.snapshot()
 
     def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
         """Rebuild the local store and specs. Attempts that were in flight remain so."""
-        recovery = self._custodian.begin_recovery(now)
+        custodian = self._custodian
+        recovery = custodian.begin_recovery(now)
+        replay = JournalReplay(
+            self._store, custodian.questions, custodian.versions, custodian.outcomes, recovery, now
+        )
         for record in records:
             if isinstance(record, SpecRecorded):
                 self._catalogue.keep(record.spec)
             elif isinstance(record, LabelsRecorded):
                 self._catalogue.keep_labels(record.labels)
             else:
-                recovery.apply(record)
-        self._custodian.interrupted.hold()
+                replay.apply(record)
+        custodian.interrupted.hold()
         recovery.finish()
         self._leaders.changed(now.monotonic_ns)
         self._leaders_changed(now)
@@ -359,7 +364,7 @@ class Tasks:
         if not self._leaders.terms or not self._store.open_tasks:
             return self._store.open_tasks
         tasks = self._store.tasks.values()
-        return sum([task.partition == LOCAL and task.state in UNDECIDED for task in tasks])
+        return sum([task.partition == ANY_PARTITION and task.state in UNDECIDED for task in tasks])
 
     @property
     def kept_undecided(self) -> int:
@@ -379,8 +384,7 @@ class Tasks:
     @property
     def importing(self) -> int:
         """How many tasks are on their way from the local store into their partitions."""
-        promotion = self._custodian.promotion
-        return promotion.waiting + sum(1 for _ in promotion.in_journal())
+        return self._custodian.local.count_moving()
 
     @property
     def occupancy(self) -> tuple[Occupancy, ...]:
@@ -408,7 +412,6 @@ class Tasks:
 
     def _on_freeze(self, command: commands.FreezeLocalStore, now: Now) -> None:
         self._custodian.unloading.leave(self._custodian.promotion.freeze_open_runs())
-        self._imports.look_again()
 
     def _on_await(self, command: commands.AwaitTasks, now: Now) -> None:
         self._following.add(command.custodian, command.tasks, b"", now.monotonic_ns)
@@ -567,7 +570,7 @@ class Tasks:
     def _on_loaded(self, partition: int, now: Now) -> None:
         self._leaders_changed(now, partition=partition)
 
-    def _leaders_changed(self, now: Now, peer: bytes = b"", partition: int = LOCAL) -> None:
+    def _leaders_changed(self, now: Now, peer: bytes = b"", partition: int = ANY_PARTITION) -> None:
         """Note that tasks may have moved, because a peer came or went or a leader changed."""
         # A denial ends without an event, so it does not count here.
         every = range(self._leaders.count or 1)
@@ -575,7 +578,7 @@ class Tasks:
         self._store.adoptions.routes_changed(partition, has_leader, now.monotonic_ns)
         self._ask_again(now, peer, partition)
 
-    def _ask_again(self, now: Now, peer: bytes, partition: int = LOCAL) -> None:
+    def _ask_again(self, now: Now, peer: bytes, partition: int = ANY_PARTITION) -> None:
         self._parts.leaders_changed(peer, partition, now)
         self._following.ask_again(peer, partition)
         self._lookups.leaders_changed()
@@ -587,9 +590,6 @@ class Tasks:
 
     def _may_submit(self, parent: str) -> bool:
         return not self._worker.is_draining or (parent != "" and self._worker.runs(parent))
-
-    def _count_local_tasks(self) -> int:
-        return self.undecided
 
     # The dispatch tables belong to the class, so that an instance holds only state, and the whole
     # memory of a core can be serialised (`mesh/core/image.py`).

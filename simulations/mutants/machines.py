@@ -26,13 +26,13 @@ from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.reclaiming import Reclaiming
 from protocols.tasks.lifecycle.worker_liveness import WorkerLiveness
+from protocols.tasks.local_store.replay import JournalReplay
 from protocols.tasks.messages import Results
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.placement import pools as placement
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.pools import BoardPool, Claim
-from protocols.tasks.recovery import Recovery
 from protocols.tasks.state.task import CONFIRMING, LOST, RENEW, Attempt, Task
 from protocols.tasks.state.timers import Timers
 from protocols.tasks.worker import jobs, worker
@@ -128,23 +128,23 @@ def _parked_keep_their_slot() -> Patch:
 
 
 def _restart_forgets_attempts() -> Patch:
-    apply = Recovery.apply
+    apply = JournalReplay.apply
 
-    def forgetful(self: Recovery, record: msgspec.Struct) -> None:
+    def forgetful(self: JournalReplay, record: msgspec.Struct) -> None:
         if type(record).__name__ != "AttemptsRecorded":
             apply(self, record)
 
-    return patch.object(Recovery, "apply", forgetful)
+    return patch.object(JournalReplay, "apply", forgetful)
 
 
 def _restart_forgets_ends() -> Patch:
-    apply = Recovery.apply
+    apply = JournalReplay.apply
 
-    def forgetful(self: Recovery, record: msgspec.Struct) -> None:
+    def forgetful(self: JournalReplay, record: msgspec.Struct) -> None:
         if type(record).__name__ != "EndsRecorded":
             apply(self, record)
 
-    return patch.object(Recovery, "apply", forgetful)
+    return patch.object(JournalReplay, "apply", forgetful)
 
 
 def _no_schema_of_time() -> Patch:

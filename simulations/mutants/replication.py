@@ -24,10 +24,10 @@ from simulations.mutants.patches import Mutant, Patch, nothing
 def _loads_without(**missing: Any) -> Patch:
     restore = Recovery.restore
 
-    def forgetful(self: Recovery, kept: KeptTask, partition: int) -> Task:
+    def forgetful(self: Recovery, kept: KeptTask, partition: int, *more: Any) -> Task:
         is_row = partition != LOCAL
         return restore(
-            self, msgspec.structs.replace(kept, **missing) if is_row else kept, partition
+            self, msgspec.structs.replace(kept, **missing) if is_row else kept, partition, *more
         )
 
     return patch.object(Recovery, "restore", forgetful)

@@ -9,10 +9,10 @@ from protocols.machine import Now
 from protocols.tasks import messages
 from protocols.tasks.lifecycle.outcomes import Change, Outcomes
 from protocols.tasks.lifecycle.stopping import Stopping
+from protocols.tasks.local_store.replay import JournalReplay
 from protocols.tasks.messages import NIL, SPENT
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.records import KeptStep
-from protocols.tasks.recovery import Recovery
 from protocols.tasks.state.store import CLIENT, Asker, TaskStore
 from protocols.tasks.state.task import Task
 from protocols.tasks.workflows import open_steps
@@ -102,7 +102,7 @@ RUN_MUTANTS = (
     Mutant("steps are told before they are on disk", _told_before_the_disk, _FLOWS),
     Mutant(
         "a restart forgets steps",
-        lambda: patch.object(Recovery, "_put_steps", nothing),
+        lambda: patch.object(JournalReplay, "_put_steps", nothing),
         ("cut-off",),
     ),
     Mutant("a workflow that failed begins with nothing", _workflows_make_all_anew, _FLOWS),

@@ -22,7 +22,6 @@ from protocols.tasks.lifecycle.outcomes import LATE, Change, Outcomes, must_comp
 from protocols.tasks.lifecycle.redaction import redacted
 from protocols.tasks.lifecycle.stray_results import StrayResults
 from protocols.tasks.lifecycle.workflow_outcomes import WorkflowOutcomes
-from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import (
     ANEW,
     AWAY,
@@ -61,10 +60,11 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool, Slots
 from protocols.tasks.placement.versions import needed_version
-from protocols.tasks.records import AttemptsRecorded, KeptTask
+from protocols.tasks.records import KeptTask
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.skills import fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.schedule import scheduled_wall_ns
 from protocols.tasks.state.steps import is_undo, steps_of
 from protocols.tasks.state.store import TaskStore
@@ -122,7 +122,7 @@ class Attempts:
         catalogue: Catalogue,
         timers: Timers,
         leaders: Leaders,
-        promotion: Promotion,
+        local: LocalStore,
         strays: StrayResults,
         outbox: CustodianOutbox,
     ) -> None:
@@ -137,7 +137,7 @@ class Attempts:
         self._workflows = workflows
         self._catalogue = catalogue
         self._leaders = leaders
-        self._promotion = promotion
+        self._local = local
         self._strays = strays
         self._outbox = outbox
         self._suspected: dict[bytes, None] = {}
@@ -163,7 +163,6 @@ class Attempts:
 
     def _bind(self, pool: Pool, slots: Slots, tasks: list[Task], patience: int, now: Now) -> None:
         outbox, partition = self._outbox, tasks[0].partition
-        is_local = partition == LOCAL
         mark = outbox.mark()
         peer, lot = slots.peer, slots.lot
         shown = "" if pool.has_no_lots else lot
@@ -176,7 +175,7 @@ class Attempts:
         ticket = outbox.ticket(partition)
         keys: list[JobKey] = []
         jobs: list[Job] = []
-        size, has_tokens = 0, False
+        size = 0
         for task in tasks:
             task.attempts = number = task.attempts + 1
             attempt = Attempt(number, lot, peer, slots, mono, wall)
@@ -185,7 +184,6 @@ class Attempts:
             task.current = attempt
             task.move(RUNNING)
             self._exclusion.begun(task, attempt)
-            has_tokens = has_tokens or attempt.token > 0
             self._store.take_off(peer, task)
             keys.append(JobKey(task.id, number))
             job_size = task.size + JOB_BYTES + len(task.envelope.tracestate)
@@ -204,21 +202,17 @@ class Attempts:
         pool.seat(slots, tasks)
         slots.peak = max(slots.peak, min(slots.count, len(running)))
         started = tuple(keys)
-        if is_local:
-            tokens = tuple(task.history[-1].token for task in tasks) if has_tokens else ()
-            outbox.persist(AttemptsRecorded(wall, peer, lot, started, tokens))
+        self._local.started(tasks, started, now)
         outbox.send(peer, Assign(shown, pool.skill, pool.version, tuple(jobs), pool.requires))
         outbox.emit(AttemptsStarted(peer, lot, pool.skill, started))
         outbox.rests_on(mark, partition)
-        if is_local:
-            self._promotion.sent(tasks, mono)
-        else:
+        if partition != LOCAL:
             for task in tasks:
                 outbox.touch(task)
                 self._store.adoptions.expect(task, self._leaders.count)
 
     def _term_of(self, task: Task) -> int:
-        return TERM if task.partition == LOCAL else self._leaders.terms[task.partition]
+        return self._leaders.terms.get(task.partition, TERM)
 
     def adopt(self, peer: bytes, tasks: Iterable[Task]) -> None:
         """Ask a worker to report here on attempts that an earlier leader or process sent it."""

@@ -44,9 +44,9 @@ from protocols.tasks.messages import (
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.records import TasksErasedRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.steps import PARTLY_ERASED, children_apart, steps_of, weight_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
@@ -91,6 +91,7 @@ class Erasure:
         partitions: LedPartitions,
         gate: Gate,
         outcomes: Outcomes,
+        local: LocalStore,
         pager: Pager,
         outbox: CustodianOutbox,
     ) -> None:
@@ -99,6 +100,7 @@ class Erasure:
         self._partitions = partitions
         self._gate = gate
         self._outcomes = outcomes
+        self._local = local
         self._pager = pager
         self._outbox = outbox
         self._parameters = parameters
@@ -343,9 +345,8 @@ class Erasure:
             store.reshelve((child,), now.monotonic_ns)
 
     def _remove(self, tasks: list[Task], now: Now) -> None:
-        if tasks[0].partition == LOCAL:
-            self._outbox.persist(TasksErasedRecorded(tuple([t.id for t in tasks])), sync=True)
-        else:
+        self._local.erased(tasks)
+        if tasks[0].partition != LOCAL:
             partition = self._partitions.change(tasks[0].partition)
             partition.text.clean_soon()
             if not tasks[0].envelope.parent:

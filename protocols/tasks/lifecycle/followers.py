@@ -9,7 +9,6 @@ from collections.abc import Iterable, Sequence
 import msgspec
 
 from protocols.tasks.events import Settled
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.outcomes import told_of
 from protocols.tasks.messages import (
     BATCH_LIMIT,
@@ -27,7 +26,6 @@ from protocols.tasks.parameters import MESSAGE_BYTES
 from protocols.tasks.parts import Part
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED, Task
 from protocols.tasks.stored.reading import peek
 
@@ -41,10 +39,7 @@ END_BYTES = 128
 class Followers(Part):
     """The followers of this custodian's tasks."""
 
-    def __init__(
-        self, store: TaskStore, partitions: LedPartitions, outbox: CustodianOutbox
-    ) -> None:
-        self._store = store
+    def __init__(self, partitions: LedPartitions, outbox: CustodianOutbox) -> None:
         self._partitions = partitions
         self._outbox = outbox
         self._peers: dict[str, tuple[bytes, ...]] = {}
@@ -101,8 +96,7 @@ class Followers(Part):
 
     def _locate(self, task_id: str, partition: int) -> Task | int:
         """Find a task without paging it in. `PENDING` also stands for one that is still open."""
-        task = self._store.tasks.get(task_id)
-        if task is not None and (task.partition != LOCAL or partition == LOCAL):
+        if (task := self._partitions.resident(task_id, partition)) is not None:
             return task
         found = self._partitions.paged_out(task_id, partition)
         if found is None:

@@ -31,7 +31,6 @@ from protocols.tasks.events import (
     TasksTimed,
     Timing,
 )
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
     ANEW,
     AWAY,
@@ -673,9 +672,8 @@ class Outcomes:
     def flush(self, partition: int) -> tuple[Settled, ...]:
         """Record, report and return the ends in an `unreported` partition since the last call."""
         ended, outbox = self.unreported.pop(partition), self._outbox
-        is_local = partition == LOCAL
-        if ended.ends and is_local:
-            outbox.persist(EndsRecorded(ended.settled_wall, tuple(ended.ends)))
+        if ended.ends:
+            outbox.record_batch(partition, EndsRecorded(ended.settled_wall, tuple(ended.ends)))
         ended.ends.clear()
         if ended.timed:
             outbox.emit(TasksTimed(tuple(ended.timed)))
@@ -684,8 +682,8 @@ class Outcomes:
         if settled:
             outbox.emit(TasksSettled(settled))
             ended.settled.clear()
-        if ended.endings and is_local:
-            outbox.persist(AttemptsEnded(ended.ended_wall, tuple(ended.endings)))
+        if ended.endings:
+            outbox.record_batch(partition, AttemptsEnded(ended.ended_wall, tuple(ended.endings)))
         ended.endings.clear()
         if ended.failed:
             for peer, told in ended.failed.items():

@@ -25,7 +25,6 @@ from protocols.tasks.lifecycle.outcomes import REDRIVEN, Change, Outcomes
 from protocols.tasks.lifecycle.redrive_plan import Objection, Plan
 from protocols.tasks.lifecycle.redrive_portions import Page, Preparation
 from protocols.tasks.lifecycle.submission import Submissions
-from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import REDRIVEN_LIMIT, RedriveTold, RedriveWanted
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.paging.resumption import Resumption
@@ -34,11 +33,12 @@ from protocols.tasks.parts import Part
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
-from protocols.tasks.records import Redriven, TasksRedrivenRecorded
+from protocols.tasks.records import Redriven
 from protocols.tasks.replication.index import Position
 from protocols.tasks.replication.kinds import Kind
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.steps import steps_of
 from protocols.tasks.state.store import CLIENT, TaskStore
 from protocols.tasks.state.task import DEAD, FAILED, UNDECIDED, WAITING, Task
@@ -71,7 +71,7 @@ class Redrives(Part):
         gate: Gate,
         outcomes: Outcomes,
         submissions: Submissions,
-        promotion: Promotion,
+        local: LocalStore,
         fork_groups: ForkGroups,
         resumption: Resumption,
         pager: Pager,
@@ -85,7 +85,7 @@ class Redrives(Part):
         self._gate = gate
         self._outcomes = outcomes
         self._submissions = submissions
-        self._promotion = promotion
+        self._local = local
         self._fork_groups = fork_groups
         self._resumption = resumption
         self._pager = pager
@@ -227,7 +227,7 @@ class Redrives(Part):
         return partitions.page_in_ancestors(top.envelope.parent, top.partition, now, can_wait)
 
     def _plan(self, request: RedriveWanted, now: Now) -> Plan:
-        page_in = partial(self._partitions.page_in, now=now)
+        page_in = partial(self._partitions.page_in_beside, now=now)
         return Plan(
             self._store, self._catalogue, request, now.wall_ns, page_in, self._fork_groups.undoer_of
         )
@@ -315,12 +315,9 @@ class Redrives(Part):
                 self._outcomes.wait_for_shared(task)
             else:
                 self._gate.enter(task)
-        local = tuple([entry for task, entry in entries.items() if task.partition == LOCAL])
-        if local:
-            self._outbox.persist(TasksRedrivenRecorded(now.wall_ns, local))
+        self._local.redriven(entries, now)
         by = f"{text_id(link)} {request.user}"
         for task in entries:
-            self._promotion.want(task)
             self._submissions.resume(task, now)
             self._gate.note(task, redriven_by=by, redrive_nonce=request.nonce)
         self._gate.write()

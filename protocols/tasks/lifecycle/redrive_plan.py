@@ -15,7 +15,6 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.workflow_outcomes import RAISED
 from protocols.tasks.messages import (
     BEGIN,
@@ -76,7 +75,7 @@ class Plan:
         catalogue: Catalogue,
         request: RedriveWanted,
         wall_ns: int,
-        page_in: Callable[[str, int], bool],
+        page_in: Callable[[Task, str], bool],
         undoer_of: Callable[[Task, Iterable[KeptStep]], str],
     ) -> None:
         """`page_in` loads a child. `undoer_of` is that of `ForkGroups`."""
@@ -204,8 +203,7 @@ class Plan:
         if step.kind != CALL:
             return step.is_withdrawn and step.state == DONE and step.kind not in (RECEIVE, CLOSE)
         child_id = step.child or step.source
-        is_stored = child_id and not step.is_inherited and path[-1].partition != LOCAL
-        if is_stored and not self._page_in(child_id, path[-1].partition):
+        if child_id and not step.is_inherited and not self._page_in(path[-1], child_id):
             raise Objection(f"its child task {child_id} is still being loaded: try again shortly")
         child = None if step.is_inherited else self._store.tasks.get(child_id)
         if is_fresh(step.place) or not child_id or child in path:

@@ -29,10 +29,7 @@ from protocols.tasks.fingerprints import fingerprint, matches_unsorted
 from protocols.tasks.ids import (
     LOCAL,
     Ids,
-    hint_beside,
-    hint_for,
     keyed_id,
-    was_drawn_for_local_store,
     with_hint,
 )
 from protocols.tasks.leaders import Leaders
@@ -46,7 +43,6 @@ from protocols.tasks.lifecycle.addressing import (
 )
 from protocols.tasks.lifecycle.direct import waits_for_peer
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.local_store.promotion import Promotion, group_of
 from protocols.tasks.messages import (
     INPUT_LIMIT,
     Question,
@@ -67,12 +63,12 @@ from protocols.tasks.placement.pools import Pools
 from protocols.tasks.records import (
     Accepted,
     Envelope,
-    TasksRecorded,
     WorkflowStatus,
 )
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.skills import KnownSkill, fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.local_store import Acceptance, LocalStore
 from protocols.tasks.state.mailbox import unread_in_words
 from protocols.tasks.state.people import KNOWN, PEOPLE, VERSION, question_of
 from protocols.tasks.state.schedule import SCHEDULE, SCHEDULING, schedule_of
@@ -142,7 +138,7 @@ class Submissions:
         pools: Pools,
         gate: Gate,
         outcomes: Outcomes,
-        promotion: Promotion,
+        local: LocalStore,
         timers: Timers,
         catalogue: Catalogue,
         outbox: CustodianOutbox,
@@ -157,23 +153,11 @@ class Submissions:
         self._pools = pools
         self._gate = gate
         self._outcomes = outcomes
-        self._promotion = promotion
+        self._local = local
         self._timers = timers
         self._catalogue = catalogue
         self._outbox = outbox
         self.checks = Checks(parameters, store, catalogue, may_submit, version)
-
-    def accept_locally(
-        self, command: SubmitTasks, groups: list[Group], hint: str, now: Now
-    ) -> None:
-        """Accepts a client's submission in the local store, with ids that end with the hint."""
-        if was_drawn_for_local_store(hint) and not command.is_awaited:
-            self._promotion.unreachable(hint)
-        for task in map(
-            self._store.tasks.get, self.accept(command, groups, LOCAL, self._me, now, hint)
-        ):
-            if task is not None and not command.is_detached:
-                task.is_watched = True
 
     def call(self, parent: Task, specs: tuple[TaskSpec, ...], now: Now) -> list[str] | None:
         """Accept a handler's calls, or a schedule's runs, in the parent's partition.
@@ -191,14 +175,13 @@ class Submissions:
             else spec
             for spec in specs
         ]
-        if (addressed := self.addressed(placed, self.hint_below(parent))) is not None:
+        if (addressed := self.addressed(placed, self._local.hint_below(parent))) is not None:
             placed = list(addressed)
-            if parent.partition == LOCAL:
-                self._promotion.want(parent)
+            if not self._local.replicate(parent):
                 text = "a task has to be replicated before it calls an actor: try again shortly"
                 raise Refused("Busy", text, PROMOTION_RETRY_NS)
         for spec in placed:
-            if spec.key and not self.page_in(
+            if spec.key and not self.partitions.page_in_beside(
                 parent, spec.id or keyed_id(spec.space, spec.key), now
             ):
                 raise Refused(
@@ -210,7 +193,12 @@ class Submissions:
             self._catalogue.want(planned, now.monotonic_ns)
             return None
         return self.accept(
-            command, planned, parent.partition, parent.accepted_by, now, self.hint_below(parent)
+            command,
+            planned,
+            parent.partition,
+            parent.accepted_by,
+            now,
+            self._local.hint_below(parent),
         )
 
     def is_for_actor(self, call: Call) -> bool:
@@ -268,19 +256,9 @@ class Submissions:
         self.accept(SubmitTasks(0, (spec,)), [group], partition, by, now)
         return self._store.tasks[spec.id]
 
-    def page_in(self, parent: Task, task: str, now: Now) -> bool:
-        """Load a task that a parent's partition has paged out. Return False if that has to wait."""
-        return parent.partition == LOCAL or self.partitions.page_in(task, parent.partition, now)
-
     def id_below(self, parent: Task, space: str, key: str) -> str:
         """Return the id for a key that is unique only in one partition, as for scheduled runs."""
-        return with_hint(keyed_id(space, key), self.hint_below(parent))
-
-    def hint_below(self, parent: Task) -> str:
-        """The hint that puts new ids where a task is, or where it will be once it is imported."""
-        if parent.partition != LOCAL:
-            return hint_for(parent.partition)
-        return hint_beside(parent.id, self._me)
+        return with_hint(keyed_id(space, key), self._local.hint_below(parent))
 
     def accept(
         self,
@@ -299,7 +277,7 @@ class Submissions:
             Refused: the replicas are slow, and nothing has changed.
         """
         ids: list[str] = []
-        recorded: list[tuple[Envelope, tuple[Accepted, ...]]] = []
+        accepted: list[Acceptance] = []
         store, outbox = self._store, self._outbox
         if outbox.is_full_for(partition):
             raise Refused(
@@ -315,7 +293,7 @@ class Submissions:
             is_awaited = is_awaited and partition == LOCAL
             pool = self._pools.of(envelope)
             pool.known = group.known or pool.known
-            entries: list[Accepted] = []
+            entries: list[tuple[Task, Accepted | None]] = []
             for planned in group.tasks:
                 spec = planned.spec
                 entry: Accepted | None
@@ -338,20 +316,11 @@ class Submissions:
                 else:
                     task, entry = there, self._joined(there, spec)
                 ids.append(task.id)
-                if task.partition != LOCAL:
-                    partitions.add(task.partition)
-                    continue
-                if entry is not None:
-                    entries.append(entry)
-                if not is_awaited or envelope.is_workflow:
-                    self._promotion.want(task)
-            if is_awaited:
-                self._promotion.awaited([entry.task for entry in entries], now.monotonic_ns)
-            if entries:
-                recorded.append((envelope, tuple(entries)))
+                entries.append((task, entry))
+                partitions.add(task.partition)
+            accepted.append((envelope, is_awaited, entries))
             self._pools.touch(pool)
-        if recorded:
-            outbox.persist(TasksRecorded(now.wall_ns, tuple(recorded)))
+        self._local.accepted(accepted, now)
         for event in _accepted(command.request, ids, groups, self._leaders.copies(partition)):
             outbox.emit(event)
         outbox.rests_on(mark, *partitions)
@@ -378,8 +347,7 @@ class Submissions:
         if task.state in SETTLED:
             self._outcomes.tell_again(task)
             return None
-        if task in self._store.interrupted:
-            self._gate.release(group_of(task, self._store))
+        self._gate.recheck(self._local.resubmitted(task))
         if spec.place or (task.id not in self._store.askers and not task.envelope.parent):
             return None
         is_new = self._store.ask(task.id, (spec.parent, ""))

@@ -49,7 +49,7 @@ from protocols.tasks.bounds import (
     shortage_of,
 )
 from protocols.tasks.commands import TaskSpec
-from protocols.tasks.ids import LOCAL, keyed_id
+from protocols.tasks.ids import keyed_id
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.limits.principals import PATIENCE_MS, Balance, Draw, Principal, Settlement
@@ -319,10 +319,10 @@ class Budgets:
             text = f"The{name[3:]} is at its end. Allow {' and '.join(more)} more?"
             key = f"budget/{keyed_id(str(since), text)}"
             asking = keyed_id(task.envelope.space, key)  # Its id if it was migrated from a shard.
-            self._submissions.page_in(task, asking, now)
+            self._submissions.partitions.page_in_beside(task, asking, now)
             if asking not in self._store.tasks or self._store.tasks[asking].is_unasked:
                 asking = self._submissions.id_below(task, task.envelope.space, key)
-                self._submissions.page_in(task, asking, now)
+                self._submissions.partitions.page_in_beside(task, asking, now)
             if budget.principal:
                 asking = self._shared_question(budget.principal, key, asking)
             question = self._store.tasks.get(asking)
@@ -518,10 +518,9 @@ class Budgets:
             return  # Its turn has settled with the principal.
         if task.state == LEFT:
             return  # The task's next leader may settle the same amount.
-        if task.partition == LOCAL:
-            self._give_back(Settlement(task, spent, released, is_undo))
-        else:
-            self._uncommitted.add(Settlement(task, spent, released, is_undo))
+        settlement = Settlement(task, spent, released, is_undo)
+        if not self._uncommitted.hold(settlement):
+            self._give_back(settlement)
 
     def _give_back(self, settlement: Settlement) -> None:
         self._principal(settlement.task.bounds.budgets[0].principal).settlements.append(settlement)

@@ -21,7 +21,6 @@ from protocols.tasks.limits.rates import Rates
 from protocols.tasks.limits.registers import Registers
 from protocols.tasks.limits.schedule_firing import ScheduleFiring
 from protocols.tasks.limits.settlements import UncommittedSettlements
-from protocols.tasks.local_store import interrupted
 from protocols.tasks.messages import DONE, SwapAnswer
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.parts import Part
@@ -30,6 +29,7 @@ from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.placement.pause import WAITS_FOR
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.tasks.state.steps import request_of
 from protocols.tasks.state.store import TaskStore
@@ -52,6 +52,7 @@ class Gatekeeper(Part):
     def __init__(
         self,
         store: TaskStore,
+        local: LocalStore,
         pools: Pools,
         gate: Gate,
         outcomes: Outcomes,
@@ -66,6 +67,7 @@ class Gatekeeper(Part):
         deliveries: Deliveries,
     ) -> None:
         self._store = store
+        self._local = local
         self._pools = pools
         self._settlements = settlements
         self._gate = gate
@@ -170,8 +172,8 @@ class Gatekeeper(Part):
 
     def _admits(self, task: Task, now: Now) -> bool:
         bounds, envelope = task.bounds, task.envelope
-        if task in self._store.interrupted:
-            task.waits_for = interrupted.WAITS_FOR
+        if reason := self._local.holds_back(task):
+            task.waits_for = reason
             return False
         if envelope.skill == SCHEDULE:
             # A new schedule has to claim its name in time, even during a pause.

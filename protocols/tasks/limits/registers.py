@@ -21,9 +21,9 @@ import msgspec
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.commands import SwapRegister
 from protocols.tasks.events import RegisterSwapped
-from protocols.tasks.ids import LOCAL, partition_of_name
+from protocols.tasks.ids import partition_of_name
 from protocols.tasks.leaders import Leaders
-from protocols.tasks.messages import SwapAnswer, SwapWanted
+from protocols.tasks.messages import ANY_PARTITION, SwapAnswer, SwapWanted
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.routing.resender import (
@@ -59,8 +59,8 @@ def decoded(value: bytes | None, kind: Any, empty: T) -> T:
 
 
 def partition_of_register(key: str, leaders: Leaders) -> int:
-    """Return the partition of a register, or `LOCAL` while no partitions are known."""
-    return partition_of_name(key, leaders.count) if leaders.count else LOCAL
+    """Return the partition of a register, or `ANY_PARTITION` while no partitions are known."""
+    return partition_of_name(key, leaders.count) if leaders.count else ANY_PARTITION
 
 
 class Register(ABC):
@@ -104,7 +104,7 @@ class _Swap(Request):
 
     def __init__(self, message: SwapWanted, asker: Register | int, now: int) -> None:
         ends = NEVER if isinstance(asker, Register) else now + PATIENCE_NS
-        super().__init__(LOCAL, PACE, Outcome(ends))
+        super().__init__(ANY_PARTITION, PACE, Outcome(ends))
         self.message = message
         self.asker = asker
         self.asked_at = now
@@ -224,7 +224,7 @@ class Registers:
 
     def _obstacle(self, key: str, now: int) -> str:
         partition = partition_of_register(key, self._leaders)
-        if partition == LOCAL:
+        if partition == ANY_PARTITION:
             return "a leader of its partition"
         if self._leader(key, now):
             return f"an answer from the leader of partition {partition}"

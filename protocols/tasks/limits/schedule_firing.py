@@ -20,11 +20,11 @@ from mesh.limits import SCHEDULES_PREFIX
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.bounds import SCHEDULE_QUEUE_LIMIT, QueuedRun, ScheduleState
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.limits.registers import Register, Registers, decoded
+from protocols.tasks.messages import ANY_PARTITION
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.schedule import Schedule, current_schedule, state_of
@@ -119,7 +119,7 @@ class ScheduleFiring:
         last = self._store.tasks.get(state.last_task)
         if last is not None or not state.last_task:
             return last is not None and last.state in UNDECIDED
-        found = self._partitions.paged_out(state.last_task, LOCAL)
+        found = self._partitions.paged_out(state.last_task, ANY_PARTITION)
         return found is not None and found[1].state in UNDECIDED
 
     def _has_name(self, task: Task, schedule: Schedule, now: Now) -> bool:

@@ -30,10 +30,12 @@ class UncommittedSettlements(Part):
         self._waiting: dict[int, deque[tuple[int, Settlement]]] = {}
         """The settlements of earlier steps by partition, with the numbers of their commits."""
 
-    def add(self, settlement: Settlement) -> None:
-        """Add a settlement of a replicated task whose account changes in this step."""
-        assert settlement.task.partition != LOCAL, "given-back-once: no commit will follow"
+    def hold(self, settlement: Settlement) -> bool:
+        """Hold a settlement for this step's commit. Return False if its task makes no commits."""
+        if settlement.task.partition == LOCAL:
+            return False
         self._new.append((settlement.task.partition, settlement))
+        return True
 
     def written(self) -> None:
         """Attach this step's settlements to the commits that the step has just made."""

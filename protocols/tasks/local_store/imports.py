@@ -95,6 +95,8 @@ class Imports:
 
     def end_step(self, now: int) -> None:
         """Start transfers, and send the chunks that are due."""
+        if self._promotion.has_new_transfers:
+            self._promotion.has_new_transfers, self._due = False, 0
         if self._due > now and self._resender.due > now:
             return
         self._incoming = {key: each for key, each in self._incoming.items() if now < each.ends}
@@ -110,7 +112,7 @@ class Imports:
                 self._outgoing[partition] = transfer
                 self._resender.schedule(transfer)
                 if tasks:
-                    self._store.importing[partition] = None
+                    self._promotion.importing[partition] = None
         self._resender.leaders_changed(now)
         for transfer in self._resender.due_requests(now):
             self._send(transfer, now)
@@ -143,7 +145,7 @@ class Imports:
         self.look_again()
         if not transfer.tasks:
             return
-        del self._store.importing[message.partition]
+        del self._promotion.importing[message.partition]
         for task in transfer.tasks:
             del self._store.frozen[task]
         self._outbox.persist(TasksCopiedRecorded(transfer.tasks, is_certain=True))
@@ -199,7 +201,7 @@ class Imports:
                 there.partition != LOCAL or each.task.accepted.is_awaited
             )
             if there is not None and there.state in SETTLED and each.task.end is None:
-                self._promotion.want(there)  # An end that may have been seen is not undone.
+                self._promotion.want((there,))  # An end that may have been seen is not undone.
                 has_it = True
             is_foreign = self._leaders.partition_of(task) != partition or led.forward(task)
             parent = each.task.envelope.parent

@@ -29,10 +29,9 @@ import msgspec
 from protocols.machine import SECOND_NS
 from protocols.tasks.ids import HINT_LENGTH, local_hint_in
 from protocols.tasks.leaders import Leaders
-from protocols.tasks.local_store.promotion import Promotion
+from protocols.tasks.local_store.promotion import Promotion, group_of
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
-from protocols.tasks.placement.gate import Gate
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import CANCELLED, UNDECIDED, Task
 
@@ -51,19 +50,16 @@ class _OwnImport(msgspec.Struct):
 
 
 class InterruptedCalls(TimedPart):
-    """Decides when the calls in `TaskStore.interrupted` go on.
+    """Decides when the calls in `Promotion.interrupted` go on.
 
     Attributes:
         due: When their wait ends.
     """
 
-    def __init__(
-        self, me: bytes, leaders: Leaders, store: TaskStore, gate: Gate, promotion: Promotion
-    ) -> None:
+    def __init__(self, me: bytes, leaders: Leaders, store: TaskStore, promotion: Promotion) -> None:
         self._me = me
         self._leaders = leaders
         self._store = store
-        self._gate = gate
         self._promotion = promotion
         self._waiting: dict[str, list[Task]] = {}
         """The calls that are not moving yet, by the end of their ids, which names a partition."""
@@ -84,13 +80,15 @@ class InterruptedCalls(TimedPart):
             if task.state == CANCELLED:
                 self._unchecked.add(task.id)  # That cancel may never have been confirmed.
             elif task.state in UNDECIDED:
-                self._store.interrupted[task] = None
+                self._promotion.interrupted[task] = None
                 self._waiting.setdefault(task.id[-HINT_LENGTH:], []).append(task)
 
     def importing(self, partition: int, tasks: list[str], now: int) -> None:
         """Restart a wait if these new tasks are about to replace one of its calls."""
         store = self._store
-        if self.due != NEVER and any(store.tasks.get(task) in store.interrupted for task in tasks):
+        if self.due != NEVER and any(
+            store.tasks.get(task) in self._promotion.interrupted for task in tasks
+        ):
             self.due = now + HOLD_NS
         own = self._own_imports.get(partition)
         if own is not None and now < own.due:
@@ -116,19 +114,26 @@ class InterruptedCalls(TimedPart):
     def may_have_unseen_twin(self, task: Task, now: int) -> bool:
         """Return whether a call has yet to be checked, and no other leader can be asked first."""
         leader = self._leaders.of(self._leaders.partition_of(task.id), now)
-        if task in self._store.interrupted:
+        if task in self._promotion.interrupted:
             return leader in (b"", self._me)
         return not leader and task.id in self._unchecked
 
-    def end_step(self, now: int) -> None:
-        """Release or move the calls whose turn has come."""
+    def client_returned(self, task: Task) -> list[Task]:
+        """Release and return a call with its children, if it is held."""
+        if task not in self._promotion.interrupted:
+            return []
+        return self._release(list(group_of(task, self._store)), is_checked=True)
+
+    def end_step(self, now: int) -> list[Task]:
+        """Release or move the calls whose turn has come, and return the released ones."""
+        released: list[Task] = []
         if self.due == NEVER:
             if not self._waiting:
-                return
+                return released
             self.due = now + HOLD_NS  # Reading a long journal does not count.
         leaders, is_due = self._leaders, self.due <= now
         if is_due:
-            self._release(self._moving, is_checked=False)
+            released += self._release(self._moving, is_checked=False)
             self._moving = []
         for ending in tuple(self._waiting):
             partition = leaders.partition_of(ending)
@@ -137,20 +142,23 @@ class InterruptedCalls(TimedPart):
             if is_led_elsewhere and (is_due or not leaders.has_one_voter(partition)):
                 self._move(self._waiting.pop(ending))
             elif is_due or self._knows_all_twins(partition):
-                self._release(self._waiting.pop(ending), is_checked=bool(leader))
+                released += self._release(self._waiting.pop(ending), is_checked=bool(leader))
         if is_due:
             self.due = now + HOLD_NS if self._moving else NEVER
+        return released
 
-    def _release(self, tasks: list[Task], is_checked: bool) -> None:
+    def _release(self, tasks: list[Task], is_checked: bool) -> list[Task]:
         store = self._store
         for task in () if is_checked else tasks:
-            if task in store.interrupted and store.tasks.get(task.id) is task:
+            if task in self._promotion.interrupted and store.tasks.get(task.id) is task:
                 self._unchecked.add(task.id)
-        self._gate.release(tasks)
+        for task in tasks:
+            self._promotion.interrupted.pop(task, None)
+        return tasks
 
     def _move(self, tasks: list[Task]) -> None:
         for task in tasks:
-            if task in self._store.interrupted and task.state in UNDECIDED:
+            if task in self._promotion.interrupted and task.state in UNDECIDED:
                 self._promotion.put_off(task)
             self._moving.append(task)
 

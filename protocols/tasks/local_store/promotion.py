@@ -96,6 +96,12 @@ class Promotion(Part):
         """What this step writes to partitions that are led here."""
         self._uncommitted: list[_Uncommitted] = []
         self._has_more = False
+        self.interrupted: dict[Task, None] = {}
+        """The calls that `interrupted.py` holds back."""
+        self.importing: dict[int, None] = {}
+        """The partitions to which frozen tasks are being sent."""
+        self.has_new_transfers = False
+        """Whether tasks were frozen or `to_probe` has changed, since `imports.py` last looked."""
         self.has_moved = False
         """Whether the last call of `move` moved anything."""
 
@@ -115,10 +121,11 @@ class Promotion(Part):
         else:
             out.append((now + LONG_NS + LOOK_NS, list(tasks)))
 
-    def want(self, task: Task) -> None:
-        """Move a task with this step if that is possible, and otherwise as soon as it is."""
-        if task.partition == LOCAL:
-            self._wanted[task] = None
+    def want(self, tasks: Iterable[Task]) -> None:
+        """Move tasks with this step if that is possible, and otherwise as soon as it is."""
+        for task in tasks:
+            if task.partition == LOCAL:
+                self._wanted[task] = None
 
     def want_later(self, task: Task) -> None:
         """Move a task in its turn, because nobody awaits it who could submit it again."""
@@ -147,7 +154,7 @@ class Promotion(Part):
         is_led = partition in self._leaders.terms
         if not is_led or self.is_held_back(task) or self._outbox.is_full_for(partition):
             return False
-        if task in self._store.interrupted and task.state in UNDECIDED:
+        if task in self.interrupted and task.state in UNDECIDED:
             return False  # Once it is recorded, its twin could not replace it.
         return self._partitions.paged_out(task.id, LOCAL) is None  # It would give way to its twin.
 
@@ -172,7 +179,9 @@ class Promotion(Part):
         for ending in self._backlog:
             if not leaders.of(leaders.partition_of(ending), now):
                 self._unreachable[ending] = None
-        self.to_probe = tuple(dict.fromkeys(map(leaders.partition_of, self._unreachable)))
+        to_probe = tuple(dict.fromkeys(map(leaders.partition_of, self._unreachable)))
+        self.has_new_transfers |= to_probe != self.to_probe
+        self.to_probe = to_probe
 
     @property
     def waiting(self) -> int:
@@ -262,8 +271,8 @@ class Promotion(Part):
         """Return whether a partition has yet to take earlier moves, from here or its learner."""
         is_only_voter = partition in self._leaders.terms and self._leaders.has_one_voter(partition)
         return (
-            partition in self._store.importing
-            or (is_only_voter and bool(self._store.interrupted))
+            partition in self.importing
+            or (is_only_voter and bool(self.interrupted))
             or any(each.partition == partition for each in self._uncommitted)
             or self._outbox.is_full_for(partition)
         )
@@ -297,7 +306,8 @@ class Promotion(Part):
         self.has_moved = True
         if partition not in self._leaders.terms:
             store.frozen |= frozen
-            store.importing[partition] = None
+            self.importing[partition] = None
+            self.has_new_transfers = True
             return list(chosen)
         for task in chosen:
             store.replicate(task, partition)
@@ -313,6 +323,7 @@ class Promotion(Part):
                 chosen |= group_of(task, store)
         if chosen:
             store.frozen |= self._freeze(chosen)
+            self.has_new_transfers = True
         return list(chosen)
 
     def _freeze(self, tasks: Iterable[Task]) -> dict[str, Frozen]:

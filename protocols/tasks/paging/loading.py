@@ -12,25 +12,22 @@ from typing import NamedTuple
 
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.attempts import Attempts
-from protocols.tasks.lifecycle.followers import Followers
-from protocols.tasks.local_store.promotion import group_of
 from protocols.tasks.paging.dormant import DormantTasks
 from protocols.tasks.paging.entries import OTHERS_LIMIT
 from protocols.tasks.paging.large_families import LargeFamily
 from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Part
-from protocols.tasks.records import Frozen, KeptTask, TasksCopiedRecorded
+from protocols.tasks.records import Frozen, KeptTask
 from protocols.tasks.recovery import Recovery
 from protocols.tasks.replication.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
 from protocols.tasks.replication.index import PagedOut
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.partition import Partition
-from protocols.tasks.replication.snapshots import kept_of
 from protocols.tasks.replication.tables import StoredTask, prefix_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.steps import MAIL
 from protocols.tasks.state.store import TaskStore
@@ -63,7 +60,7 @@ class Loader(Part):
         questions: Questions,
         partitions: LedPartitions,
         attempts: Attempts,
-        followers: Followers,
+        local: LocalStore,
         open_steps: OpenSteps,
         unloading: Unloading,
         begin_recovery: Callable[[Now], Recovery],
@@ -74,7 +71,7 @@ class Loader(Part):
         self._questions = questions
         self._partitions = partitions
         self._attempts = attempts
-        self._followers = followers
+        self._local = local
         self._open_steps = open_steps
         self._unloading = unloading
         self._begin_recovery = begin_recovery
@@ -93,7 +90,7 @@ class Loader(Part):
         """Make a commit in each further partition that has some of these ids, and return them."""
         outbox = self._outbox
         others = {task.partition for task in map(self._store.tasks.get, ids) if task}
-        rivals = sorted(others - {LOCAL, *confirmed})
+        rivals = sorted(others.intersection(self._partitions.by_number).difference(confirmed))
         for rival in rivals:
             outbox.commit(rival, ())
         return {rival: outbox.last(rival) for rival in rivals}
@@ -226,9 +223,11 @@ class Loader(Part):
             text = f"partition {number} has a row that cannot be read, and is left as it is"
             self._outbox.blame(self._me, f"{text}: {key[:80]!r}")
         tasks.sort(key=lambda each: (each.whole.accepted_wall_ns, each.head.rank))
-        dropped = self._drop_local([each.whole.accepted.task for each in tasks])
+        dropped = self._local.give_way(
+            [each.whole.accepted.task for each in tasks], self._unloading.leave
+        )
         if dormant:
-            dropped += self._drop_local(dormant.twins())
+            dropped += self._local.give_way(dormant.twins(), self._unloading.leave)
             dormant.join()
         recovery = self._begin_recovery(now)
         for each in tasks:
@@ -245,7 +244,9 @@ class Loader(Part):
         self, partition: int, tasks: list[Frozen], left_out: list[Frozen], now: Now
     ) -> None:
         """Go on with tasks that come from a local store. Those that are left out have twins."""
-        dropped = self._drop_local([each.task.accepted.task for each in tasks])
+        dropped = self._local.give_way(
+            [each.task.accepted.task for each in tasks], self._unloading.leave
+        )
         recovery = self._begin_recovery(now)
         for each in tasks:
             if each.task.accepted.task not in self._store.tasks:
@@ -265,19 +266,6 @@ class Loader(Part):
                 if step.kind == MAIL:
                     with suppress(Refused):
                         mail(call.accepted.task, step.place, step.label, step.value, now=now)
-
-    def _drop_local(self, ids: list[str]) -> list[KeptTask]:
-        """Delete calls from the local store that their partition has, too, and return them."""
-        calls: list[KeptTask] = []
-        for task in map(self._store.tasks.get, ids):
-            if task is not None and task.partition == LOCAL:
-                group = group_of(task, self._store)
-                dropped = tuple([each.id for each in group])
-                calls.append(kept_of(task, self._store))
-                self._unloading.leave(group)
-                self._outbox.persist(TasksCopiedRecorded(dropped, is_certain=True))
-                self._followers.moved(dropped)
-        return calls
 
 
 def family_of(partition: Partition, task: str, paged_out: PagedOut) -> dict[str, PagedOut]:

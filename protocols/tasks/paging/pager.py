@@ -12,7 +12,6 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from protocols.machine import SECOND_NS, Now
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.messages import NIL
@@ -61,6 +60,8 @@ SKEW_NS = SECOND_NS
 """A backoff is timed anew if it was paged out by a clock that was further ahead than this."""
 QUEUE_NUMBERS = 3
 """A lane is sorted by weight, time of acceptance and rank."""
+IN_MEMORY = -1
+"""Stands for a lane's overflow, where it is merged with the queues of the partitions."""
 
 
 class _Idle:
@@ -294,7 +295,7 @@ class Pager(Part):
         backlog, count = self._backlog, 0
         room, overflow = max(0, backlog.room(lane)), backlog.overflows.get(lane)
         most = min(most, room)
-        heads = [] if overflow is None else [(key, LOCAL) for key in overflow.keys[:room]]
+        heads = [] if overflow is None else [(key, IN_MEMORY) for key in overflow.keys[:room]]
         for number, led in self._partitions.by_number.items():
             if lane in led.index.counts and most > 0:
                 keys = led.index.first(lane, most)
@@ -305,7 +306,7 @@ class Pager(Part):
             if count >= most or backlog.room(lane) <= 0:
                 break
             head = parsed(key, QUEUE_NUMBERS)[1]
-            if number == LOCAL:
+            if number == IN_MEMORY:
                 self._admit([self._store.tasks[head]], lane)
             elif (family := self._load(number, key, head, now)) is None:
                 break

@@ -4,15 +4,14 @@ from collections.abc import Container, Iterable
 
 from protocols.machine import Now
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.ids import drawn_hint, was_drawn_for_local_store
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.submission import Submissions
-from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.placement.gate import Gate
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import ACCEPTED, DEAD, SETTLED, UNDECIDED, WAITING, Task
+from protocols.tasks.state.task import ACCEPTED, SETTLED, WAITING, Task
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.shared_children import SharedChildren
 
@@ -29,7 +28,7 @@ class Resumption:
         attempts: Attempts,
         submissions: Submissions,
         stopping: Stopping,
-        promotion: Promotion,
+        local: LocalStore,
         open_steps: OpenSteps,
         shared: SharedChildren,
     ) -> None:
@@ -40,7 +39,7 @@ class Resumption:
         self._attempts = attempts
         self._submissions = submissions
         self._stopping = stopping
-        self._promotion = promotion
+        self._local = local
         self._open_steps = open_steps
         self._shared = shared
 
@@ -65,7 +64,7 @@ class Resumption:
         for task in leaseless:
             if task.current is not None:
                 self._outcomes.lost(task, "its lease ended", now)
-        self._store.weigh_again(restored)
+        self._local.restored(restored, now)
         self._take_over(restored, now)
 
     def _take_over(self, tasks: list[Task], now: Now) -> None:
@@ -74,12 +73,6 @@ class Resumption:
         for task in tasks:
             if task.current is not None and task.current.is_restored:
                 flights.setdefault(task.current.peer, []).append(task)
-            began_here = was_drawn_for_local_store(task.id) or drawn_hint(task.key)
-            is_wanted = task.state in UNDECIDED or began_here
-            if task.state == DEAD or (is_wanted and not task.is_awaited):
-                self._promotion.want_later(task)
-            elif task.state in UNDECIDED:
-                self._promotion.awaited((task.id,), now.monotonic_ns)
         self._attempts.inherit(tasks, now)
         for peer, out in flights.items():
             if self._catalogue.is_gone(peer):

@@ -8,7 +8,7 @@ Invariants:
     held-aside: a task at the gate is in the state accepted, and is in no queue.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -16,14 +16,13 @@ import msgspec
 from protocols.machine import Now
 from protocols.tasks.bounds import UNUSED
 from protocols.tasks.events import TaskLimited
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import DONE, StepsTold, StepsWanted, StepTold
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.lingering import Lingering
 from protocols.tasks.placement.scheduler import Pool
-from protocols.tasks.records import AccountsRecorded
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, UNDECIDED, WAITING, Task
 from protocols.wire import encode
@@ -50,13 +49,13 @@ class Gate:
         backlog: "Backlog",
         dirty: dict[Pool, None],
         outbox: CustodianOutbox,
-        partition_of: Callable[[str], int],
+        local: LocalStore,
         store: TaskStore,
     ) -> None:
         self.backlog = backlog
-        self._partition_of = partition_of
+        self._local = local
         self.paused: set[int] = set()
-        self._store, self._interrupted = store, store.interrupted
+        self._store = store
         self.is_stopping = False
         self.doomed: list[Task] = []
         self.lingering = Lingering(store, self.touch)
@@ -74,7 +73,7 @@ class Gate:
         may_move = envelope.is_version_open and not task.is_resuming
         is_checked = envelope.bounds is not None or may_move or self.is_paused(task)
         is_checked = is_checked or (envelope.is_workflow and task.ending is not None)
-        if not (is_checked or task in self._interrupted or self.backlog.turns_away(task)):
+        if not (is_checked or self._local.holds_back(task) or self.backlog.turns_away(task)):
             self._exclusion.enter(task, is_first)
             return
         self._hold(task)
@@ -87,10 +86,7 @@ class Gate:
 
     def is_paused(self, task: Task) -> bool:
         """Return whether the partition that a task is in, or will be moved to, is paused."""
-        if not self.paused:
-            return False
-        is_local = task.partition == LOCAL
-        return (self._partition_of(task.id) if is_local else task.partition) in self.paused
+        return bool(self.paused) and self._local.destination(task) in self.paused
 
     def resume(self, partition: int) -> None:
         """Stop holding tasks for a partition whose pause or leadership has ended."""
@@ -99,10 +95,9 @@ class Gate:
             self.paused.remove(partition)
             self.touched |= {task: None for task in paused if not self.is_paused(task)}
 
-    def release(self, tasks: Iterable[Task]) -> None:
-        """Stop holding calls that a restart has interrupted."""
+    def recheck(self, tasks: Iterable[Task]) -> None:
+        """Have these tasks checked again if they wait here."""
         for task in tasks:
-            self._interrupted.pop(task, None)
             if task in self.held:
                 self.touched[task] = None
 
@@ -192,12 +187,10 @@ class Gate:
         self._outbox.emit_about(task, TaskLimited(task.id, waited_ms))
 
     def write(self) -> None:
-        """Store the changed accounts: in the journal for local tasks, and otherwise as rows."""
+        """Store the changed accounts."""
         if not self._unwritten:
             return
-        accounts = [(t.id, t.account) for t in self._unwritten if t.partition == LOCAL]
-        if accounts:
-            self._outbox.persist(AccountsRecorded(tuple(accounts)))
+        self._local.accounts_changed(self._unwritten)
         for task in self._unwritten:
             self._outbox.touch(task)
         self._unwritten.clear()

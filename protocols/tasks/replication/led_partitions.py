@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from protocols.machine import Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
-from protocols.tasks.messages import NOT_HERE, PENDING, UNKNOWN
+from protocols.tasks.messages import ANY_PARTITION, NOT_HERE, PENDING, UNKNOWN
 from protocols.tasks.parts import Part
 from protocols.tasks.replication.index import PagedOut
 from protocols.tasks.replication.partition import Partition
@@ -77,8 +77,10 @@ class LedPartitions(Part):
         return self._leaders.partition_of(task_id)
 
     def paged_out(self, task_id: str, partition: int) -> tuple[Partition, PagedOut] | None:
-        """Return where a task is if it is paged out. `LOCAL` stands for the id's own partition."""
-        led = self.by_number.get(self.partition_of(task_id) if partition == LOCAL else partition)
+        """Return where a task is if it is paged out. `ANY_PARTITION` means the id's own."""
+        led = self.by_number.get(
+            self.partition_of(task_id) if partition == ANY_PARTITION else partition
+        )
         found = None if led is None else led.index.paged_out(task_id)
         return None if led is None or found is None else (led, found)
 
@@ -109,6 +111,16 @@ class LedPartitions(Part):
         found = self.paged_out(task_id, partition)
         return found is None or self.load_family(found[0], task_id, found[1], now, can_wait)
 
+    def page_in_beside(self, relative: Task, task_id: str, now: Now) -> bool:
+        """As `page_in`, for a task that is stored with a relative. Local ones are in memory."""
+        return relative.partition == LOCAL or self.page_in(task_id, relative.partition, now)
+
+    def resident(self, task_id: str, partition: int) -> Task | None:
+        """Return a task that is in memory, unless the asked partition may have a twin of it."""
+        task = self._store.tasks.get(task_id)
+        is_final = task is not None and (task.partition != LOCAL or partition == ANY_PARTITION)
+        return task if is_final else None
+
     def has(self, task_id: str, partition: int) -> bool:
         """Return whether this partition has a task, in memory or paged out."""
         task = self._store.tasks.get(task_id)
@@ -130,7 +142,7 @@ class LedPartitions(Part):
     def look_for(self, task_id: str, partition: int, must_confirm: bool = True) -> Task | int:
         """Find a task that is not paged out, for a peer that takes this one for its leader.
 
-        With `LOCAL` for the partition, the peer asks for whatever is here. That a partition
+        With `ANY_PARTITION`, the peer asks for whatever is here. That a partition
         lacks the task is confirmed by a majority, unless the caller is about to commit anyway.
 
         Returns:
@@ -138,8 +150,8 @@ class LedPartitions(Part):
             task; `NOT_HERE` if this peer cannot say; or `PENDING` if it will be able to soon.
         """
         is_leader = partition in self.by_number
-        task = self._store.tasks.get(task_id)
-        if task is not None and (is_leader or partition == LOCAL or task.partition != LOCAL):
+        task = self._store.tasks.get(task_id) if is_leader else self.resident(task_id, partition)
+        if task is not None:
             return task
         if task_id in self._store.frozen or task_id in self._store.reserved:
             return PENDING

@@ -15,7 +15,6 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks import commands, events, messages
 from protocols.tasks.cancelling import cancellation
 from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import ANSWER_LIMIT, PENDING, AboutOne, Redirect
 from protocols.tasks.outbox import TaskOutbox
@@ -28,9 +27,9 @@ from protocols.tasks.routing.resender import (
     Resender,
     why_in_doubt,
 )
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.mailbox import require_version
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import SETTLED
 from protocols.tasks.workflows.answers import ANSWERED
 from protocols.versions import ActiveVersion
 from protocols.wire import NAME_LIMIT, encode
@@ -77,6 +76,7 @@ class Lookups:
         catalogue: Catalogue,
         leaders: Leaders,
         store: TaskStore,
+        local: LocalStore,
         outbox: TaskOutbox,
         version: ActiveVersion,
     ) -> None:
@@ -85,6 +85,7 @@ class Lookups:
         self._parameters = parameters
         self._leaders = leaders
         self._store = store
+        self._local = local
         self._outbox = outbox
         self._resender: Resender[_Lookup] = Resender(leaders, outbox)
         self.locator = Locator(
@@ -155,16 +156,9 @@ class Lookups:
             self._advance(lookup, now)
 
     def is_known_here(self, task_id: str, now: int) -> bool:
-        """Return whether this peer has a task, and need not ask its partition first.
-
-        A fast-path call that has ended or was interrupted may have been recorded elsewhere since.
-        """
+        """Return whether this peer has a task, and need not ask its partition first."""
         task = self._store.tasks.get(task_id)
-        if task is None or task.partition != LOCAL or not task.is_awaited:
-            return task is not None
-        leader = self._leaders.of(self._leaders.partition_of(task_id), now)
-        is_active = task.state not in SETTLED and task not in self._store.interrupted
-        return is_active or leader in (b"", self._keyring.peer)
+        return task is not None and not self._local.may_be_outdated(task, now)
 
     # Asking.
 

@@ -19,7 +19,7 @@ Invariants:
     answered-once: a submission is answered once, and then nothing of it is left here.
 """
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable
 
 import msgspec
 from msgspec.structs import replace
@@ -30,14 +30,13 @@ from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import ChildrenAccepted, ChildrenSettled, SubmissionRefused
 from protocols.tasks.following import CLIENTS, Following, failure
-from protocols.tasks.ids import HINT_LENGTH, LOCAL, drawn_hint, hint_for, keyed_id, peer_tag
+from protocols.tasks.ids import drawn_hint, keyed_id
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.submission import Group, Submissions, refusal_of
-from protocols.tasks.messages import BATCH_LIMIT, Redirect, SubmitAnswer, SubmitBatch
+from protocols.tasks.local_store.admission import LocalAdmission, suits_fast_path
+from protocols.tasks.messages import ANY_PARTITION, BATCH_LIMIT, Redirect, SubmitAnswer, SubmitBatch
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, PARKED_SUBMISSIONS_LIMIT, TaskParameters
-from protocols.tasks.replication.rows import StandbyHas
-from protocols.tasks.replication.tombstones import keys_of_recorded
 from protocols.tasks.routing.agenda import Agenda
 from protocols.tasks.routing.resender import (
     RETRY_NS,
@@ -135,7 +134,7 @@ class ClientSubmissions:
         following: Following,
         outbox: TaskOutbox,
         may_submit: Callable[[str], bool],
-        standby_has: StandbyHas,
+        admission: LocalAdmission,
     ) -> None:
         """`may_submit(parent)` is False for what a draining peer refuses."""
         self._me = me
@@ -147,7 +146,7 @@ class ClientSubmissions:
         self._following = following
         self._outbox = outbox
         self._may_submit = may_submit
-        self._standby_has = standby_has
+        self._admission = admission
         self._pace = Pace(parameters.resend_first_ns, parameters.resend_most_ns, RETRY_NS)
         self._resender: Resender[_Part] = Resender(leaders, outbox, local=me)
         self._orders: Agenda[_Order] = Agenda()
@@ -215,16 +214,11 @@ class ClientSubmissions:
             if isinstance(groups, bytes):
                 self._catalogue.want(groups, mono)
                 return False
-            is_fast = is_fast and not any(group.envelope.is_workflow for group in groups)
-            hint = self._hint_in_local_store(order, groups, is_fast, mono)
-            if hint is not None:
-                # A voter's answer is local and awaited, and belongs to a decision under way.
-                if not (command.is_local and command.is_awaited):
-                    self._leaders.require_space(self._partitions_needed(groups, hint))
-                self._submissions.accept_locally(
-                    replace(command, is_awaited=is_fast), groups, hint, now
-                )
-                return True
+            is_fast = is_fast and suits_fast_path(groups)
+            if not order.has_callers_keys:
+                may_wait = mono < order.begun + DRAWN_PATIENCE_NS and self._may_be_electing(mono)
+                if self._admission.offer(command, groups, is_fast, may_wait, now):
+                    return True
             # The leader may not have heard yet of the version that this peer would take.
             specs = [
                 planned.spec
@@ -233,10 +227,7 @@ class ClientSubmissions:
                 for group in groups
                 for planned in group.tasks
             ]
-        hint = self._hint(command, mono)
-        if is_fast and hint:
-            leader = self._leaders.of(self._leaders.partition_of(hint), mono)
-            hint = peer_tag(leader or self._me) + hint[-HINT_LENGTH:]
+        hint = self._admission.hint_for_leader(command, is_fast, mono)
         draw = self._submissions.ids.next
         order.specs = [s if s.key or s.id else replace(s, id=draw(hint)) for s in specs]
         order.ids = [s.id or keyed_id(s.space, s.key) for s in order.specs]
@@ -252,13 +243,6 @@ class ClientSubmissions:
         order.is_dry_run = len(order.parts) > 1 or needs_probe
         return False
 
-    def _partitions_needed(self, groups: list[Group], hint: str) -> Iterator[int]:
-        """Yield where new work that starts in the local store takes space, now or later."""
-        for group in groups:
-            if group.is_new_work:
-                yield LOCAL
-                yield from (self._leaders.partition_of(each.task or hint) for each in group.tasks)
-
     def _plan(self, order: _Order, now: Now) -> list[Group] | bytes | None:
         """Check a submission. Return None if it has no host, but its keys may name tasks.
 
@@ -271,47 +255,6 @@ class ClientSubmissions:
                 raise
             order.lacks_host = True
             return None
-
-    def _hint(self, command: SubmitTasks, now: int) -> str:
-        """Return the hint for the ids that this peer draws. For calls, it names this peer."""
-        parent = self._store.tasks.get(command.tasks[0].parent)
-        if parent is not None:
-            return self._submissions.hint_below(parent)
-        tag = peer_tag(self._me) if command.is_awaited else ""
-        return tag + hint_for(self._leaders.preferred(command.request, now))
-
-    def _hint_in_local_store(
-        self, order: _Order, groups: list[Group], is_fast: bool, now: int
-    ) -> str | None:
-        """Return the hint for new ids if a submission starts in the local store, or else None."""
-        command, leaders = order.command, self._leaders
-        if not command.tasks:
-            return ""
-        if order.has_callers_keys:
-            return None
-        ids = [planned.task for group in groups for planned in group.tasks]
-        store = self._store
-        if not (store.tasks.keys().isdisjoint(ids) and store.frozen.keys().isdisjoint(ids)):
-            return None
-        if self._submissions.partitions.has_erased_any(ids):
-            return None  # Its partition refuses it.
-        if command.is_local:
-            # Nobody would wait for this peer if a client's key is from before it was drained.
-            return None if any(map(leaders.has_drained_keeper, ids)) else leaders.local_hint()
-        hint = "" if all(ids) else self._hint(command, now)
-        partitions = {
-            leaders.partition_of(end) for end in {(task or hint)[-HINT_LENGTH:] for task in ids}
-        }
-        if is_fast:
-            elsewhere = [each for each in partitions if each not in leaders.terms]
-            is_needless = all(leaders.has_one_voter(e) or not leaders.of(e, now) for e in elsewhere)
-            hint = leaders.local_hint() if leaders.may_be_unknown else hint
-            may_keep = leaders.may_keep_here(task or hint for task in ids)
-            return hint if is_needless and may_keep else None
-        is_waiting = now < order.begun + DRAWN_PATIENCE_NS and self._may_be_electing(now)
-        if any(ids) or is_waiting or all(leaders.of(each, now) for each in partitions):
-            return None
-        return leaders.local_hint()
 
     def _may_be_electing(self, now: int) -> bool:
         return self._leaders.may_be_electing(DRAWN_PATIENCE_NS, now)
@@ -343,8 +286,7 @@ class ClientSubmissions:
         for part in order.parts:
             if part.copies or part.due > now:
                 continue
-            # Frozen tasks are on their way, and must not be accepted anew before they arrive.
-            if any(order.ids[index] in self._store.frozen for index in part.indexes):
+            if self._admission.is_moving_any(order.ids[index] for index in part.indexes):
                 self._resender.await_leader(part, now)
             elif self._resender.try_leader(part, now):
                 self._send_part(order, part, now)
@@ -354,7 +296,7 @@ class ClientSubmissions:
         number = self._outbox.next_request()
         specs = [_as_of(order.specs[index], now - order.begun) for index in part.indexes]
         # A repeated call may be recorded already, which a deposed leader would not know.
-        is_fast = order.is_fast and (part.partition == LOCAL or not order.command.again)
+        is_fast = order.is_fast and (part.partition == ANY_PARTITION or not order.command.again)
         batch = SubmitBatch(
             number, part.partition, msgspec.Raw(encode(specs)), is_fast, order.is_dry_run,
             order.is_followed,
@@ -512,7 +454,7 @@ class ClientSubmissions:
 
     # Time, and news.
 
-    def leaders_changed(self, now: Now, partition: int = LOCAL) -> None:
+    def leaders_changed(self, now: Now, partition: int = ANY_PARTITION) -> None:
         """Send at once what has another leader now, or belongs to a partition with a new term."""
         self._resender.leaders_changed(now.monotonic_ns, partition)
         self.specs_changed()
@@ -569,28 +511,14 @@ class ClientSubmissions:
         return not all(part.copies or self._resender.leader_of(part, now) for part in order.parts)
 
     def _accept_without_voter(self, order: _Order, now: Now) -> bool:
-        """Accept calls here whose partition's only voter is away, unless it has recorded them."""
-        is_lone = all(self._leaders.has_one_voter(part.partition) for part in order.parts)
-        if not (order.is_fast and is_lone) or self._may_be_electing(now.monotonic_ns):
+        """Offer stranded fast-path calls to the local store, and return whether it took them."""
+        if not order.is_fast or self._may_be_electing(now.monotonic_ns):
             return False
-        if any(self._may_be_recorded(order, part) for part in order.parts):
+        parts = ((part.partition, [order.ids[i] for i in part.indexes]) for part in order.parts)
+        if not self._admission.take_over(order.command, parts, now):
             return False
-        groups = self._submissions.checks.plan(order.command, now)
-        if isinstance(groups, bytes) or any(group.envelope.is_workflow for group in groups):
-            return False
-        hint = self._hint(order.command, now.monotonic_ns)
-        # Off the fast path, they move when the voter is back, and replace its own copies of them.
-        self._submissions.accept_locally(
-            replace(order.command, is_awaited=False), groups, hint, now
-        )
         self._end(order)
         return True
-
-    def _may_be_recorded(self, order: _Order, part: _Part) -> bool:
-        """Return whether one of these calls is frozen, or may be in this peer's replica."""
-        ids = [order.ids[index] for index in part.indexes]
-        is_frozen = not self._store.frozen.keys().isdisjoint(ids)
-        return is_frozen or self._standby_has(part.partition, keys_of_recorded(ids)) is not False
 
     def _give_up(self, order: _Order) -> None:
         if not order.parts:

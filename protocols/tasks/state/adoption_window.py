@@ -18,7 +18,8 @@ first message that is held back starts the open windows again, with ticks.
 from collections.abc import Container, Iterable, Sequence
 
 from protocols.machine import SECOND_NS
-from protocols.tasks.ids import LOCAL, partition_of
+from protocols.tasks.ids import partition_of
+from protocols.tasks.messages import ANY_PARTITION
 from protocols.tasks.parameters import LATE_NS, NEVER
 from protocols.tasks.state.task import Task
 
@@ -49,14 +50,14 @@ class AdoptionWindow:
             self._with_guests.add(task.partition)
 
     def routes_changed(self, partition: int, has_leader: Sequence[bool], now: int) -> None:
-        """Note that a partition may have another leader. `LOCAL` means that any may have.
+        """Note that a partition may have another leader. `ANY_PARTITION` means that any may have.
 
         `has_leader` says for each partition whether it has a reachable leader now.
         """
         self._count = len(has_leader)
         before = self._leaderless
         self._leaderless = {each for each, is_led in enumerate(has_leader) if not is_led}
-        moved = range(self._count) if partition == LOCAL else (partition,)
+        moved = range(self._count) if partition == ANY_PARTITION else (partition,)
         self.restart((*moved, *sorted(before - self._leaderless)), now)
 
     def restart(self, partitions: Iterable[int], now: int) -> None:

@@ -161,6 +161,11 @@ class CustodianOutbox(TaskOutbox):
         else:
             self.changed[task.id] = task.partition
 
+    def record_batch(self, partition: int, record: msgspec.Struct) -> None:
+        """As `record`, for tasks that are stored together and have been touched already."""
+        if partition == LOCAL:
+            self._effects.append(Persist(record, False))
+
     def record_steps(self, task: Task, record: msgspec.Struct) -> None:
         """As `record`, for a change to nothing but steps. That spares encoding the task's head."""
         if task.partition == LOCAL:

@@ -1,9 +1,7 @@
 """The tasks of one custodian in memory, with their askers, retention and totals.
 
-An *asker* is a step, a parent or a client that wants a task's result. A local task that has
-ended is retained for a while on one of three shelves: dead letters, workflows, and all others. A
-child that a step of an undecided task refers to is never evicted, and the descendants of a workflow
-are retained with it. Replicated tasks are on no shelf, because they are paged out (`paging/`).
+An *asker* is a step, a parent or a client that wants a task's result. A child that a step refers to
+stays as long as that step. Any other ended task is paged out, or left to the `Retention`.
 
 Invariants:
     one-place: an accepted task waits in a queue or for its key, runs, waits for a retry or for
@@ -14,7 +12,6 @@ Invariants:
     kept-below: a child is here as long as a step refers to it, unless it is stored apart.
 """
 
-from collections import OrderedDict
 from collections.abc import Collection, Iterable
 from typing import TYPE_CHECKING
 
@@ -27,6 +24,7 @@ from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.parts import Part
 from protocols.tasks.records import Frozen, KeptStep, Redriven, WorkflowStatus
 from protocols.tasks.state.adoption_window import AdoptionWindow
+from protocols.tasks.state.local_store import Retention
 from protocols.tasks.state.mailbox import UNREAD
 from protocols.tasks.state.steps import Steps, ended_call, is_stray, is_undo, steps_of
 from protocols.tasks.state.task import (
@@ -52,80 +50,22 @@ NOT_UNDONE = ("the undo step ", "its undo steps ")
 """The prefixes of the warnings which say that work was not undone."""
 
 
-class Shelf:
-    """Ended tasks that share one retention policy, counted with their descendants."""
-
-    __slots__ = ("_age_ns", "_below", "_most_bytes", "_most_tasks", "bytes", "since", "tasks")
-
-    def __init__(self, most_tasks: int, most_bytes: int, age_ns: int) -> None:
-        self._most_tasks = most_tasks
-        self._most_bytes = most_bytes
-        self._age_ns = age_ns
-        self.since: OrderedDict[Task, int] = OrderedDict()
-        """When each task ended, by the monotonic clock, because the wall clock may jump."""
-        self._below: dict[Task, tuple[int, int]] = {}
-        """The number and bytes of descendants, for the tasks that have any."""
-        self.tasks = 0
-        self.bytes = 0
-
-    def put(self, task: Task, now: int, below: tuple[int, int]) -> None:
-        """Add a task that has just ended, or that no step refers to any more."""
-        self.since[task] = now
-        if below != (0, 0):
-            self._below[task] = below
-        self.tasks += 1 + below[0]
-        self.bytes += task.size + below[1]
-
-    def take(self, task: Task) -> None:
-        """Remove a task from the shelf."""
-        del self.since[task]
-        self._taken(task)
-
-    def pop(self) -> Task:
-        """Remove and return the oldest task."""
-        task = self.since.popitem(last=False)[0]
-        self._taken(task)
-        return task
-
-    def _taken(self, task: Task) -> None:
-        self.tasks -= 1
-        self.bytes -= task.size
-        if self._below and task in self._below:
-            tasks, size = self._below.pop(task)
-            self.tasks -= tasks
-            self.bytes -= size
-
-    @property
-    def is_crowded(self) -> bool:
-        """Whether the shelf exceeds its limit on tasks or bytes."""
-        return self.tasks > self._most_tasks or self.bytes > self._most_bytes
-
-    def is_over(self, now: int) -> bool:
-        """Return whether the oldest task has outlived its retention time."""
-        return next(iter(self.since.values()), now) < now - self._age_ns
-
-    def check(self) -> None:
-        """Check the shelf's totals."""
-        below = self._below.values()
-        tasks = len(self.since) + sum(tasks for tasks, _ in below)
-        assert self.tasks == tasks, "tasks-add-up: tasks on a shelf"
-        size = sum(task.size for task in self.since) + sum(size for _, size in below)
-        assert self.bytes == size, "tasks-add-up: bytes on a shelf"
-
-
 class TaskStore(Part):
     """Tasks by id, attempts out by peer, children by parent.
 
     Attributes:
         frozen: tasks that have left the local store, and are not known to be imported yet.
-        importing: the partitions to which such tasks are being sent.
         reserved: the ids of stand-ins that may be made in a moment.
         adoptions: while it is open, a worker may not have heard that another peer has adopted an
             attempt, so a task that is not here may go on elsewhere.
     """
 
     def __init__(
-        self, parameters: TaskParameters, changed: dict[str, int], version: ActiveVersion
+        self,
+        parameters: TaskParameters,
+        changed: dict[str, int],
+        version: ActiveVersion,
+        retention: Retention,
     ) -> None:
         """`changed` collects the replicated tasks whose rows are to be written."""
         self._parameters = parameters
@@ -138,11 +78,8 @@ class TaskStore(Part):
         self.allowance = parameters.portion_tasks
         """How many more of these may be let go before the peer attends to its other work."""
         self.frozen: dict[str, Frozen] = {}
-        self.importing: dict[int, None] = {}
         self.reserved: dict[str, None] = {}
         self.adoptions = AdoptionWindow()
-        self.interrupted: dict[Task, None] = {}
-        """The calls that are held back after a restart (`local_store/interrupted.py`)."""
         self.tasks: dict[str, Task] = {}
         self.open_tasks = 0
         self.open_bytes = 0
@@ -154,12 +91,7 @@ class TaskStore(Part):
         """The children of each task, even if the parent is not known here."""
         self.askers: dict[str, dict[Asker, None]] = {}
         """The askers of tasks that steps call. Any other task's asker is a client or its parent."""
-        self._ended = Shelf(
-            parameters.settled_tasks, parameters.settled_bytes, parameters.settled_age_ns
-        )
-        self._dead = Shelf(parameters.dead_tasks, parameters.dead_bytes, parameters.dead_age_ns)
-        """Dead letters; they keep their inputs."""
-        self._runs = Shelf(parameters.runs_tasks, parameters.runs_bytes, parameters.runs_age_ns)
+        self.retention = retention
 
     def may_lack(self, task: str, now: int) -> bool:
         """Whether another peer may be about to adopt the attempts at a task that is not here."""
@@ -172,7 +104,7 @@ class TaskStore(Part):
 
     def replicate(self, task: Task, partition: int) -> None:
         """Move a task from the local store to a partition."""
-        self._unshelve(task)
+        self.retention.release(task)
         task.partition = self._changed[task.id] = partition
 
     def lineage(self, task: Task) -> dict[Task, None]:
@@ -236,7 +168,7 @@ class TaskStore(Part):
         if asker[1] and not self.is_named(task):
             there = self.tasks.get(task)
             if there is not None and there.state in SETTLED:
-                self._unshelve(there)
+                self.retention.release(there)
         askers[asker] = None
         self.touch(self.tasks.get(task))
         if asker[0]:
@@ -311,15 +243,9 @@ class TaskStore(Part):
             and not task.envelope.is_workflow
         ):
             # This shortcut handles nearly all tasks.
-            task.size = size = len(task.value) + len(task.error_message) + len(task.input)
-            if task.partition != LOCAL:
-                return
-            ended = self._ended
-            ended.since[task] = monotonic_ns
-            ended.tasks += 1
-            ended.bytes += size
-            if ended.is_crowded:
-                self._make_room(ended)
+            task.size = len(task.value) + len(task.error_message) + len(task.input)
+            for evicted in self.retention.retain(task, self.tasks, monotonic_ns):
+                self.forget(evicted)
             return
         if steps is not None:
             self.steps_bytes -= steps.size
@@ -375,25 +301,8 @@ class TaskStore(Part):
                 tasks += self.let_go(task)
                 task.steps = task.steps.only_unread()
             task.size = size_of(task)
-            if task.partition == LOCAL:
-                shelf = self._shelf_of(task)
-                shelf.put(task, now, self._below(task))
-                self._make_room(shelf)
-
-    def _unshelve(self, task: Task) -> None:
-        """Take a task off its shelf, if it is on one."""
-        shelf = self._shelf_of(task)
-        if task in shelf.since:
-            shelf.take(task)
-
-    def _shelf_of(self, task: Task) -> Shelf:
-        if task.state == DEAD:
-            return self._dead
-        return self._runs if task.envelope.is_workflow else self._ended
-
-    def _make_room(self, shelf: Shelf) -> None:
-        while shelf.is_crowded and len(shelf.since) > 1:
-            self._forget(shelf)
+            for evicted in self.retention.retain(task, self.tasks, now):
+                self.forget(evicted)
 
     def let_go(self, task: Task) -> list[Task]:
         """Release the children of all of a task's steps, as `release` does."""
@@ -414,39 +323,6 @@ class TaskStore(Part):
         """Shelve ended tasks that no step refers to any more."""
         for task in tasks:
             self._shelve(task, now)
-
-    def _below(self, top: Task) -> tuple[int, int]:
-        """Return the number and bytes of the descendants that an ended task retains."""
-        if top.steps is None:
-            return 0, 0
-        seen = {top.id}
-        tasks, size = [top], 0
-        while tasks:
-            task = tasks.pop()
-            if task.steps is None:
-                continue
-            for step in task.steps.by_place.values():
-                child = self.tasks.get(step.child) if step.state != OPEN else None
-                if child is not None and child.id not in seen:
-                    seen.add(child.id)
-                    size += child.size
-                    tasks.append(child)
-        return len(seen) - 1, size
-
-    def weigh_again(self, restored: Iterable[Task]) -> None:
-        """Recompute the retained size of restored tasks, now that their descendants are loaded."""
-        for task in restored:
-            shelf = self._shelf_of(task)
-            if task.steps is not None and task in shelf.since:
-                since = shelf.since[task]
-                shelf.take(task)
-                shelf.put(task, since, self._below(task))
-
-    def wake(self, now: Now) -> None:
-        """Forget the settled tasks whose retention time has passed."""
-        for shelf in (self._ended, self._dead, self._runs):
-            while shelf.is_over(now.monotonic_ns):
-                self._forget(shelf)
 
     def redrivable(self, skill: str, with_failed: bool) -> list[Task]:
         """Return the dead letters of a skill, or of all, and then the failed workflows.
@@ -475,7 +351,7 @@ class TaskStore(Part):
         if task.envelope.parent and not redriven.is_child:
             # The client that redrives it becomes an asker, whatever became of its parent.
             self.ask(task.id, CLIENT)
-        self._unshelve(task)
+        self.retention.release(task)
         self.unwinding.pop(task, None)
         self.touch(task)
         task.reopen(redriven.deadline_wall_ns, now.wall_ns)
@@ -595,7 +471,7 @@ class TaskStore(Part):
 
     def replace(self, task: Task) -> None:
         """Remove a task that was stopped for lack of askers, so that its id can be used again."""
-        self._unshelve(task)
+        self.retention.release(task)
         self._drop(task)
 
     def leave(self, task: Task) -> None:
@@ -605,7 +481,7 @@ class TaskStore(Part):
             self.open_bytes -= task.size
             self.steps_bytes -= 0 if task.steps is None else task.steps.size
         else:
-            self._unshelve(task)
+            self.retention.release(task)
         self._drop(task)
         task.leave_window()
         task.state = LEFT
@@ -626,9 +502,8 @@ class TaskStore(Part):
             task.input, task.value, task.steps = NIL, NIL, None  # Stale timers still refer to it.
         self.reshelve([task for task in released if task.state != LEFT], now)
 
-    def _forget(self, shelf: Shelf) -> None:
-        """Evict the oldest task of a shelf, with the descendants that nothing else refers to."""
-        task = shelf.pop()
+    def forget(self, task: Task) -> None:
+        """Remove a task that is no longer retained, and the descendants that only it refers to."""
         if task.steps is None:
             self._drop(task)
             return
@@ -683,7 +558,7 @@ class TaskStore(Part):
         assert self.open_bytes == sum([t.size for t in undecided]), "tasks-add-up: open bytes"
         steps = [task.steps.size for task in undecided if task.steps is not None]
         assert self.steps_bytes == sum(steps), "tasks-add-up: bytes of steps"
-        self._check_shelves(settled)
+        self._check_children()
         for task in settled:
             assert task.current is None, f"one-place: {task.state} with an attempt out"
         out: dict[Task, bytes] = {}
@@ -707,13 +582,7 @@ class TaskStore(Part):
             ids = sorted(task.id for task in waiting)
             assert ids == sorted(task.id for task in queued), "one-place: accepted, in no queue"
 
-    def _check_shelves(self, settled: list[Task]) -> None:
-        shelves = (self._ended, self._dead, self._runs)
-        for shelf in shelves:
-            shelf.check()
-        loose = [each for each in settled if each.partition == LOCAL and not self.is_named(each.id)]
-        kept = sorted(task.id for shelf in shelves for task in shelf.since)
-        assert kept == sorted(task.id for task in loose), "tasks-add-up: ended, and on no shelf"
+    def _check_children(self) -> None:
         for task in self.tasks.values():
             for step in task.steps.by_place.values() if task.steps is not None else ():
                 if not keeps_child(task, step):

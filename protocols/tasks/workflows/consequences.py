@@ -10,7 +10,6 @@ import msgspec
 
 from mesh.limits import UNDECODABLE
 from protocols.machine import Now
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.outcomes import (
     LATE,
@@ -22,7 +21,6 @@ from protocols.tasks.lifecycle.outcomes import (
     Outcomes,
 )
 from protocols.tasks.lifecycle.stopping import WHY, Stopping
-from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import (
     ANEW,
     ASK,
@@ -38,11 +36,12 @@ from protocols.tasks.parts import Part
 from protocols.tasks.records import StepsRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.mailbox import NAME_LIMIT
 from protocols.tasks.state.people import PLACE, question_of
 from protocols.tasks.state.steps import Steps, ended_call, steps_of
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import CANCELLED, DEAD, FAILED, UNDECIDED, WAITING, Task
+from protocols.tasks.state.task import CANCELLED, FAILED, UNDECIDED, WAITING, Task
 from protocols.tasks.workflows.apart import set_apart
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.withdrawals import Withdrawals
@@ -66,7 +65,7 @@ class Consequences(Part):
         open_steps: OpenSteps,
         stopping: Stopping,
         withdrawals: Withdrawals,
-        promotion: Promotion,
+        local: LocalStore,
         fork_groups: ForkGroups,
         outbox: CustodianOutbox,
     ) -> None:
@@ -77,7 +76,7 @@ class Consequences(Part):
         self._open_steps = open_steps
         self._stopping = stopping
         self._withdrawals = withdrawals
-        self._promotion = promotion
+        self._local = local
         self._fork_groups = fork_groups
         self._outbox = outbox
 
@@ -197,18 +196,11 @@ class Consequences(Part):
                         set_apart(self._store, led, parent, ended, task, most)
         if steps is not None:
             self._close(task, steps)
-        if task.state == DEAD:
-            self._promotion.want_later(task)  # somebody may redrive it
+        self._local.ended(task)
         if task.state != DONE:
             self._fork_groups.stopped(task)
             if task not in self._store.unwinding:
                 self._stopping.stop_below(task.id, WHY[task.state])
-        elif task.partition == LOCAL:
-            for child_id in self._store.children.get(task.id, ()):
-                child = self._store.tasks.get(child_id)
-                if child is not None and child.state in UNDECIDED:
-                    # The child outlives its parent, whose client would not submit it again.
-                    self._promotion.want_later(child)
 
     def _close(self, task: Task, steps: Steps) -> None:
         """Close the open questions, sleeps and receives of a task."""

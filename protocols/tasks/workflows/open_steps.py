@@ -17,13 +17,13 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.events import StepEnded
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import ASK, CLOSE, DONE, NIL, OPEN, RECEIVE, SLEEP, Question, Step
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER, TaskParameters
 from protocols.tasks.parts import Part
 from protocols.tasks.records import KeptStep, StepsRecorded
 from protocols.tasks.state import mailbox
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.questions import Questions, ended_body
 from protocols.tasks.state.steps import Body, body_of, busy, steps_of
@@ -44,7 +44,7 @@ class OpenSteps(Part):
         attempts: Attempts,
         questions: Questions,
         replies: StepReplies,
-        promotion: Promotion,
+        local: LocalStore,
         outbox: CustodianOutbox,
     ) -> None:
         self._parameters = parameters
@@ -53,7 +53,7 @@ class OpenSteps(Part):
         self._attempts = attempts
         self._questions = questions
         self._replies = replies
-        self._promotion = promotion
+        self._local = local
         self._outbox = outbox
         self._clock: list[tuple[int, int, Task, str]] = []
         """Steps that end by the wall clock: a heap with lazy deletion."""
@@ -281,7 +281,7 @@ class OpenSteps(Part):
                 "again when some have ended"
             )
         # Replicate the task: unlike a client with its input, the sender keeps no copy.
-        self._promotion.want(there)
+        self._local.replicate(there)
         there.steps = steps
         self.deliver(there, letter, now)
         return True

@@ -18,13 +18,12 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors.turn_steps import TurnSteps
 from protocols.tasks.commands import TaskSpec
-from protocols.tasks.ids import LOCAL, keyed_id
+from protocols.tasks.ids import keyed_id
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.submission import InputRefused, Submissions, key_conflict
 from protocols.tasks.limits.gatekeeper import Gatekeeper
-from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import (
     AWAIT,
     BATCH_LIMIT,
@@ -56,6 +55,7 @@ from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Request
 from protocols.tasks.records import KeptStep, StepsRecorded
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.steps import (
     OWN_FUNCTION,
     Body,
@@ -107,7 +107,7 @@ class StepRequests(Part):
         replies: StepReplies,
         leaders: Leaders,
         claims: KeyClaims,
-        promotion: Promotion,
+        local: LocalStore,
         gatekeeper: Gatekeeper,
         turn_steps: TurnSteps,
         fork_groups: ForkGroups,
@@ -123,7 +123,7 @@ class StepRequests(Part):
         self._replies = replies
         self._leaders = leaders
         self._claims = claims
-        self._promotion = promotion
+        self._local = local
         self._gatekeeper = gatekeeper
         self._turn_steps = turn_steps
         self._fork_groups = fork_groups
@@ -446,8 +446,7 @@ class StepRequests(Part):
         if not call.key or self._submissions.is_for_actor(call):
             return None
         self._check_circle(index, task, call.key)
-        if task.partition == LOCAL:
-            self._promotion.want(task)
+        if not self._local.replicate(task):
             raise _KeysUndecided(UNREPLICATED)
         child = keyed_id(task.envelope.space, call.key)
         claim = self._claims.claim(task.partition, child, call, now)
@@ -526,7 +525,7 @@ class StepRequests(Part):
                 before = steps.size  # It comes alone, and has accounted for its bytes.
             elif not isinstance(body, Call):
                 if isinstance(body, Question):
-                    self._promotion.want(task)
+                    self._local.replicate(task)
                 recorded += self._open_steps.begin(task, step, body, now)
         if steps.size != before:
             self._store.steps_bytes += steps.size - before

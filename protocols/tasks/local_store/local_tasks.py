@@ -1,0 +1,228 @@
+"""What the local store does about each thing that happens to a task.
+
+This implements `state/local_store.py`. A change of a local task becomes a record of the journal,
+which `replay.py` reads after a restart. Some changes also mean that the task has to be replicated,
+because its client could no longer make up for its loss.
+"""
+
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain
+
+import msgspec
+
+from protocols.machine import Now
+from protocols.tasks.ids import LOCAL, drawn_hint, hint_beside, hint_for, was_drawn_for_local_store
+from protocols.tasks.leaders import Leaders
+from protocols.tasks.lifecycle.followers import Followers
+from protocols.tasks.local_store.interrupted import WAITS_FOR, InterruptedCalls
+from protocols.tasks.local_store.promotion import Promotion, group_of
+from protocols.tasks.local_store.shelves import Shelves
+from protocols.tasks.messages import PARTITIONS_LIMIT, JobKey
+from protocols.tasks.parts import Part
+from protocols.tasks.records import (
+    Accepted,
+    AccountsRecorded,
+    AttemptsRecorded,
+    Envelope,
+    KeptTask,
+    QuestionsToldRecorded,
+    Redriven,
+    TasksCopiedRecorded,
+    TasksErasedRecorded,
+    TasksRecorded,
+    TasksRedrivenRecorded,
+)
+from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.replication.snapshots import kept_of, records_of_kept
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.local_store import Acceptance
+from protocols.tasks.state.questions import Questions
+from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.task import DEAD, DONE, UNDECIDED, Task
+
+
+class LocalTasks(Part):
+    """The local store of one peer."""
+
+    def __init__(
+        self,
+        me: bytes,
+        leaders: Leaders,
+        store: TaskStore,
+        shelves: Shelves,
+        questions: Questions,
+        partitions: LedPartitions,
+        promotion: Promotion,
+        interrupted: InterruptedCalls,
+        followers: Followers,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._me = me
+        self._leaders = leaders
+        self._store = store
+        self._shelves = shelves
+        self._questions = questions
+        self._partitions = partitions
+        self._promotion = promotion
+        self._interrupted = interrupted
+        self._followers = followers
+        self._outbox = outbox
+
+    # What has happened.
+
+    def accepted(self, groups: Iterable[Acceptance], now: Now) -> None:
+        """Record a submission. Only its awaited calls stay local."""
+        recorded: list[tuple[Envelope, tuple[Accepted, ...]]] = []
+        for envelope, is_awaited, tasks in groups:
+            entries = [new for task, new in tasks if new is not None and task.partition == LOCAL]
+            if entries:
+                recorded.append((envelope, tuple(entries)))
+            if is_awaited:
+                self._promotion.awaited([entry.task for entry in entries], now.monotonic_ns)
+            if not is_awaited or envelope.is_workflow:
+                self._promotion.want([task for task, _ in tasks])
+        if recorded:
+            self._outbox.persist(TasksRecorded(now.wall_ns, tuple(recorded)))
+
+    def resubmitted(self, task: Task) -> Iterable[Task]:
+        """Stop holding an interrupted call and its children, because its client is back."""
+        return self._interrupted.client_returned(task)
+
+    def started(self, tasks: list[Task], keys: tuple[JobKey, ...], now: Now) -> None:
+        """Record attempts, and watch how long they take."""
+        if tasks[0].partition != LOCAL:
+            return
+        first = tasks[0].history[-1]
+        tokens = tuple([task.history[-1].token for task in tasks])
+        tokens = tokens if any(tokens) else ()
+        self._outbox.persist(AttemptsRecorded(now.wall_ns, first.peer, first.lot, keys, tokens))
+        self._promotion.sent(tasks, now.monotonic_ns)
+
+    def ended(self, task: Task) -> None:
+        """Replicate what outlives a call, because no client would submit that again."""
+        if task.state == DEAD:
+            self._promotion.want_later(task)  # Somebody may redrive it.
+        elif task.state == DONE and task.partition == LOCAL:
+            for child in map(self._store.tasks.get, self._store.children.get(task.id, ())):
+                if child is not None and child.state in UNDECIDED:
+                    self._promotion.want_later(child)
+
+    def accounts_changed(self, tasks: Iterable[Task]) -> None:
+        """Record what tasks have used."""
+        if accounts := [(task.id, task.account) for task in tasks if task.partition == LOCAL]:
+            self._outbox.persist(AccountsRecorded(tuple(accounts)))
+
+    def redriven(self, entries: Mapping[Task, Redriven], now: Now) -> None:
+        """Record a redrive, and replicate its tasks."""
+        if local := [entry for task, entry in entries.items() if task.partition == LOCAL]:
+            self._outbox.persist(TasksRedrivenRecorded(now.wall_ns, tuple(local)))
+            self._promotion.want(entries)
+
+    def erased(self, tasks: Sequence[Task]) -> None:
+        """Record an erasure, so that not even a power cut undoes it."""
+        if tasks[0].partition == LOCAL:
+            self._outbox.persist(TasksErasedRecorded(tuple([t.id for t in tasks])), sync=True)
+
+    def restored(self, tasks: Sequence[Task], now: Now) -> None:
+        """Decide again which tasks move, because the journal does not record that."""
+        self._shelves.weigh_again(tasks, self._store.tasks)
+        for task in tasks:
+            began_here = was_drawn_for_local_store(task.id) or drawn_hint(task.key)
+            is_wanted = task.state in UNDECIDED or began_here
+            if task.state == DEAD or (is_wanted and not task.is_awaited):
+                self._promotion.want_later(task)
+            elif task.state in UNDECIDED:
+                self._promotion.awaited((task.id,), now.monotonic_ns)
+
+    # What a part needs.
+
+    def replicate(self, task: Task) -> bool:
+        """Move a task with this step or as soon as possible, unless it is replicated already."""
+        self._promotion.want((task,))
+        return task.partition != LOCAL
+
+    def destination(self, task: Task) -> int:
+        """Return a task's partition. That of a local task follows from its id."""
+        return self._leaders.partition_of(task.id) if task.partition == LOCAL else task.partition
+
+    def hint_below(self, parent: Task) -> str:
+        """Return the hint for a task's children, which also names this peer if they are local."""
+        if parent.partition != LOCAL:
+            return hint_for(parent.partition)
+        return hint_beside(parent.id, self._me)
+
+    def holds_back(self, task: Task) -> str:
+        """Return what a call waits for if a restart has interrupted it."""
+        return WAITS_FOR if task in self._promotion.interrupted else ""
+
+    def give_way(self, ids: list[str], leave: Callable[[Iterable[Task]], None]) -> list[KeptTask]:
+        """Delete the calls that have these twins, with all that is connected to them."""
+        calls: list[KeptTask] = []
+        for task in map(self._store.tasks.get, ids):
+            if task is not None and task.partition == LOCAL:
+                group = group_of(task, self._store)
+                dropped = tuple([each.id for each in group])
+                calls.append(kept_of(task, self._store))
+                leave(group)
+                self._outbox.persist(TasksCopiedRecorded(dropped, is_certain=True))
+                self._followers.moved(dropped)
+        return calls
+
+    def may_be_outdated(self, task: Task, now: int) -> bool:
+        """Return whether another leader may have recorded an ended or interrupted call since."""
+        if task.partition != LOCAL or not task.is_awaited:
+            return False
+        if task.state in UNDECIDED and task not in self._promotion.interrupted:
+            return False
+        return self._leaders.of(self._leaders.partition_of(task.id), now) not in (b"", self._me)
+
+    def may_have_unseen_twin(self, task: Task, now: int) -> bool:
+        """Return whether an interrupted call may go on at a peer that cannot be asked yet."""
+        return self._interrupted.may_have_unseen_twin(task, now)
+
+    def moving_to(self) -> tuple[int, ...]:
+        """Return the partitions of the frozen tasks. Until their number is known, that is any."""
+        if self._store.frozen and not self._leaders.count:
+            return tuple(range(PARTITIONS_LIMIT))
+        return tuple(self._promotion.importing)
+
+    # For the machine as a whole.
+
+    def count_open(self) -> int:
+        """Return how many local tasks have not ended."""
+        if not self._leaders.terms or not self._store.open_tasks:
+            return self._store.open_tasks
+        return sum([task.state in UNDECIDED for task in self._tasks()])
+
+    def count_moving(self) -> int:
+        """Return how many tasks are on their way into their partitions."""
+        return self._promotion.waiting + sum(1 for _ in self._promotion.in_journal())
+
+    def snapshot(self) -> Iterator[msgspec.Struct]:
+        """Yield the records that rebuild the local store as it is now."""
+        frozen, local = list(self._promotion.in_journal()), self._tasks()
+        told = [each.told for each in frozen] + [self._questions.told_at(task) for task in local]
+        if any(told):
+            yield QuestionsToldRecorded(tuple(chain.from_iterable(told)))
+        if frozen:
+            yield from records_of_kept(each.task for each in frozen)
+            yield TasksCopiedRecorded(tuple(each.task.accepted.task for each in frozen))
+        yield from records_of_kept(kept_of(task, self._store) for task in local)
+
+    def leadership_started(self, partition: int, now: Now) -> None:
+        """Load the paged-out twins of open calls. Ended calls give way when they are wanted."""
+        for task in self._tasks() if self._partitions.by_number[partition].index.exists else ():
+            if task.state in UNDECIDED and self._leaders.partition_of(task.id) == partition:
+                self._partitions.page_in(task.id, partition, now)
+
+    def wake(self, now: Now) -> None:
+        """Forget the ended tasks whose retention time has passed."""
+        for task in self._shelves.pop_expired(now.monotonic_ns):
+            self._store.forget(task)
+
+    def check(self) -> None:
+        """Check the shelves."""
+        self._shelves.check(self._store)
+
+    def _tasks(self) -> list[Task]:
+        return [task for task in self._store.tasks.values() if task.partition == LOCAL]

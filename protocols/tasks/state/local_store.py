@@ -1,0 +1,82 @@
+"""All that the rest of the engine sees of the local store, which `local_store/` implements.
+
+A part says what has happened to a task, or what it needs, without knowing where the task is stored.
+Every method also takes replicated tasks, and then writes and moves nothing.
+"""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Protocol
+
+from protocols.machine import Now
+from protocols.tasks.messages import JobKey
+from protocols.tasks.records import Accepted, Envelope, KeptTask, Redriven
+from protocols.tasks.state.task import Task
+
+Acceptance = tuple[Envelope, bool, list[tuple[Task, Accepted | None]]]
+"""Tasks with the same options, whether their submitter awaits them, and what is new about each."""
+
+
+class LocalStore(Protocol):
+    """Journals the tasks that no partition has yet, and decides when they are replicated."""
+
+    # What has happened.
+
+    def accepted(self, groups: Iterable[Acceptance], now: Now) -> None:
+        """Note that a submission was accepted."""
+
+    def resubmitted(self, task: Task) -> Iterable[Task]:
+        """Note that an open task was submitted again. Return those that are no longer held back."""
+
+    def started(self, tasks: list[Task], keys: tuple[JobKey, ...], now: Now) -> None:
+        """Note that these attempts go to one worker. Their tasks are all stored together."""
+
+    def ended(self, task: Task) -> None:
+        """Note that a task has ended, if it is a dead letter or has relatives."""
+
+    def accounts_changed(self, tasks: Iterable[Task]) -> None:
+        """Note that these tasks have new accounts."""
+
+    def redriven(self, entries: Mapping[Task, Redriven], now: Now) -> None:
+        """Note that these tasks are open again."""
+
+    def erased(self, tasks: Sequence[Task]) -> None:
+        """Note that these tasks of one run are erased."""
+
+    def restored(self, tasks: Sequence[Task], now: Now) -> None:
+        """Note that these tasks were read from a disk."""
+
+    # What a part needs.
+
+    def replicate(self, task: Task) -> bool:
+        """Have a task replicated as soon as possible, and return whether it is already."""
+
+    def destination(self, task: Task) -> int:
+        """Return the partition that a task is in, or will move to."""
+
+    def hint_below(self, parent: Task) -> str:
+        """Return the hint that puts the ids of new children beside their parent."""
+
+    def holds_back(self, task: Task) -> str:
+        """Return what a task has to wait for before its next attempt, or "" for nothing."""
+
+    def give_way(self, ids: list[str], leave: Callable[[Iterable[Task]], None]) -> list[KeptTask]:
+        """Delete and return the local copies of tasks that a partition is about to load."""
+
+    def may_be_outdated(self, task: Task, now: int) -> bool:
+        """Return whether a task's partition has to be asked before this copy is believed."""
+
+    def may_have_unseen_twin(self, task: Task, now: int) -> bool:
+        """Return whether cancelling this copy of a task may leave another one running."""
+
+    def moving_to(self) -> tuple[int, ...]:
+        """Return the partitions that may lack tasks which have already left this peer."""
+
+
+class Retention(Protocol):
+    """Keeps ended tasks in memory for a while if they have no rows to be paged out to."""
+
+    def retain(self, task: Task, tasks: Mapping[str, Task], now: int) -> Iterable[Task]:
+        """Take an ended task that no step refers to. Return those that it displaces."""
+
+    def release(self, task: Task) -> None:
+        """Stop retaining a task, because it is in use again or has gone."""
