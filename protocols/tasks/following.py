@@ -40,6 +40,8 @@ from protocols.tasks.state.task import CANCELLED, FAILED, SETTLED
 
 AWAITED_LIMIT = 262_144
 """Tasks that are followed here; beyond that, nothing more is submitted."""
+ASKED_AT_ONCE = 16_384
+"""Tasks that are asked for after one input. Further ones wait for the next wake."""
 SPECS_BYTES = 64 * 1024 * 1024
 """Inputs that are kept so that calls on the fast path can be submitted again."""
 BUSY_RETRY_NS = 100 * MILLISECOND_NS
@@ -301,7 +303,7 @@ class Following:
     def wake(self, now: int) -> None:
         """Send the questions that are due."""
         questions: dict[tuple[bytes, int], list[str]] = {}
-        for followed in self._resender.due_requests(now):
+        for followed in self._resender.due_requests(now, ASKED_AT_ONCE):
             for asked in self._locator.ask(followed, self._round, now).items():
                 questions.setdefault(asked, []).append(followed.task)
         for (peer, partition), tasks in questions.items():

@@ -2,6 +2,7 @@
 
 from bisect import bisect_left, bisect_right, insort
 from collections.abc import Iterator
+from itertools import chain, islice
 from typing import Generic, TypeVar
 
 from protocols.tasks.parameters import NEVER
@@ -51,10 +52,10 @@ class Agenda(Generic[T]):
         if at is not None:
             self._unlist(item, at)
 
-    def due_items(self, now: int) -> list[T]:
+    def due_items(self, now: int, most: int | None = None) -> list[T]:
         """Return the items that are due, earliest first. They stay on the agenda."""
         times = self._times[: bisect_right(self._times, now)]
-        return [item for at in times for item in self._items_at[at]]
+        return list(islice(chain(*[self._items_at[at] for at in times]), most))
 
     def _unlist(self, item: T, at: int) -> None:
         items = self._items_at[at]

@@ -168,7 +168,7 @@ class Resender(Generic[R]):
             if request.due != NEVER:
                 self.schedule(request)
 
-    def due_requests(self, now: int) -> list[R]:
+    def due_requests(self, now: int, most: int | None = None) -> list[R]:
         """Return the requests to try now, and those whose time is up.
 
         Each stays due until the sender has tried, scheduled or stopped it.
@@ -176,7 +176,7 @@ class Resender(Generic[R]):
         if self.due > now:
             return []
         due: list[R] = []
-        for request in self._agenda.due_items(now):
+        for request in self._agenda.due_items(now, most):
             if request.outcome.refusal is None or request.outcome.ends <= now:
                 due.append(request)
             else:

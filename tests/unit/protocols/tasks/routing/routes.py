@@ -21,7 +21,7 @@ class Routes:
         self.catalogue = Catalogue(
             ME, TaskParameters(), compile_schema, self.outbox, Trust(b"r" * 32)
         )
-        self.leaders = Leaders(ME, 1, self.catalogue, is_standalone=False)
+        self.leaders = Leaders(ME, 1, self.catalogue)
         self.resender = Resender(self.leaders, self.outbox)
         for peer, name in zip((A, B, C, W), "abcw", strict=True):
             self.up(peer, name)

@@ -1,5 +1,7 @@
 """Who is told how a task ends that another peer keeps."""
 
+import pytest
+
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands
 from protocols.tasks.events import CancelAnswered, ChildrenAccepted, ChildrenSettled
@@ -177,8 +179,9 @@ def test_only_a_peer_that_was_asked_says_how_a_task_ended():
     assert not made["b"].settled
 
 
-def test_many_tasks_are_asked_for_in_several_messages(monkeypatch):
-    monkeypatch.setattr("protocols.tasks.following.BATCH_LIMIT", 3)
+@pytest.mark.parametrize("limit", ["BATCH_LIMIT", "ASKED_AT_ONCE"])
+def test_many_tasks_are_asked_for_in_several_messages(monkeypatch, limit):
+    monkeypatch.setattr(f"protocols.tasks.following.{limit}", 3)
     made, _ = awaiting(4)
     made.run(8 * SECOND_NS)
     assert [len(tasks) for tasks in asked(made)] == [3, 1]
