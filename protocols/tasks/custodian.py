@@ -325,7 +325,7 @@ class Custodian:
             self.topics, self.deliveries, self.retention, self.token_expiry, exclusion,
             self.stopping, promotion, self.interrupted, self.consequences, self.gatekeeper,
             self.settlements, self.followers, replies, self.questions, partitions, self.backlog,
-            self.dispatcher,
+            self.dispatcher, self.claims, self.channels, store.adoptions, outbox,
         )  # fmt: skip
         """The parts that are notified, in this order."""
 

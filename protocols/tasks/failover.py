@@ -14,7 +14,6 @@ from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.paging.dormant import DormantTasks
 from protocols.tasks.paging.loading import Loader
-from protocols.tasks.paging.pager import Pager
 from protocols.tasks.paging.resumption import Resumption
 from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import NEVER, TaskParameters
@@ -22,7 +21,6 @@ from protocols.tasks.parts import Part, Parts
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pause import PAUSED
 from protocols.tasks.placement.pools import Pools
-from protocols.tasks.replication.channels import Channels
 from protocols.tasks.replication.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
 from protocols.tasks.replication.index import RESIDENT
 from protocols.tasks.replication.led_partitions import LedPartitions
@@ -32,7 +30,6 @@ from protocols.tasks.replication.tables import LETTER, STEP, TASKS, Row, StoredT
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.questions import Questions
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.workflows.key_claims import KeyClaims
 
 
 class _Loading:
@@ -163,12 +160,9 @@ class Failover(Part):
         pools: Pools,
         gate: Gate,
         followers: Followers,
-        channels: Channels,
-        claims: KeyClaims,
         resumption: Resumption,
         unloading: Unloading,
         loader: Loader,
-        pager: Pager,
         outbox: CustodianOutbox,
         parts: Parts,
         on_loaded: Callable[[int, Now], None],
@@ -180,12 +174,9 @@ class Failover(Part):
         self._pools = pools
         self._gate = gate
         self._followers = followers
-        self._channels = channels
-        self._claims = claims
         self._resumption = resumption
         self._unloading = unloading
         self._loader = loader
-        self._pager = pager
         self._outbox = outbox
         self._portion = max(1, parameters.resident_tasks // 8)
         self._left = self._portion
@@ -288,8 +279,6 @@ class Failover(Part):
         if loading.dormant:
             self._waking[number] = loading.dormant
         self._parts.leadership_started(number, now)
-        self._claims.leadership_started(number, now.monotonic_ns)
-        self._channels.leadership_started(number)
 
     def step_down(self, number: int, now: Now) -> list[str]:
         """Let go of a partition's tasks. Return those whose ends were about to be reported."""
@@ -302,7 +291,6 @@ class Failover(Part):
             return []
         self._leaders.ended(number, now.monotonic_ns)
         self._waking.pop(number, None)
-        self._claims.leadership_ended(number)
         self._parts.leadership_ended(number)
         tasks = {task.id: task for task in store.tasks.values() if task.partition == number}
         self._unloading.leave(tasks.values())

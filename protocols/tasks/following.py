@@ -13,13 +13,12 @@ from collections.abc import Iterable
 import msgspec
 
 from protocols.errors import Refused
-from protocols.machine import MILLISECOND_NS
+from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import AttachTasks, TaskSpec
 from protocols.tasks.events import ChildrenSettled, Settled, TasksAttached
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import (
-    ANY_PARTITION,
     BATCH_LIMIT,
     LATER,
     NIL,
@@ -31,6 +30,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.routing.locator import Locator, Search
 from protocols.tasks.routing.resender import (
     Pace,
@@ -82,7 +82,7 @@ class _Attaching(msgspec.Struct):
     ends: list[Settled] = []
 
 
-class Following:
+class Following(Part):
     """The tasks that somebody at this peer awaits.
 
     Attributes:
@@ -266,7 +266,7 @@ class Following:
 
     # Members and leaders change.
 
-    def ask_again(self, peer: bytes = b"", partition: int = ANY_PARTITION) -> None:
+    def leaders_changed(self, peer: bytes, partition: int, now: Now) -> None:
         """Ask at once for the tasks of a peer that came or went, or of a new leader's partition."""
         for followed in self._tasks.values():
             is_there = not followed.peer or followed.peer == peer
@@ -274,9 +274,9 @@ class Following:
                 followed.is_confirmed = False
                 self._resender.schedule(followed)
 
-    def keepers_drained(self) -> None:
-        """Ask at once for the tasks that are not known to be anywhere."""
-        self.ask_again()
+    def wake(self, now: Now) -> None:
+        """Ask again for the tasks whose pause is over."""
+        self._send_due(now.monotonic_ns)
 
     def moved(self, tasks: Iterable[str], peer: bytes) -> None:
         """Ask a peer for tasks that it has, such as the children of a job that it has adopted."""
@@ -291,7 +291,7 @@ class Following:
     def end_step(self, now: int) -> None:
         """Send the questions that are due, and answer the commands that can be answered."""
         if self._resender.due <= now:
-            self.wake(now)
+            self._send_due(now)
         if not self._attaching:
             return
         for done in [each for each in self._attaching if not each.undecided or each.due <= now]:
@@ -300,7 +300,7 @@ class Following:
             if done.ends:
                 self._outbox.emit(ChildrenSettled(tuple(done.ends)))
 
-    def wake(self, now: int) -> None:
+    def _send_due(self, now: int) -> None:
         """Send the questions that are due."""
         questions: dict[tuple[bytes, int], list[str]] = {}
         for followed in self._resender.due_requests(now, ASKED_AT_ONCE):

@@ -107,7 +107,7 @@ class Phases:
         if following.lost:
             lost, following.lost = following.lost, []
             self.submissions.submit_again(lost, now)
-        self.submissions.wake(now)
+        self.submissions.send_due(now)
 
         # 2. Bring back the tasks whose turn or time has come.
         if released := self.interrupted.end_step(mono):
@@ -133,7 +133,7 @@ class Phases:
 
         # 5. Send what is meant for other partitions.
         self.claims.end_step(mono)
-        if self.channels.due <= mono:
+        if self.channels.deadline() <= mono:
             self.channels.send(mono)
 
         # 6. Write the changed tasks as rows, page out idle ones, and commit.

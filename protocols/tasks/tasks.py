@@ -127,8 +127,8 @@ class Tasks:
         self._parts = Parts()
         self._failover = Failover(
             parameters, leaders, store, custodian.questions, custodian.partitions, custodian.pools,
-            custodian.gate, custodian.followers, custodian.channels, custodian.claims,
-            custodian.resumption, custodian.unloading, custodian.loader, custodian.pager,
+            custodian.gate, custodian.followers,
+            custodian.resumption, custodian.unloading, custodian.loader,
             custodian.outbox, self._parts, self._on_loaded, rows,
         )  # fmt: skip
         self._imports = Imports(
@@ -148,7 +148,8 @@ class Tasks:
         self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)
         self._parts.register(
             catalogue, self._worker, self._failover, *custodian.parts, self._board_claims,
-            self._step_client, self._cache, self._streams, leaders,
+            self._step_client, self._cache, self._streams, leaders, following, self._lookups,
+            self._requests, self._surveys, self._submissions, self._imports,
         )  # fmt: skip
         self._phases = Phases(
             interrupted=custodian.interrupted, pager=custodian.pager, timers=custodian.timers,
@@ -210,21 +211,11 @@ class Tasks:
     def wake(self, now: Now) -> tuple[Effect, ...]:
         """Run the timers that are due."""
         self._parts.wake(now)
-        self._store.adoptions.wake(now.monotonic_ns)
-        self._following.wake(now.monotonic_ns)
-        self._lookups.wake(now.monotonic_ns)
-        self._requests.wake(now.monotonic_ns)
-        self._surveys.wake(now.monotonic_ns)
         return self._phases.finish_input(now)
 
     def deadline(self) -> Instant | None:
         """Return when to call `wake`."""
-        least = min(
-            self._parts.deadline(), self._following.deadline(), self._lookups.deadline(),
-            self._surveys.deadline(), self._submissions.deadline(), self._imports.deadline(),
-            self._requests.deadline(), self._custodian.claims.deadline(),
-            self._custodian.channels.due, self._custodian.outbox.due, self._store.adoptions.due,
-        )  # fmt: skip
+        least = self._parts.deadline()
         return least if least < NEVER else None
 
     def snapshot(self) -> Iterator[msgspec.Struct]:
@@ -261,10 +252,6 @@ class Tasks:
     def check(self) -> None:
         """Asserts the invariants that the modules of this package state."""
         self._parts.check()
-        self._custodian.outbox.check()
-        self._following.check()
-        self._submissions.check()
-        self._requests.check()
 
     # Queries.
 
@@ -469,12 +456,12 @@ class Tasks:
     def _on_host_skills(self, command: commands.HostSkills, now: Now) -> None:
         self._catalogue.host(command)
         self._worker.host(command, now)
-        self._specs_changed(now)
+        self._parts.specs_changed(now)
         self._custodian.pools.touch_spread()
 
     def _on_waiting_skills(self, command: commands.WaitingSkillsSeen, now: Now) -> None:
         if self._catalogue.set_waiting(command.specs):
-            self._specs_changed(now)
+            self._parts.specs_changed(now)
 
     def _on_roster(self, link: bytes, message: ListWorkers | WorkersListed, now: Now) -> None:
         self._outbox.emit(RosterReceived(link, message))
@@ -490,18 +477,17 @@ class Tasks:
         if may_have_moved:
             self._leaders_changed(now, peer)
         else:
-            self._ask_again(now, peer)
+            self._parts.leaders_changed(peer, ANY_PARTITION, now)
 
     def _on_member_down(self, command: MemberDown, now: Now) -> None:
         was_here = command.peer in self._catalogue.members
         self._catalogue.down(command.peer)
-        self._parts.member_down(command, now)
         if command.reason == "left":
             self._catalogue.departed(command.peer)
+        self._parts.member_down(command, now)
         if command.reason == "revoked":
             self._outbox.forsake(command.peer)
             self._worker.forsake(command.peer)
-        self._surveys.member_down(command.peer, now.monotonic_ns)
         # Each refused dial repeats this event, and a retry would make a leader dial again.
         if was_here or command.reason == "revoked":
             self._leaders.changed(now.monotonic_ns)
@@ -514,15 +500,11 @@ class Tasks:
 
     def _on_drains_known(self, command: DrainsKnown, now: Now) -> None:
         self._leaders.drained(command.boots)
-        self._following.keepers_drained()
+        self._following.leaders_changed(b"", ANY_PARTITION, now)
 
     def _on_described(self, link: bytes, message: messages.SkillDescribed, now: Now) -> None:
         if self._catalogue.described(link, message):
-            self._specs_changed(now)
-
-    def _specs_changed(self, now: Now) -> None:
-        self._submissions.specs_changed()
-        self._parts.specs_changed(now)
+            self._parts.specs_changed(now)
 
     def _on_redirect(self, link: bytes, message: messages.Redirect, now: Now) -> None:
         self._lookups.redirected(link, message, now.monotonic_ns)
@@ -576,17 +558,7 @@ class Tasks:
         every = range(self._leaders.count or 1)
         has_leader = [bool(self._leaders.of(each, NEVER)) for each in every]
         self._store.adoptions.routes_changed(partition, has_leader, now.monotonic_ns)
-        self._ask_again(now, peer, partition)
-
-    def _ask_again(self, now: Now, peer: bytes, partition: int = ANY_PARTITION) -> None:
         self._parts.leaders_changed(peer, partition, now)
-        self._following.ask_again(peer, partition)
-        self._lookups.leaders_changed()
-        self._requests.leaders_changed(partition, now.monotonic_ns)
-        self._submissions.leaders_changed(now, partition)
-        self._custodian.claims.leaders_changed()
-        self._custodian.channels.leaders_changed()
-        self._imports.look_again()
 
     def _may_submit(self, parent: str) -> bool:
         return not self._worker.is_draining or (parent != "" and self._worker.runs(parent))

@@ -19,6 +19,7 @@ from protocols.tasks.local_store.interrupted import InterruptedCalls
 from protocols.tasks.local_store.promotion import BATCH_BYTES, BATCH_TASKS, Promotion
 from protocols.tasks.messages import IMPORT_CHUNK_BYTES, ImportChunk, ImportProgress
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.parts import Part
 from protocols.tasks.records import Frozen, TasksCopiedRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.routing.resender import (
@@ -59,7 +60,7 @@ class _Incoming(msgspec.Struct):
     ends: int
 
 
-class Imports:
+class Imports(Part):
     """The transfers of one custodian, in both directions."""
 
     def __init__(
@@ -92,6 +93,10 @@ class Imports:
     def look_again(self) -> None:
         """Look at the frozen tasks when this step ends: there are more, or other leaders."""
         self._due = 0
+
+    def leaders_changed(self, peer: bytes, partition: int, now: Now) -> None:
+        """Look again, because frozen tasks may have a leader now."""
+        self.look_again()
 
     def end_step(self, now: int) -> None:
         """Start transfers, and send the chunks that are due."""

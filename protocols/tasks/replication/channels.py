@@ -17,6 +17,7 @@ import msgspec
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import CHANNEL_BATCH, ChannelAck, ChannelBatch, ChannelPosition
+from protocols.tasks.parts import Part
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.index import number_key
 from protocols.tasks.replication.led_partitions import LedPartitions
@@ -50,7 +51,7 @@ class _Sending(Request):
         self.sent: list[ChannelPosition] = []
 
 
-class Channels:
+class Channels(Part):
     """The channels from and to the partitions of one custodian."""
 
     def __init__(
@@ -62,9 +63,8 @@ class Channels:
         self._sending: dict[tuple[int, int], _Sending] = {}
         self._resender: Resender[_Sending] = Resender(leaders, outbox)
 
-    @property
-    def due(self) -> int:
-        """When to call `send`."""
+    def deadline(self) -> int:
+        """Return when to call `send`."""
         return self._resender.due
 
     # The source.
@@ -93,15 +93,15 @@ class Channels:
         rows = self._partitions.by_number[source].rows
         return number < _pair_at(rows, _key(self._leaders.partition_of(about)))[0]
 
-    def leadership_started(self, source: int) -> None:
+    def leadership_started(self, partition: int, now: Now) -> None:
         """Send what an earlier leader has left."""
-        rows = self._partitions.by_number[source].rows
+        rows = self._partitions.by_number[partition].rows
         for target in range(self._leaders.count if rows.first(OUTGOING, 1) else 0):
-            sending = self._open(source, target)
+            sending = self._open(partition, target)
             sending.sent = []
             self._resender.schedule(sending)
 
-    def leaders_changed(self) -> None:
+    def leaders_changed(self, peer: bytes, partition: int, now: Now) -> None:
         """Send the unacknowledged messages again at once."""
         self._resender.repeat_all()
 

@@ -8,13 +8,14 @@ Invariants:
 """
 
 from protocols.errors import Refused
-from protocols.machine import MILLISECOND_NS
+from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered
 from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import LeaderAnswer, LeaderRequest, Redirect
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.requests.submissions import UNAVAILABLE
 from protocols.tasks.routing.resender import (
     RETRY_NS,
@@ -41,7 +42,7 @@ class _Request(Request):
         self.command = command
 
 
-class LeaderRequests:
+class LeaderRequests(Part):
     """The requests of this peer's clients that wait for the leaders of partitions."""
 
     def __init__(self, parameters: TaskParameters, leaders: Leaders, outbox: TaskOutbox) -> None:
@@ -86,14 +87,15 @@ class LeaderRequests:
             return
         self._advance(copy.request, now)
 
-    def leaders_changed(self, partition: int, now: int) -> None:
+    def leaders_changed(self, peer: bytes, partition: int, now: Now) -> None:
         """Repeat the requests that have another leader now, or whose partition has a new term."""
-        self._resender.leaders_changed(now, partition)
+        self._resender.leaders_changed(now.monotonic_ns, partition)
 
-    def wake(self, now: int) -> None:
+    def wake(self, now: Now) -> None:
         """Repeat or give up the requests that are due."""
-        for request in self._resender.due_requests(now):
-            self._advance(request, now)
+        mono = now.monotonic_ns
+        for request in self._resender.due_requests(mono):
+            self._advance(request, mono)
 
     def deadline(self) -> int:
         """Return when to call `wake`."""

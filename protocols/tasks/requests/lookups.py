@@ -19,6 +19,7 @@ from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import ANSWER_LIMIT, PENDING, AboutOne, Redirect
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import LOOKUPS_LIMIT, TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.routing.locator import UNKNOWN_KEEPER, Locator, Search
 from protocols.tasks.routing.resender import (
     SOON_NS,
@@ -66,7 +67,7 @@ class _Lookup(Search):
         self.message = message
 
 
-class Lookups:
+class Lookups(Part):
     """The requests of this peer's clients about single tasks."""
 
     def __init__(
@@ -272,16 +273,17 @@ class Lookups:
 
     # Time, and news.
 
-    def leaders_changed(self) -> None:
+    def leaders_changed(self, peer: bytes, partition: int, now: Now) -> None:
         """Ask again at once, because another peer may have the answers now."""
         for lookup in self._resender:
             if not lookup.is_at_stores:
                 self._resender.schedule(lookup)
 
-    def wake(self, now: int) -> None:
+    def wake(self, now: Now) -> None:
         """Ask again, and give up what was not answered in time."""
-        for lookup in self._resender.due_requests(now):
-            self._advance(lookup, now)
+        mono = now.monotonic_ns
+        for lookup in self._resender.due_requests(mono):
+            self._advance(lookup, mono)
 
     def deadline(self) -> int:
         """Return when `wake` is wanted."""

@@ -37,6 +37,7 @@ from protocols.tasks.local_store.admission import LocalAdmission, suits_fast_pat
 from protocols.tasks.messages import ANY_PARTITION, BATCH_LIMIT, Redirect, SubmitAnswer, SubmitBatch
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, PARKED_SUBMISSIONS_LIMIT, TaskParameters
+from protocols.tasks.parts import Part
 from protocols.tasks.routing.agenda import Agenda
 from protocols.tasks.routing.resender import (
     RETRY_NS,
@@ -120,7 +121,7 @@ class _Order:
         return {index for copy in self.outcome.open_writes for index in copy.request.indexes}
 
 
-class ClientSubmissions:
+class ClientSubmissions(Part):
     """The submissions of this peer's clients."""
 
     def __init__(
@@ -454,17 +455,17 @@ class ClientSubmissions:
 
     # Time, and news.
 
-    def leaders_changed(self, now: Now, partition: int = ANY_PARTITION) -> None:
+    def leaders_changed(self, peer: bytes, partition: int, now: Now) -> None:
         """Send at once what has another leader now, or belongs to a partition with a new term."""
         self._resender.leaders_changed(now.monotonic_ns, partition)
-        self.specs_changed()
+        self.specs_changed(now)
 
-    def specs_changed(self) -> None:
+    def specs_changed(self, now: Now) -> None:
         """Look again at what waits, at the end of this step."""
         for order in self._orders:
             self._orders.put(order, 0)
 
-    def wake(self, now: Now) -> None:
+    def send_due(self, now: Now) -> None:
         """Send again what is due, and give up what has waited for too long."""
         mono = now.monotonic_ns
         if self._orders.due > mono and self._resender.due > mono:
@@ -532,7 +533,7 @@ class ClientSubmissions:
             raise Refused(UNAVAILABLE, f"nothing was submitted, because {why}", RETRY_NS)
 
     def deadline(self) -> int:
-        """Return when `wake` is wanted."""
+        """Return when `send_due` is wanted."""
         return min(self._orders.due, self._resender.due)
 
     def check(self) -> None:

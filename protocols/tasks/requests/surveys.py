@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.signals import MemberDown
 from protocols.tasks import messages
 from protocols.tasks.cancelling import USER_BYTES
 from protocols.tasks.catalogue import Catalogue
@@ -47,6 +48,7 @@ from protocols.tasks.parameters import (
     NEVER,
     TaskParameters,
 )
+from protocols.tasks.parts import Part
 from protocols.tasks.requests.lookups import (
     BUSY_NS,
     ID_LIMIT,
@@ -127,7 +129,7 @@ class _Survey(Request):
         return tuple(dict.fromkeys(copy.peer for copy in self.outcome.open_writes))
 
 
-class Surveys:
+class Surveys(Part):
     """The requests of this peer's clients that concern all partitions."""
 
     def __init__(
@@ -370,10 +372,10 @@ class Surveys:
         else:
             self._answered(link, survey, message, now.monotonic_ns)
 
-    def member_down(self, peer: bytes, now: int) -> None:
+    def member_down(self, member: MemberDown, now: Now) -> None:
         """Stop waiting for a member that is gone."""
-        for survey in [each for each in self._surveys.values() if peer in each.waiting]:
-            self._answered(peer, survey, None, now)
+        for survey in [each for each in self._surveys.values() if member.peer in each.waiting]:
+            self._answered(member.peer, survey, None, now.monotonic_ns)
 
     # The end.
 
@@ -449,12 +451,13 @@ class Surveys:
             return f"{silent} did not answer"
         return UNKNOWN_KEEPER if survey.absentees.has_unknown else ""
 
-    def wake(self, now: int) -> None:
+    def wake(self, now: Now) -> None:
         """Ask again, and end what was not answered in time."""
-        for survey in self._resender.due_requests(now):
-            self._look_at(survey, now)
+        mono = now.monotonic_ns
+        for survey in self._resender.due_requests(mono):
+            self._look_at(survey, mono)
         for survey in self._surveys.values():
-            if survey.own_page_at <= now:
+            if survey.own_page_at <= mono:
                 survey.own_page_at = NEVER
                 self._outbox.send(self._me, survey.own_page)
 

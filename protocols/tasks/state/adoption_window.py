@@ -17,17 +17,18 @@ first message that is held back starts the open windows again, with ticks.
 
 from collections.abc import Container, Iterable, Sequence
 
-from protocols.machine import SECOND_NS
+from protocols.machine import SECOND_NS, Now
 from protocols.tasks.ids import partition_of
 from protocols.tasks.messages import ANY_PARTITION
 from protocols.tasks.parameters import LATE_NS, NEVER
+from protocols.tasks.parts import TimedPart
 from protocols.tasks.state.task import Task
 
 ADOPTION_NS = 5 * SECOND_NS
 """How long a new leader may take to adopt the attempts that are out."""
 
 
-class AdoptionWindow:
+class AdoptionWindow(TimedPart):
     """The windows of all partitions at one peer. They share one timer.
 
     Attributes:
@@ -92,12 +93,13 @@ class AdoptionWindow:
             self.restart(self._closes_at, now)
         return self.is_open(own)
 
-    def wake(self, now: int) -> None:
+    def wake(self, now: Now) -> None:
         """Close the windows whose time has passed without a pause."""
-        if now - self.due > LATE_NS:
-            self.restart(self._closes_at, now)
-        elif now >= self.due:
-            self._close(now)
+        mono = now.monotonic_ns
+        if mono - self.due > LATE_NS:
+            self.restart(self._closes_at, mono)
+        elif mono >= self.due:
+            self._close(mono)
 
     def _close(self, now: int) -> None:
         for partition in [each for each, at in self._closes_at.items() if at <= now]:

@@ -52,6 +52,7 @@ from protocols.tasks import events, messages
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.parts import TimedPart
 from protocols.tasks.state.task import Task
 
 HELD_LIMIT = 65_536
@@ -115,7 +116,7 @@ class _Queue:
         self.last = self.committed = self.released = self.count = self.size = 0
 
 
-class CustodianOutbox(TaskOutbox):
+class CustodianOutbox(TaskOutbox, TimedPart):
     """Collects the effects of a step, and holds back what rests on uncommitted rows.
 
     Attributes:

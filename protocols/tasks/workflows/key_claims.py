@@ -39,6 +39,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.options import Call
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.parts import Part
 from protocols.tasks.records import AccountsRecorded
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.tables import Forward
@@ -82,7 +83,7 @@ class Claim(Request):
         self.verdict = verdict
 
 
-class KeyClaims:
+class KeyClaims(Part):
     """The claims that this leader makes, and those that it answers.
 
     Attributes:
@@ -265,17 +266,17 @@ class KeyClaims:
 
     # Leadership changes and timers.
 
-    def leadership_started(self, partition: int, now: int) -> None:
+    def leadership_started(self, partition: int, now: Now) -> None:
         """Schedule the verification of a partition's forwarding rows."""
         if self._partitions.by_number[partition].has_forwards:
-            self._verify_at = min(self._verify_at, now + VERIFY_NS)
+            self._verify_at = min(self._verify_at, now.monotonic_ns + VERIFY_NS)
 
     def leadership_ended(self, partition: int) -> None:
         """Forget the claims of a partition. Its next leader makes its own."""
         for claimant, task in [each for each in self._claims if each[0] == partition]:
             self.used(claimant, task)
 
-    def leaders_changed(self) -> None:
+    def leaders_changed(self, peer: bytes, partition: int, now: Now) -> None:
         """Send the undecided claims again at once."""
         self._resender.repeat_all()
 
