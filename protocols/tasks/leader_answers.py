@@ -18,13 +18,19 @@ from protocols.tasks.actors import administration
 from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.leader_check import ConfirmedLeader, ConfirmLeader
-from protocols.tasks.messages import NOT_HERE, PENDING, LeaderAnswer, LeaderRequest, Redirect
+from protocols.tasks.messages import (
+    BODY_BYTES,
+    NOT_HERE,
+    PENDING,
+    LeaderAnswer,
+    LeaderRequest,
+    Redirect,
+)
 from protocols.tasks.placement import pause
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.tables import UNREADABLE
-from protocols.tasks.requests.leader_requests import BODY_BYTES
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.tokens import requests as tokens

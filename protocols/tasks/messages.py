@@ -56,6 +56,10 @@ AskedField = Annotated[int, msgspec.Meta(ge=ANY_PARTITION, lt=PARTITIONS_LIMIT)]
 LedField = Annotated[tuple[PartitionField, ...], msgspec.Meta(max_length=PARTITIONS_LIMIT)]
 """The partitions that an answer covers."""
 KEEPERS_LIMIT = 16
+
+BODY_BYTES = 8 * 1024 * 1024
+"""The largest body of a `LeaderRequest`."""
+
 KeepersField = Annotated[tuple[PeerIdField, ...], msgspec.Meta(max_length=KEEPERS_LIMIT)]
 """Peers whose local stores may have what the sender lacks. The asker may never have met them."""
 NOT_HERE, UNKNOWN, PENDING, GRANTED, SHARED, CONFLICT = range(-1, -7, -1)

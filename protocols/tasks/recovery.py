@@ -19,13 +19,14 @@ from protocols.tasks.records import (
 )
 from protocols.tasks.replication.snapshots import stored_steps
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.steps import MAIL, Steps, ended_call
+from protocols.tasks.state.steps import MAIL, Steps
 from protocols.tasks.state.store import TaskStore, keeps_child
 from protocols.tasks.state.task import (
     RUNNING,
     SETTLED,
     Attempt,
     Task,
+    ended_call,
     restore_history,
 )
 

@@ -36,7 +36,7 @@ from protocols.tasks.placement.versions import Versions
 from protocols.tasks.records import KeptStep
 from protocols.tasks.replication.actor_rows import Actor
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.state.steps import Steps, steps_of
+from protocols.tasks.state.steps import Steps
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
     CANCELLED,
@@ -47,6 +47,7 @@ from protocols.tasks.state.task import (
     UNDECIDED,
     WAITING,
     Task,
+    steps_of,
 )
 from protocols.wire import encode
 

@@ -20,9 +20,9 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.records import KeptStep
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.tables import UNREADABLE
-from protocols.tasks.state.steps import body_of, busy, steps_of
+from protocols.tasks.state.steps import body_of, busy
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import FAILED, Task
+from protocols.tasks.state.task import FAILED, Task, steps_of
 from protocols.wire import encode
 
 _deferred = msgspec.msgpack.Decoder(Annotated[list[Step], msgspec.Meta(max_length=DEFERRED_STEPS)])

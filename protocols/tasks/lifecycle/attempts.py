@@ -66,7 +66,7 @@ from protocols.tasks.skills import fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.schedule import scheduled_wall_ns
-from protocols.tasks.state.steps import is_undo, steps_of
+from protocols.tasks.state.steps import is_undo
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
     CANCELLED,
@@ -81,6 +81,7 @@ from protocols.tasks.state.task import (
     Attempt,
     Pending,
     Task,
+    steps_of,
 )
 from protocols.tasks.state.timers import Timers
 

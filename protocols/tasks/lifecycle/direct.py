@@ -1,19 +1,15 @@
 """Tasks that name their peer with ``to``, and how long they wait while that peer is away."""
 
-from typing import TYPE_CHECKING
-
 from protocols.machine import NEVER, Now
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.paging.backlog import Backlog
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import DEAD, Task
-
-if TYPE_CHECKING:
-    from protocols.tasks.paging.backlog import Backlog
 
 
 def waits_for_peer(catalogue: Catalogue, caller: Task | None, peer: bytes) -> bool:
@@ -35,7 +31,7 @@ class DirectTasks(Part):
         catalogue: Catalogue,
         store: TaskStore,
         pools: Pools,
-        backlog: "Backlog",
+        backlog: Backlog,
         outcomes: Outcomes,
     ) -> None:
         self._parameters = parameters

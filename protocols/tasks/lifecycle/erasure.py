@@ -47,9 +47,9 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.steps import PARTLY_ERASED, children_apart, steps_of, weight_of
+from protocols.tasks.state.steps import PARTLY_ERASED
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.state.task import UNDECIDED, Task, children_apart, steps_of, weight_of
 from protocols.tasks.stored.reading import paged_out_children
 
 STEPS_PER_TASK = 4

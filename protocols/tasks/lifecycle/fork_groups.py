@@ -30,9 +30,9 @@ from protocols.tasks.parts import Part
 from protocols.tasks.records import KeptStep
 from protocols.tasks.replication import tables
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.state.steps import Steps, is_undo, steps_of
+from protocols.tasks.state.steps import Steps, is_undo
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.state.task import UNDECIDED, Task, steps_of
 from protocols.tasks.stored.reading import peek
 from protocols.versions import ActiveVersion
 from protocols.wire import encode

@@ -20,7 +20,6 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from mesh.limits import DURATION_LIMIT_MS
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.events import (
@@ -31,6 +30,7 @@ from protocols.tasks.events import (
     TasksTimed,
     Timing,
 )
+from protocols.tasks.lifecycle.retry_policy import RetryPolicy
 from protocols.tasks.messages import (
     ANEW,
     AWAY,
@@ -44,7 +44,7 @@ from protocols.tasks.messages import (
     WARNINGS_LIMIT,
     Outcome,
 )
-from protocols.tasks.parameters import HISTORY_LIMIT, INPUT_KEPT_BYTES, UNDO_RETRIES, TaskParameters
+from protocols.tasks.parameters import HISTORY_LIMIT, INPUT_KEPT_BYTES, TaskParameters
 from protocols.tasks.placement.breakers import Breakers
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
@@ -59,7 +59,7 @@ from protocols.tasks.records import (
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.mailbox import UNREAD, unread_in_words
 from protocols.tasks.state.people import PEOPLE, PLACE
-from protocols.tasks.state.steps import Steps, is_undo, steps_of
+from protocols.tasks.state.steps import Steps, is_undo
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.strays import attach_strays
 from protocols.tasks.state.task import (
@@ -77,6 +77,7 @@ from protocols.tasks.state.task import (
     Task,
     own_message,
     restore_outcome,
+    steps_of,
 )
 from protocols.tasks.state.timers import Timers
 
@@ -92,8 +93,6 @@ POISON = "PoisonTask"
 REFUSALS_FREE = 3
 """From this many refusals on, a task waits briefly before it is offered again."""
 AVOID_MOST = 16
-GROWTHS_MOST = 64
-"""The maximum number of times that a backoff grows."""
 SILENCES_MOST = 8
 """A silent peer is avoided for one heartbeat interval, doubled at most this many times."""
 
@@ -160,7 +159,7 @@ class Outcomes:
         self._breakers = breakers
         self._timers = timers
         self._outbox = outbox
-        self._rng = rng
+        self._retries = RetryPolicy(parameters, rng)
         self._suspicions = Suspicions(parameters)
         self._crashed: dict[Task, tuple[str, str]] = {}
         self._ended_in: dict[int, _Ended] = {}
@@ -443,9 +442,9 @@ class Outcomes:
             self._breakers.failed(breaker, status == CRASHED, attempt.started, now.monotonic_ns)
         if status in RETRIED_STATUSES:
             task.failures += 1
-            if task.failures <= task.envelope.retries + UNDO_RETRIES * (task.ending is not None):
+            if self._retries.allows_retry(task):
                 self._tell_failed(task, attempt, True)
-                due = self._wait(task, self._backoff(task, after_ms), now)
+                due = self._wait(task, self._retries.backoff_ns(task, after_ms), now)
                 self._record(task, attempt)
                 self._avoid(task, attempt.peer, due)
                 if status in OWN_STATUSES and task.steps is not None:
@@ -497,7 +496,11 @@ class Outcomes:
         attempt.is_over = not attempt.is_resent
         if reason == OUTDATED:
             # This may go on for days, until somebody upgrades a worker.
-            self._avoid(task, attempt.peer, self._wait(task, self._pause(task.refusals), now))
+            self._avoid(
+                task,
+                attempt.peer,
+                self._wait(task, self._retries.default_backoff_ns(task.refusals), now),
+            )
             self._record(task, attempt)
             self._shorten(task, attempt)
             return
@@ -505,7 +508,11 @@ class Outcomes:
             # A peer that refuses everything looks idle, and would be chosen again and again.
             self._avoid(task, attempt.peer, now.monotonic_ns)
         if task.refusals >= REFUSALS_FREE and not is_returned:
-            self._wait(task, self._pause(min(task.refusals - REFUSALS_FREE + 1, 4)), now)
+            self._wait(
+                task,
+                self._retries.default_backoff_ns(min(task.refusals - REFUSALS_FREE + 1, 4)),
+                now,
+            )
             self._record(task, attempt)
             return
         self._record(task, attempt)
@@ -585,23 +592,6 @@ class Outcomes:
         due = now.monotonic_ns + pause
         self._timers.retry(due, task)
         return due
-
-    def _backoff(self, task: Task, after_ms: int) -> int:
-        """How long a task waits after a failure."""
-        if after_ms:
-            return min(after_ms, DURATION_LIMIT_MS) * MILLISECOND_NS
-        if not task.envelope.backoff:
-            return self._pause(task.failures)
-        first, growth, most = task.envelope.backoff
-        times = min(task.failures - 1, GROWTHS_MOST)
-        pause = min(first * (growth / 1000) ** times, most) * MILLISECOND_NS
-        # The jitter only lengthens the requested pause, and spreads retries out.
-        return int(pause * (1 + self._rng.random() / 10))
-
-    def _pause(self, times: int) -> int:
-        first, most = self._parameters.retry_first_ns, self._parameters.retry_most_ns
-        pause = min(first << min(times - 1, 32), most)
-        return int(pause * (0.5 + self._rng.random()))
 
     def _avoid(self, task: Task, peer: bytes, due: int) -> None:
         """Prefer another peer for the next attempt, if there is one."""

@@ -14,8 +14,7 @@ from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.marks import SENSITIVE_VALUE, marked_schemas
 from protocols.tasks.messages import CALL, DONE
 from protocols.tasks.state.people import PEOPLE
-from protocols.tasks.state.steps import steps_of
-from protocols.tasks.state.task import Task
+from protocols.tasks.state.task import Task, steps_of
 from protocols.wire import TEXT_LIMIT
 
 MASK = "[sensitive]"

@@ -39,9 +39,8 @@ from protocols.tasks.replication.kinds import Kind
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.steps import steps_of
 from protocols.tasks.state.store import CLIENT, TaskStore
-from protocols.tasks.state.task import DEAD, FAILED, UNDECIDED, WAITING, Task
+from protocols.tasks.state.task import DEAD, FAILED, UNDECIDED, WAITING, Task, steps_of
 from protocols.tasks.stored.listing import Listing
 
 PREPARING = "a large run is still being loaded or prepared for this redrive: try it again"

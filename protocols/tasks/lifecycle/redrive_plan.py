@@ -30,7 +30,7 @@ from protocols.tasks.messages import (
 from protocols.tasks.placement.versions import follows_deployments, latest_of
 from protocols.tasks.records import KeptStep, Redriven, WorkflowStatus
 from protocols.tasks.state.people import PEOPLE
-from protocols.tasks.state.steps import PARTLY_ERASED, Steps, is_fresh, is_stray, is_undo, steps_of
+from protocols.tasks.state.steps import PARTLY_ERASED, Steps, is_fresh, is_stray, is_undo
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
     CANCELLED,
@@ -41,6 +41,7 @@ from protocols.tasks.state.task import (
     UNDECIDED,
     Attempt,
     Task,
+    steps_of,
 )
 
 STEP_ERRORS = ("StepFailed", "TaskFailed", "Unanswered")

@@ -23,9 +23,9 @@ from protocols.tasks.messages import CALL, DONE
 from protocols.tasks.records import Redriven
 from protocols.tasks.replication.index import Position
 from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.state.steps import call_of, steps_of, weight_of
+from protocols.tasks.state.steps import call_of
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import LEFT, SETTLED, Task
+from protocols.tasks.state.task import LEFT, SETTLED, Task, steps_of, weight_of
 
 Page = tuple[list[str], Position | None]
 """The tasks of one request, and how far the paged-out ones go if there are more."""

@@ -19,9 +19,18 @@ from protocols.tasks.lifecycle.outcomes import must_compensate
 from protocols.tasks.messages import DONE
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Part
-from protocols.tasks.state.steps import is_fresh, is_undo, steps_of
+from protocols.tasks.state.steps import is_fresh, is_undo
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import CANCELLED, DEAD, EXPIRED, FAILED, SETTLED, UNDECIDED, Task
+from protocols.tasks.state.task import (
+    CANCELLED,
+    DEAD,
+    EXPIRED,
+    FAILED,
+    SETTLED,
+    UNDECIDED,
+    Task,
+    steps_of,
+)
 
 WHY = {
     CANCELLED: "its parent was cancelled",

@@ -31,9 +31,9 @@ from protocols.tasks.placement.versions import Versions
 from protocols.tasks.records import StepsRecorded
 from protocols.tasks.skills import fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.steps import is_undo, steps_of
+from protocols.tasks.state.steps import is_undo
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import CRASHED, LOST, OK, Attempt, Task
+from protocols.tasks.state.task import CRASHED, LOST, OK, Attempt, Task, steps_of
 
 RAISED = ("failed", "rejected", SPENT)
 """The statuses of an attempt whose handler raised an error."""

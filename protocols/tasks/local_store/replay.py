@@ -31,12 +31,13 @@ from protocols.tasks.records import (
 from protocols.tasks.recovery import Recovery
 from protocols.tasks.replication.snapshots import kept_of, own
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.steps import MAIL, Steps, call_of, steps_of
+from protocols.tasks.state.steps import MAIL, Steps, call_of
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
     OWN_STATUSES,
     SETTLED,
     Task,
+    steps_of,
 )
 
 

@@ -10,7 +10,7 @@ from collections import deque
 
 from protocols.tasks.replication.index import PagedOut
 from protocols.tasks.replication.partition import Partition
-from protocols.tasks.state.steps import STEPS_LIKE_A_TASK
+from protocols.tasks.state.task import STEPS_LIKE_A_TASK
 from protocols.tasks.stored.reading import paged_out_children
 
 

@@ -9,7 +9,7 @@ Invariants:
 """
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import msgspec
 
@@ -17,6 +17,7 @@ from protocols.machine import Now
 from protocols.tasks.bounds import UNUSED
 from protocols.tasks.events import TaskLimited
 from protocols.tasks.messages import DONE, StepsTold, StepsWanted, StepTold
+from protocols.tasks.paging.backlog import Backlog
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.lingering import Lingering
@@ -26,9 +27,6 @@ from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, UNDECIDED, WAITING, Task
 from protocols.wire import encode
-
-if TYPE_CHECKING:
-    from protocols.tasks.paging.backlog import Backlog
 
 
 class Gate:
@@ -46,7 +44,7 @@ class Gate:
     def __init__(
         self,
         exclusion: Exclusion,
-        backlog: "Backlog",
+        backlog: Backlog,
         dirty: dict[Pool, None],
         outbox: CustodianOutbox,
         local: LocalStore,

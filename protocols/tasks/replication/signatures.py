@@ -11,6 +11,10 @@ All of this is part of the stored format.
 import struct
 
 BITS = 2048
+
+VALUE_BYTES = 64 * 1024
+"""A larger input or result is not searched."""
+
 CHUNK_BYTES = 512
 WINDOW_BYTES = 32
 """Chunks overlap so that any part of a text of this length lies within one of them."""

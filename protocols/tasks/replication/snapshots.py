@@ -1,7 +1,6 @@
 """A task as it is at one moment: what rows, imports and the journal's snapshots are made of."""
 
 from collections.abc import Iterable, Iterator
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -11,10 +10,14 @@ from protocols.tasks.parameters import HISTORY_LIMIT
 from protocols.tasks.records import NO_STATUS, Accepted, KeptAttempt, KeptStep, KeptTask, TasksKept
 from protocols.tasks.state.steps import MAIL, Steps, size_of
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import SETTLED, Task, end_of, restore_history, restore_outcome
-
-if TYPE_CHECKING:
-    from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.state.task import (
+    SETTLED,
+    PoolOfTask,
+    Task,
+    end_of,
+    restore_history,
+    restore_outcome,
+)
 
 KEPT_PER_RECORD = 256
 KEPT_BYTES = 2 * 1024 * 1024
@@ -60,7 +63,7 @@ def kept_of(task: Task, store: TaskStore, with_steps: bool = True) -> KeptTask:
     )  # fmt: skip
 
 
-def task_of(kept: KeptTask, pool: "Pool") -> Task:
+def task_of(kept: KeptTask, pool: PoolOfTask) -> Task:
     """Return the task of a snapshot, with no attempt in flight. It is in no store or queue."""
     accepted = kept.accepted
     task = Task(

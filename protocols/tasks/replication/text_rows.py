@@ -37,9 +37,14 @@ from protocols.tasks.replication.index import (
 )
 from protocols.tasks.replication.kinds import Kind
 from protocols.tasks.replication.rows import PartitionRows
-from protocols.tasks.replication.signatures import ROWS, SLICES_PER_ROW, rows_of, slice_in
+from protocols.tasks.replication.signatures import (
+    ROWS,
+    SLICES_PER_ROW,
+    VALUE_BYTES,
+    rows_of,
+    slice_in,
+)
 from protocols.tasks.state.task import SETTLED, Task
-from protocols.tasks.state.text_search import VALUE_BYTES
 from protocols.wire import encode
 
 TEXT = b"x/"

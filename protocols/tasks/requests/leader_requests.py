@@ -12,7 +12,7 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered
 from protocols.tasks.leaders import Leaders
-from protocols.tasks.messages import LeaderAnswer, LeaderRequest, Redirect
+from protocols.tasks.messages import BODY_BYTES, LeaderAnswer, LeaderRequest, Redirect
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.parts import Part
@@ -29,7 +29,6 @@ from protocols.tasks.routing.resender import (
 OUTCOME_UNKNOWN = "OutcomeUnknown"
 REQUESTS_LIMIT, REQUESTS_BYTES = 8192, 256 * 1024 * 1024
 """The requests that wait for leaders, and their bytes."""
-BODY_BYTES = 8 * 1024 * 1024
 
 
 class _Request(Request):

@@ -8,7 +8,6 @@ Invariants:
 
 from collections.abc import Iterable, Iterator
 from itertools import chain, islice
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -45,9 +44,6 @@ from protocols.tasks.options import Call
 from protocols.tasks.parameters import MAIL_LIMIT
 from protocols.tasks.records import NO_STATUS, KeptStep, WorkflowStatus
 
-if TYPE_CHECKING:
-    from protocols.tasks.state.task import Task
-
 PARTLY_ERASED = "it is partly erased: erase it again to remove the rest"
 """A stored warning, which keeps a run from being redriven or forked."""
 MAIL = "mail"
@@ -59,8 +55,6 @@ BUSY_NS = 100 * MILLISECOND_NS
 """How long a caller waits before it retries a step or message that was refused as `Busy`."""
 STEP_BYTES = 64
 """The size of a step in a message, apart from its texts and value."""
-STEPS_LIKE_A_TASK = 8
-"""Loading this many steps takes about as long as loading one task."""
 OWN_FUNCTION = (BEGIN, NOTE)
 """The two kinds that record a function which the handler runs itself: its start and its end."""
 Body = Call | Noted | Question | Operations | int | None
@@ -309,30 +303,6 @@ def call_of(place: str, skill: str, child: str, wall: int, fingerprint: bytes) -
     return KeptStep(
         place, CALL, skill, OPEN, child=child, begun_wall_ns=wall, fingerprint=fingerprint
     )
-
-
-def ended_call(step: KeptStep, child: "Task", wall: int) -> KeptStep:
-    """The step of a call whose child has ended; they share the value."""
-    return KeptStep(
-        step.place, CALL, step.label, child.state, child.value, child.error_kind,
-        child.error_message, child.id, NIL, step.begun_wall_ns, wall, attempts=child.tries,
-        fingerprint=step.fingerprint,
-    )  # fmt: skip
-
-
-def steps_of(task: "Task") -> Steps:
-    """Return the steps of a task, or a new empty `Steps` that is not attached to it yet."""
-    return Steps() if task.steps is None else task.steps
-
-
-def weight_of(task: "Task") -> float:
-    """Return what it costs to load a task with its steps, counted in tasks."""
-    return 1 + len(task.steps or ()) / STEPS_LIKE_A_TASK
-
-
-def children_apart(task: "Task") -> set[str]:
-    """Return the children that are stored apart from a task."""
-    return {s.child for s in steps_of(task).by_place.values() if s.child_version is not None}
 
 
 def is_fresh(place: str) -> bool:

@@ -13,7 +13,6 @@ Invariants:
 """
 
 from collections.abc import Collection, Iterable
-from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -26,7 +25,7 @@ from protocols.tasks.records import Frozen, KeptStep, Redriven, WorkflowStatus
 from protocols.tasks.state.adoption_window import AdoptionWindow
 from protocols.tasks.state.local_store import Retention
 from protocols.tasks.state.mailbox import UNREAD
-from protocols.tasks.state.steps import Steps, ended_call, is_stray, is_undo, steps_of
+from protocols.tasks.state.steps import Steps, is_stray, is_undo
 from protocols.tasks.state.task import (
     ACCEPTED,
     DEAD,
@@ -35,12 +34,12 @@ from protocols.tasks.state.task import (
     RUNNING,
     SETTLED,
     UNDECIDED,
+    PoolOfTask,
     Task,
+    ended_call,
+    steps_of,
 )
 from protocols.versions import ActiveVersion
-
-if TYPE_CHECKING:
-    from protocols.tasks.placement.scheduler import Pool
 
 CLIENT = ("", "")
 """The asker that stands for a client. It never withdraws."""
@@ -567,7 +566,7 @@ class TaskStore(Part):
                 assert task not in out, "one-attempt-out: an attempt at two peers"
                 out[task] = peer
                 assert task.state == RUNNING, f"one-attempt-out: {task.state}, and out"
-        queues: dict[Pool, list[Task]] = {}
+        queues: dict[PoolOfTask, list[Task]] = {}
         for task in undecided:
             if task.state == RUNNING:
                 assert task.current is not None, "one-place: running without an attempt"

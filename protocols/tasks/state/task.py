@@ -11,22 +11,25 @@ Invariants:
 """
 
 from collections.abc import Iterable
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
 
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import UNBOUND, UNUSED, Amounts, Bounds, TurnState
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.messages import ANEW, NIL, SPENT, Outcome
+from protocols.tasks.messages import ANEW, CALL, NIL, SPENT, Outcome
 from protocols.tasks.parameters import LEASE_MARGIN_NS, LEASE_TTL_MS
-from protocols.tasks.records import End, Envelope, KeptTask
+from protocols.tasks.records import End, Envelope, KeptStep, KeptTask
+from protocols.tasks.state.steps import Steps
 from protocols.versions import ActiveVersion
 
 if TYPE_CHECKING:
-    from protocols.tasks.paging.backlog import Overflow, Window
+    # A task and its pool refer to each other. This is the only import that points upwards.
     from protocols.tasks.placement.scheduler import Pool, Slots
-    from protocols.tasks.state.steps import Steps
+
+PoolOfTask: TypeAlias = "Pool"
+"""The type of `Task.pool`, for the modules below `placement/` that only pass it on."""
 
 
 ACCEPTED = "accepted"
@@ -76,6 +79,10 @@ CRASHED = "crashed"
 RETRIED_STATUSES = ("failed", "timeout", CRASHED)
 OWN_STATUSES = ("failed", "timeout")
 """Failures of the attempt itself, after which a plain handler's retry repeats all its steps."""
+
+STEPS_LIKE_A_TASK = 8
+"""Loading this many steps takes about as long as loading one task."""
+
 OUTCOME_STATUSES = (OK, *RETRIED_STATUSES, "rejected", "cancelled", SPENT)
 LEASE_RENEW_NS = 3 * SECOND_NS
 SUSPENDED_RENEW_NS = 20 * SECOND_NS
@@ -154,6 +161,15 @@ class Attempt:
         """The spending that its outcome reported, until that is charged."""
         self.reclaimed_at = 0
         """When its worker was asked to return it, so that it can run elsewhere."""
+
+
+class LaneSection(Protocol):
+    """The window or the overflow in which `paging/backlog.py` counts a queued task."""
+
+    lane: bytes
+
+    def remove(self, task: "Task") -> None:
+        """Stop counting a task."""
 
 
 class Task:
@@ -284,7 +300,7 @@ class Task:
         self.account = UNUSED
         self.waits_for = ""
         """A description of the limit that is holding it back."""
-        self.window: Window | Overflow | None = None
+        self.window: LaneSection | None = None
         """Its part of its lane of the queue, while it waits there in memory."""
 
     @property
@@ -485,3 +501,27 @@ class Pending(NamedTuple):
     outcome: Outcome
     link: bytes
     batch: int
+
+
+def ended_call(step: KeptStep, child: Task, wall: int) -> KeptStep:
+    """The step of a call whose child has ended; they share the value."""
+    return KeptStep(
+        step.place, CALL, step.label, child.state, child.value, child.error_kind,
+        child.error_message, child.id, NIL, step.begun_wall_ns, wall, attempts=child.tries,
+        fingerprint=step.fingerprint,
+    )  # fmt: skip
+
+
+def steps_of(task: Task) -> Steps:
+    """Return the steps of a task, or a new empty `Steps` that is not attached to it yet."""
+    return Steps() if task.steps is None else task.steps
+
+
+def weight_of(task: Task) -> float:
+    """Return what it costs to load a task with its steps, counted in tasks."""
+    return 1 + len(task.steps or ()) / STEPS_LIKE_A_TASK
+
+
+def children_apart(task: Task) -> set[str]:
+    """Return the children that are stored apart from a task."""
+    return {s.child for s in steps_of(task).by_place.values() if s.child_version is not None}

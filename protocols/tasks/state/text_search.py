@@ -10,10 +10,9 @@ import msgspec
 from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.marks import marked_schemas
 from protocols.tasks.messages import NIL
+from protocols.tasks.replication.signatures import VALUE_BYTES
 from protocols.tasks.state.task import Task
 
-VALUE_BYTES = 64 * 1024
-"""A larger input or result is not searched."""
 SEARCHED_BYTES = 512 * 1024
 """How much one `TextSearch` reads."""
 TASK_BYTES = 256

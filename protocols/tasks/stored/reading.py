@@ -2,7 +2,7 @@
 
 import heapq
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, NamedTuple, cast
+from typing import NamedTuple, cast
 
 import msgspec
 
@@ -12,14 +12,11 @@ from protocols.tasks.replication.index import PagedOut, entry_key, parsed
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.replication.partition import Partition
 from protocols.tasks.replication.snapshots import task_of
-from protocols.tasks.state.task import Task
+from protocols.tasks.state.task import PoolOfTask, Task
 from protocols.tasks.stored.facets import children_range
 
-if TYPE_CHECKING:
-    from protocols.tasks.placement.scheduler import Pool
-
 _question = msgspec.msgpack.Decoder(QuestionView)
-NO_POOL = cast("Pool", None)
+NO_POOL = cast(PoolOfTask, None)
 
 
 class Peeked(NamedTuple):

@@ -20,9 +20,16 @@ from protocols.tasks.lifecycle.redrive_plan import has_undo_left
 from protocols.tasks.messages import DONE, OPEN
 from protocols.tasks.records import KeptStep
 from protocols.tasks.replication.partition import Partition
-from protocols.tasks.state.steps import children_apart, steps_of, weight_of
 from protocols.tasks.state.store import TaskStore, keeps_child
-from protocols.tasks.state.task import DEAD, FAILED, SETTLED, Task
+from protocols.tasks.state.task import (
+    DEAD,
+    FAILED,
+    SETTLED,
+    Task,
+    children_apart,
+    steps_of,
+    weight_of,
+)
 from protocols.tasks.stored.descendants import Descendants
 from protocols.tasks.stored.reading import paged_out_children
 from protocols.tasks.workflows.fork_plan import unrepeatable

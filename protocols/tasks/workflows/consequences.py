@@ -39,9 +39,17 @@ from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.mailbox import NAME_LIMIT
 from protocols.tasks.state.people import PLACE, question_of
-from protocols.tasks.state.steps import Steps, ended_call, steps_of
+from protocols.tasks.state.steps import Steps
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import CANCELLED, FAILED, UNDECIDED, WAITING, Task
+from protocols.tasks.state.task import (
+    CANCELLED,
+    FAILED,
+    UNDECIDED,
+    WAITING,
+    Task,
+    ended_call,
+    steps_of,
+)
 from protocols.tasks.workflows.apart import set_apart
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.withdrawals import Withdrawals

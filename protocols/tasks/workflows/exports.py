@@ -27,8 +27,8 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.schedule import is_schedule, scheduled_wall_ns
-from protocols.tasks.state.steps import steps_of, told_bytes, told_of
-from protocols.tasks.state.task import DEAD, FAILED, Task
+from protocols.tasks.state.steps import told_bytes, told_of
+from protocols.tasks.state.task import DEAD, FAILED, Task, steps_of
 from protocols.wire import encode
 
 PAGE_BYTES = 4 * 1024 * 1024

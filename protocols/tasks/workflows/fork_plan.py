@@ -16,8 +16,8 @@ from protocols.errors import Refused
 from protocols.tasks.lifecycle.redrive_plan import may_have_undone, path_of
 from protocols.tasks.messages import BEGIN, CALL, DONE, NOTE, OPEN, UNDO
 from protocols.tasks.records import KeptStep
-from protocols.tasks.state.steps import is_fresh, is_stray, is_undo, steps_of
-from protocols.tasks.state.task import Task
+from protocols.tasks.state.steps import is_fresh, is_stray, is_undo
+from protocols.tasks.state.task import Task, steps_of
 
 _PART_OF_A_STEP = re.compile(r"(.*)#[rtp]\d+")
 """The place of a pause before a retry, of a retry, or of parts that were read from a call."""

@@ -38,9 +38,9 @@ from protocols.tasks.records import Envelope, KeptStep
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.mailbox import taken_by
-from protocols.tasks.state.steps import PARTLY_ERASED, Steps, busy, size_of, steps_of
+from protocols.tasks.state.steps import PARTLY_ERASED, Steps, busy, size_of
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.state.task import UNDECIDED, Task, steps_of
 from protocols.tasks.stored.descendants import Descendants
 from protocols.tasks.workflows.fork_plan import (
     HistorySplit,

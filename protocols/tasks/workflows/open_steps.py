@@ -26,9 +26,9 @@ from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.questions import Questions, ended_body
-from protocols.tasks.state.steps import Body, body_of, busy, steps_of
+from protocols.tasks.state.steps import Body, body_of, busy
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import FAILED, UNDECIDED, WAITING, Task
+from protocols.tasks.state.task import FAILED, UNDECIDED, WAITING, Task, steps_of
 from protocols.tasks.state.timers import STALE_LIMIT
 from protocols.tasks.workflows.step_replies import StepReplies
 

@@ -29,9 +29,8 @@ from protocols.tasks.placement.versions import LATEST, Versions
 from protocols.tasks.records import Envelope
 from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.steps import steps_of
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import ACCEPTED, RUNNING, UNDECIDED, WAITING, Task
+from protocols.tasks.state.task import ACCEPTED, RUNNING, UNDECIDED, WAITING, Task, steps_of
 from protocols.tasks.stored.reading import peek
 from protocols.tasks.topics.deliveries import Deliveries
 from protocols.tasks.workflows.exports import check_history, check_workflow, page_of, revision_of

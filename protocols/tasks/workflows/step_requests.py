@@ -63,15 +63,13 @@ from protocols.tasks.state.steps import (
     body_of,
     busy,
     call_of,
-    ended_call,
     is_undo,
-    steps_of,
     told_bytes,
     told_of,
     withdrawal_of,
 )
 from protocols.tasks.state.store import TaskStore
-from protocols.tasks.state.task import SETTLED, Task
+from protocols.tasks.state.task import SETTLED, Task, ended_call, steps_of
 from protocols.tasks.workflows.apart import set_apart
 from protocols.tasks.workflows.key_claims import Claim, KeyClaims
 from protocols.tasks.workflows.open_steps import OpenSteps

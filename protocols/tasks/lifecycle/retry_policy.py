@@ -1,0 +1,44 @@
+"""The retry policy: how often a failed task is attempted again, and after what backoff.
+
+A task's own policy is in its envelope, and the default backoff is in `TaskParameters`.
+"""
+
+import random
+
+from mesh.limits import DURATION_LIMIT_MS
+from protocols.machine import MILLISECOND_NS
+from protocols.tasks.parameters import UNDO_RETRIES, TaskParameters
+from protocols.tasks.state.task import Task
+
+GROWTHS_MOST = 64
+"""The maximum number of times that a backoff grows."""
+
+
+class RetryPolicy:
+    """Decides on retries, which `outcomes.py` carries out."""
+
+    def __init__(self, parameters: TaskParameters, rng: random.Random) -> None:
+        self._parameters = parameters
+        self._rng = rng
+
+    def allows_retry(self, task: Task) -> bool:
+        """Return whether a task whose failure has just been counted gets another attempt."""
+        return task.failures <= task.envelope.retries + UNDO_RETRIES * (task.ending is not None)
+
+    def backoff_ns(self, task: Task, after_ms: int) -> int:
+        """Return how long a task waits after a failure. Its handler may have named `after_ms`."""
+        if after_ms:
+            return min(after_ms, DURATION_LIMIT_MS) * MILLISECOND_NS
+        if not task.envelope.backoff:
+            return self.default_backoff_ns(task.failures)
+        first, growth, most = task.envelope.backoff
+        times = min(task.failures - 1, GROWTHS_MOST)
+        pause = min(first * (growth / 1000) ** times, most) * MILLISECOND_NS
+        # The jitter only lengthens the requested pause, and spreads retries out.
+        return int(pause * (1 + self._rng.random() / 10))
+
+    def default_backoff_ns(self, times: int) -> int:
+        """Return the default pause after this many failures or refusals, with jitter."""
+        first, most = self._parameters.retry_first_ns, self._parameters.retry_most_ns
+        pause = min(first << min(times - 1, 32), most)
+        return int(pause * (0.5 + self._rng.random()))
