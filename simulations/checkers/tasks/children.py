@@ -274,6 +274,10 @@ class ChildrenFollow:
         child = self._of(called.child)
         return child.state != "cancelled" and not child.redriven_at
 
+    def _is_being_cancelled(self, world: World, task: str) -> bool:
+        """Whether a cancelled child still runs its undo steps. `_had_reason` judges the cancel."""
+        return any(view.ends_as == CANCELLED for _, view in world.views(task))
+
     def _at_one_place(self, task: str, parent: Kept, called: Called) -> None:
         for other in parent.called:
             is_same_place = other[1:3] == called[1:3] and self._is_kept(other)
@@ -309,7 +313,11 @@ class ChildrenFollow:
                     )
             elif None not in ends:
                 world.coverage["a later attempt has the children of an earlier one"] += 1
-                theirs = {each.child for each in others if self._is_kept(each)}
+                theirs = {
+                    each.child
+                    for each in others
+                    if self._is_kept(each) and not self._is_being_cancelled(world, each.child)
+                }
                 if len(mine | theirs) > max(each.asked for each in equals):
                     raise Violation(
                         f"joined-not-doubled: attempts {attempt} and {called.attempt} at {task} "

@@ -230,6 +230,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("topics", 568271299374),
     # Leaderships are rebalanced in an idle mesh, which leaves no room for needless timers.
     ("sixteen-partitions", 1029000986649),
+    # A child that was not asked for in time is asked for while it runs its undo steps.
+    ("unclaimed", 143806945952),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
