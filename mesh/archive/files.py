@@ -17,7 +17,7 @@ from mesh.archive.positions import Position
 from mesh.archive.rows import RowFile
 from mesh.archive.stores import store_at
 from mesh.limits import UNDECODABLE
-from protocols.tasks.replication.feeds import FIRST, LATER
+from protocols.tasks.rows.feeds import FIRST, LATER
 
 FORMAT = 1
 LABEL = "archive.json"

@@ -12,7 +12,7 @@ import msgspec
 
 from mesh.archive.errors import StoreUnavailable
 from mesh.archive.positions import Position
-from protocols.tasks.replication.feeds import FIRST, LATER
+from protocols.tasks.rows.feeds import FIRST, LATER
 
 FILE_RUNS = 100_000
 FILE_BYTES = 64 * 1024 * 1024

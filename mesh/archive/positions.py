@@ -5,7 +5,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh.archive.errors import ArchiveError
-from protocols.tasks.replication.feeds import FIRST, given_between
+from protocols.tasks.rows.feeds import FIRST, given_between
 
 
 class Position(msgspec.Struct, frozen=True):

@@ -46,7 +46,7 @@ from protocols.partitions.routes import Generation
 from protocols.partitions.storage.layout import read_replicas
 from protocols.partitions.storage.store import Change, ChangeRows, Write
 from protocols.tasks.placement.pause import PAUSED
-from protocols.tasks.replication.tables import Row, register_row
+from protocols.tasks.rows.tables import Row, register_row
 from protocols.tasks.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
 from protocols.voting.blocks import TOKENS_PER_MS
 from protocols.wire import encode

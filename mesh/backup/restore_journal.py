@@ -16,7 +16,7 @@ from protocols.blobs.uploads import PUT, holder_of
 from protocols.gossip.records import StatementKept
 from protocols.identity import peer_of_text
 from protocols.tasks.records import KeptTask, TasksCopiedRecorded, TasksKept
-from protocols.tasks.replication.snapshots import records_of_kept
+from protocols.tasks.rows.snapshots import records_of_kept
 from protocols.trust import STATEMENTS_LIMIT
 from protocols.voting.blocks import EXCLUSIVE_PREFIX, GENESIS, STATE_EVERY
 from protocols.voting.ledger import State

@@ -5,9 +5,9 @@ from collections.abc import Iterable, Iterator
 from typing import Any
 
 from protocols.tasks.records import KeptTask
-from protocols.tasks.replication import tables
-from protocols.tasks.replication.actor_rows import ACTORS
-from protocols.tasks.replication.tables import Row
+from protocols.tasks.rows import tables
+from protocols.tasks.rows.actor_rows import ACTORS
+from protocols.tasks.rows.tables import Row
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.tasks.topics.log import TOPICS
 from protocols.tasks.topics.subscription import SUBSCRIPTIONS

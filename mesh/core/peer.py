@@ -71,8 +71,8 @@ from protocols.identity import Keyring
 from protocols.machine import NEVER, Instant, Now
 from protocols.partitions.storage.store import Store
 from protocols.signals import CredentialRenewed, MemberDown, MemberForgotten, MemberUp, SkillAdvert
-from protocols.tasks.adverts import advertised
 from protocols.tasks.commands import HostSkills, StopStartingJobs
+from protocols.tasks.skills.adverts import advertised
 from protocols.versions import ActiveVersion, Software
 from protocols.voting.disclosure import WITH_INPUT, may_disclose
 from protocols.wire import decode_frame, tag_of

@@ -16,7 +16,7 @@ from protocols.blackboard.keys import REGISTER
 from protocols.hosting import HostingLimit, limit_in
 from protocols.tasks.commands import WaitingSkillsSeen
 from protocols.tasks.events import WaitingDeclared
-from protocols.tasks.skills import SkillSpec, forbidden_part
+from protocols.tasks.skill_specs import SkillSpec, forbidden_part
 from protocols.wire import encode
 
 PREFIX = "mesh/skills/"

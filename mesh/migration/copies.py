@@ -23,7 +23,7 @@ from protocols.tasks.records import (
     TasksRecorded,
     TasksRedrivenRecorded,
 )
-from protocols.tasks.replication.rows import leads_nothing
+from protocols.tasks.rows.rows import leads_nothing
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
 

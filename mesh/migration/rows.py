@@ -10,7 +10,7 @@ from mesh.migration.copies import Copies, Copy
 from protocols.partitions.storage.store import Change
 from protocols.tasks.ids import partition_of, partition_of_name
 from protocols.tasks.records import KeptTask
-from protocols.tasks.replication.tables import forwarding_row, register_row, rows_of
+from protocols.tasks.rows.tables import forwarding_row, register_row, rows_of
 
 
 def rows_by_partition(

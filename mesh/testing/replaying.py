@@ -7,7 +7,7 @@ from mesh.agent import Agent, Skill
 from mesh.agent.declaration.agent import Loop
 from mesh.agent.replay.comparison import ReplayReport
 from mesh.local.run_history import PathLike, RunHistory
-from protocols.tasks.skills import version_order
+from protocols.tasks.skill_specs import version_order
 from simulations.executor.replay_thread import replay_in_thread
 
 

@@ -16,7 +16,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.options import TaskSpec as TaskSpec
 from protocols.tasks.rosters import ListWorkers, WorkersListed
-from protocols.tasks.skills import SkillSpec, SlotGroup
+from protocols.tasks.skill_specs import SkillSpec, SlotGroup
 
 NOBODY = bytes(PEER_ID_BYTES)
 """Stands in `TaskSpec.to` for a name that the submitting peer does not know."""
@@ -91,7 +91,7 @@ class AskAboutRun(msgspec.Struct, frozen=True):
 
 
 class AskLeader(msgspec.Struct, frozen=True):
-    """Send an encoded request of `leader_answers.py` to a partition. `LeaderAnswered` answers.
+    """Send an encoded request of `partition_handlers.py` to a partition. `LeaderAnswered` answers.
 
     It is given up after `wait_ms`, or with 0 after `TaskParameters.unavailable_ns`.
     """

@@ -18,7 +18,7 @@ from protocols.tasks.messages import (
     WorkflowProgress,
 )
 from protocols.tasks.rosters import ListWorkers, WorkersListed
-from protocols.tasks.skills import SkillSpec
+from protocols.tasks.skill_specs import SkillSpec
 
 
 class TasksAccepted(msgspec.Struct, frozen=True, tag="tasks.accepted"):

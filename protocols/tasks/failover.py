@@ -10,8 +10,7 @@ from collections.abc import Callable
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.signals import PartitionLed
-from protocols.tasks.leaders import Leaders
-from protocols.tasks.lifecycle.followers import Followers
+from protocols.tasks.lifecycle.result_watchers import Followers
 from protocols.tasks.paging.dormant import DormantTasks
 from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.resumption import Resumption
@@ -21,15 +20,16 @@ from protocols.tasks.parts import Part, Parts
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pause import PAUSED
 from protocols.tasks.placement.pools import Pools
-from protocols.tasks.replication.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
-from protocols.tasks.replication.index import RESIDENT
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.partition import Partition
-from protocols.tasks.replication.rows import LeftStaged, Rows, RowsOf
-from protocols.tasks.replication.tables import LETTER, STEP, TASKS, Row, StoredTask
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
+from protocols.tasks.rows.index import RESIDENT
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.partition import Partition
+from protocols.tasks.rows.rows import LeftStaged, Rows, RowsOf
+from protocols.tasks.rows.tables import LETTER, STEP, TASKS, Row, StoredTask
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 
 
 class _Loading:

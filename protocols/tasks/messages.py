@@ -741,7 +741,7 @@ class GivenTaken(Message, frozen=True, array_like=True, tag="tasks.given-taken")
     """Who gave the answer that was accepted."""
 
 
-# Lists and redrives, which concern all partitions: `requests/surveys.py`.
+# Lists and redrives, which concern all partitions: `requests/scatter_gather.py`.
 
 
 class Selection(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -864,7 +864,7 @@ class RedriveTold(Message, frozen=True, array_like=True, tag="tasks.redriven"):
     is_preparing: bool = False
 
 
-# The history and the version of one run: `workflows/run_requests.py`.
+# The history and the version of one run: `operations/run_requests.py`.
 
 
 class ExportWanted(Message, frozen=True, array_like=True, tag="tasks.export"):
@@ -1160,7 +1160,7 @@ class ClaimsUnused(Message, frozen=True, array_like=True, tag="tasks.claims-unus
     claims: ClaimsField
 
 
-# Between the leaders of two partitions: `replication/channels.py`.
+# Between the leaders of two partitions: `actors/channels.py`.
 
 CHANNEL_BATCH = 128
 ChannelPosition = tuple[CountField, CountField]
@@ -1257,7 +1257,7 @@ class PartsTold(Message, frozen=True, array_like=True, tag="tasks.parts-told"):
     is_replay: bool
 
 
-# Between an archiver's peer and the leader of a partition: `ended_runs.py`.
+# Between an archiver's peer and the leader of a partition: `handlers/ended_runs.py`.
 
 FeedField = Annotated[int, msgspec.Meta(ge=0, le=1)]
 
@@ -1281,7 +1281,7 @@ class EndsTold(Message, frozen=True, array_like=True, tag="tasks.ends-told"):
 
 
 class LeaderRequest(Message, frozen=True, array_like=True, tag="tasks.leader-request"):
-    """An encoded request of `leader_answers.py`; answered by `LeaderAnswer` or `Redirect`."""
+    """An encoded request of `partition_handlers.py`; answered by `LeaderAnswer` or `Redirect`."""
 
     request: CountField
     partition: PartitionField

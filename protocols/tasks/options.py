@@ -20,7 +20,7 @@ from mesh.sensitive_spans import SPANS_BYTES
 from protocols.tasks.bounds import Bounds, Budget, Terms
 from protocols.tasks.messages import KeyField, SpansField, TagsField, VersionField
 from protocols.tasks.parameters import EXCLUSIVE_LIMIT
-from protocols.tasks.skills import LABEL_LIMIT, REQUIRES_LIMIT, fault_of_backoff
+from protocols.tasks.skill_specs import LABEL_LIMIT, REQUIRES_LIMIT, fault_of_backoff
 from protocols.trace_context import TRACESTATE_LIMIT
 from protocols.versions import ActiveVersion
 from protocols.wire import NAME_LIMIT, CountField, NameField

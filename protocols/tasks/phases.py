@@ -10,13 +10,12 @@ from dataclasses import dataclass
 
 from protocols.effects import Effect, Emit
 from protocols.machine import Now
-from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.actors.channels import Channels
 from protocols.tasks.events import Drained
-from protocols.tasks.following import CLIENTS, Following
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.dispatcher import Dispatcher
-from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.lifecycle.result_watchers import Followers
 from protocols.tasks.lifecycle.stray_results import StrayResults
 from protocols.tasks.lifecycle.task_timers import TaskTimers
 from protocols.tasks.lifecycle.worker_liveness import WorkerLiveness
@@ -27,15 +26,16 @@ from protocols.tasks.local_store.imports import Imports
 from protocols.tasks.local_store.interrupted import InterruptedCalls
 from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.outbox import TaskOutbox
-from protocols.tasks.paging.backlog import Backlog
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.placement.backlog import Backlog
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.replication.channels import Channels
-from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.requests.submissions import ClientSubmissions
+from protocols.tasks.routing.result_watches import CLIENTS, Following
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.task import Task
 from protocols.tasks.state.timers import Timers

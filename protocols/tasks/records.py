@@ -9,7 +9,7 @@ import msgspec
 from protocols.tasks.bounds import Account
 from protocols.tasks.messages import NIL, JobKey
 from protocols.tasks.options import Envelope as Envelope
-from protocols.tasks.skills import SkillSpec
+from protocols.tasks.skill_specs import SkillSpec
 from protocols.wire import CountField
 
 
@@ -158,7 +158,7 @@ class KeptStep(msgspec.Struct, frozen=True, array_like=True):
     is_inherited: bool = False
     """A fork took it from its original. The `source` of such a call is the original's child."""
     child_version: str | None = None
-    """The version that a call's child ran, if that child is stored apart (`workflows/apart.py`)."""
+    """The version that a call's child ran, if it is stored apart (`separate_children.py`)."""
 
 
 class WorkflowStatus(msgspec.Struct, frozen=True, array_like=True):

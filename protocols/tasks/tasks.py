@@ -37,32 +37,32 @@ from protocols.signals import (
 )
 from protocols.tasks import commands, messages
 from protocols.tasks.bounds import ActorTerms
-from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.custodian import Custodian
-from protocols.tasks.ended_runs import EndedRuns
 from protocols.tasks.events import BreakerView, RosterReceived, TaskView
 from protocols.tasks.failover import Failover
-from protocols.tasks.following import CLIENTS, Following
-from protocols.tasks.leaders import Leaders
-from protocols.tasks.lifecycle.queries import views_of
+from protocols.tasks.handlers.ended_runs import EndedRuns
 from protocols.tasks.limits.cache import Cache
 from protocols.tasks.local_store.imports import Imports
 from protocols.tasks.local_store.replay import JournalReplay
 from protocols.tasks.messages import ANY_PARTITION, AboutAll, AboutOne
+from protocols.tasks.operations.queries import views_of
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Parts
 from protocols.tasks.phases import Phases
 from protocols.tasks.records import LabelsRecorded, SpecRecorded
-from protocols.tasks.replication.rows import RowsOf, StandbyHas
 from protocols.tasks.requests.leader_requests import LeaderRequests
 from protocols.tasks.requests.lookups import Lookups
+from protocols.tasks.requests.scatter_gather import Surveys
 from protocols.tasks.requests.submissions import ClientSubmissions
-from protocols.tasks.requests.surveys import Surveys
 from protocols.tasks.rosters import ListWorkers, WorkersListed
-from protocols.tasks.skills import Compile, SkillSpec, fault_of
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.routing.result_watches import CLIENTS, Following
+from protocols.tasks.rows.rows import RowsOf, StandbyHas
+from protocols.tasks.skill_specs import Compile, SkillSpec, fault_of
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.task import UNDECIDED
+from protocols.tasks.task_leader import Custodian
 from protocols.tasks.worker.board_claims import BoardClaims
 from protocols.tasks.worker.jobs import HeldJob, Occupancy
 from protocols.tasks.worker.step_client import STOPPED, StepClient

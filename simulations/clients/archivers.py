@@ -27,7 +27,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 from protocols.tasks.commands import ReadEnds
 from protocols.tasks.events import EndedRun, EndsRead
 from protocols.tasks.messages import EndsTold, EndsWanted
-from protocols.tasks.replication.feeds import FIRST, LATER
+from protocols.tasks.rows.feeds import FIRST, LATER
 from simulations.schedule import Share
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import Violation, World

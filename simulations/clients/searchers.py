@@ -15,7 +15,7 @@ from protocols.tasks.commands import ListTasks
 from protocols.tasks.events import TasksListed, TasksSettled
 from protocols.tasks.messages import Selection
 from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT
-from protocols.tasks.replication.text_rows import SUMMARIES, range_of
+from protocols.tasks.rows.text_rows import SUMMARIES, range_of
 from simulations.world.observations import Asked
 from simulations.world.peer import SimulatedPeer
 from simulations.world.replica_disks import committed_keys

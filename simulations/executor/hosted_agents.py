@@ -14,7 +14,7 @@ from mesh.local.errors import MeshError
 from mesh.local.messages import SkillDeclaration
 from mesh.local.options import SkillLike, skill_named
 from mesh.runtime.workers.hosted_skills import skill_spec
-from protocols.tasks.skills import SkillSpec
+from protocols.tasks.skill_specs import SkillSpec
 from simulations.executor.foreign_awaits import RefusingLoop
 from simulations.executor.queries import EventFiles
 from simulations.executor.real_loops import RealLoops

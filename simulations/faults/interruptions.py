@@ -12,7 +12,7 @@ from protocols.partitions.storage.layout import (
     decode_stored,
 )
 from protocols.partitions.storage.store import ChangeRows, DropSpace, Write
-from protocols.tasks.replication import tables
+from protocols.tasks.rows import tables
 from simulations.world.observations import PeerStopped, Sent, WriteInterrupted
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import World

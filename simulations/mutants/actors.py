@@ -3,13 +3,13 @@
 from typing import Any
 from unittest.mock import patch
 
+from protocols.tasks.actors.channels import Channels
 from protocols.tasks.actors.mailboxes import Mailboxes
 from protocols.tasks.bounds import Address
 from protocols.tasks.lifecycle import submission
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.replication.actor_rows import ActorRows
-from protocols.tasks.replication.channels import Channels
+from protocols.tasks.rows.actor_rows import ActorRows
 from protocols.tasks.state.task import Task
 from protocols.tasks.topics.log import Log
 from protocols.tasks.topics.subscription import Subscription

@@ -7,11 +7,12 @@ import msgspec
 
 from mesh.archive.passes import Passes
 from protocols.partitions.replica.running_replica import RunningReplica
-from protocols.tasks import ended_runs
-from protocols.tasks.lifecycle.erasure import Erasure
-from protocols.tasks.paging import expiry, segment_builder
-from protocols.tasks.replication.feeds import LATER, Feeds
-from protocols.tasks.replication.tombstones import Tombstones
+from protocols.tasks.handlers import ended_runs
+from protocols.tasks.operations.erase import Erasure
+from protocols.tasks.paging import expiry
+from protocols.tasks.rows.feeds import LATER, Feeds
+from protocols.tasks.rows.tombstones import Tombstones
+from protocols.tasks.search import segment_builder
 from simulations.mutants.patches import Mutant, Patch, nothing
 
 

@@ -5,17 +5,17 @@ from unittest.mock import patch
 
 import msgspec
 
-from protocols.tasks.following import Following
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.local_store.imports import Imports
 from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import NOT_HERE, UNKNOWN
 from protocols.tasks.paging.pager import Pager
+from protocols.tasks.paging.recovery import Recovery
 from protocols.tasks.records import KeptTask
-from protocols.tasks.recovery import Recovery
-from protocols.tasks.replication.led_partitions import LedPartitions
 from protocols.tasks.requests import submissions
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.routing.result_watches import Following
+from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.state import commit_outbox
 from protocols.tasks.state.task import Task
 from simulations.mutants.patches import Mutant, Patch, nothing

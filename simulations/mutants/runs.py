@@ -11,12 +11,12 @@ from protocols.tasks.lifecycle.outcomes import Change, Outcomes
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.local_store.replay import JournalReplay
 from protocols.tasks.messages import NIL, SPENT
+from protocols.tasks.operations.signals_and_answers import Answers
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.records import KeptStep
-from protocols.tasks.state.store import CLIENT, Asker, TaskStore
+from protocols.tasks.state.resident_tasks import CLIENT, Asker, TaskStore
 from protocols.tasks.state.task import Task
 from protocols.tasks.workflows import open_steps
-from protocols.tasks.workflows.answers import Answers
 from protocols.tasks.workflows.consequences import Consequences
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.step_requests import StepRequests

@@ -20,7 +20,7 @@ from protocols.tasks.events import Settled
 from protocols.tasks.ids import Ids, keyed_id
 from protocols.tasks.lifecycle.addressing import address_of, turn_id
 from protocols.tasks.records import KeptTask
-from protocols.tasks.skills import KnownSkill
+from protocols.tasks.skill_specs import KnownSkill
 from simulations.world.observations import AgentsTold, WriteBegan
 from simulations.world.replica_disks import logged_heads
 

@@ -14,7 +14,7 @@ from protocols.machine import MICROSECOND_NS, MILLISECOND_NS
 from protocols.tasks.commands import JobsEnded
 from protocols.tasks.events import ReturnJobs, RunJob, RunJobs, StopJobs
 from protocols.tasks.messages import RETURNED, Outcome
-from protocols.tasks.skills import SkillSpec
+from protocols.tasks.skill_specs import SkillSpec
 from simulations.schedule import Share
 from simulations.workloads.programs import RUN_SKILLS
 from simulations.world.observations import JobFinished, JobHanded, WrongAnswer

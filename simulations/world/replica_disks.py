@@ -18,7 +18,7 @@ from protocols.partitions.storage.store import ChangeRows, Write
 from protocols.raft.configuration import Configuration
 from protocols.raft.storage import Entry
 from protocols.tasks.records import KeptTask
-from protocols.tasks.replication import tables
+from protocols.tasks.rows import tables
 from simulations.world.peer import SimulatedPeer
 from simulations.world.store import StoreImage
 

@@ -9,7 +9,7 @@ from mesh.core.schemas import compile_schema
 from protocols.tasks.commands import RedriveTasks
 from protocols.tasks.events import ChildrenAccepted, Settled, TasksAccepted, TasksResumed
 from protocols.tasks.messages import COMPENSATED
-from protocols.tasks.skills import KnownSkill
+from protocols.tasks.skill_specs import KnownSkill
 from protocols.tasks.state.task import DEAD, DONE, FAILED, UNDECIDED
 from simulations.world.observations import (
     AgentsTold,

@@ -18,7 +18,7 @@ from protocols.machine import SECOND_NS, Now
 from protocols.tasks.commands import AnswerQuestion, ListQuestions, SubmitTasks, TaskSpec
 from protocols.tasks.events import QuestionOpened
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.replication.rows import leads_nothing
+from protocols.tasks.rows.rows import leads_nothing
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust

@@ -25,8 +25,8 @@ from protocols.tasks import commands, messages
 from protocols.tasks.messages import ASK, AWAY, NOTE, Noted, Question, Step
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import RECORDS
-from protocols.tasks.replication.rows import leads_nothing
-from protocols.tasks.skills import SkillSpec
+from protocols.tasks.rows.rows import leads_nothing
+from protocols.tasks.skill_specs import SkillSpec
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
 from protocols.wire import encode

@@ -14,7 +14,7 @@ from typing import Any
 from mesh.cli.doctor.finding import Finding
 from mesh.local.errors import counted
 from mesh.local.requests.partition_status import Row, named
-from protocols.tasks.skills import version_order
+from protocols.tasks.skill_specs import version_order
 
 CHECK = "skills"
 ASK_S = 5.0

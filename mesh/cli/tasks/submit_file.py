@@ -156,6 +156,6 @@ class FileSubmission:
 
 def _is_erased(error: BatchRefused) -> bool:
     """Returns whether an input was refused because its key belongs to a run that was erased."""
-    from protocols.tasks.replication.tombstones import ERASED_KEY
+    from protocols.tasks.rows.tombstones import ERASED_KEY
 
     return error.kind == "KeyConflict" and error.reason.endswith(ERASED_KEY)

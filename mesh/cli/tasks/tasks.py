@@ -243,7 +243,7 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
     """
     from mesh.client import Client
     from mesh.local.ipc.discovery import find_folder
-    from protocols.tasks.skills import target_of
+    from protocols.tasks.skill_specs import target_of
 
     if is_remote():
         with connect(folder) as client:

@@ -1,7 +1,8 @@
 """Which blobs a token may put, read and refer to.
 
 A principal may read the blobs that it has put, and those to which it was given a reference in a
-result, a stream or a question. Its partition records them (`protocols/tasks/blob_readers.py`).
+result, a stream or a question. Its partition records them
+(`protocols/tasks/handlers/blob_readers.py`).
 """
 
 import hashlib
@@ -19,7 +20,7 @@ from mesh.runtime.local_server.data.blobs import SWEEP_S, UPLOAD_IDLE_S
 from protocols.blobs.naming import HASH_BYTES
 from protocols.blobs.uploads import PUT, REMOVABLE
 from protocols.errors import Refused
-from protocols.tasks.blob_readers import BATCH_BLOBS, Action, BlobAccess, Unreadable
+from protocols.tasks.handlers.blob_readers import BATCH_BLOBS, Action, BlobAccess, Unreadable
 from protocols.tasks.ids import partition_of_name
 
 REFERENCES_LIMIT = 4096

@@ -22,9 +22,9 @@ from mesh.runtime.local_server.tasks.outcomes import KEEPER_S, RETRY_S, RETURN_S
 from protocols.errors import Refused
 from protocols.tasks.ids import drawn_hint
 from protocols.tasks.lifecycle.submission import KEY_LIMIT
-from protocols.tasks.marks import ALL_MARKED, SENSITIVE_VALUE
 from protocols.tasks.messages import DONE, Selection
 from protocols.tasks.routing.locator import UNKNOWN_KEEPER
+from protocols.tasks.skills.sensitive_schemas import ALL_MARKED, SENSITIVE_VALUE
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.wire import NAME_LIMIT
 

@@ -9,7 +9,7 @@ import msgspec
 
 from mesh.local.grants import TOKEN_LIMIT, TOKEN_PREFIX, Grant
 from protocols.identity import Keyring
-from protocols.tasks.replication.tables import UNREADABLE
+from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.tokens.proofs import INVALID, Token, unauthorized, verify_proof
 from protocols.trust import Trust
 

@@ -16,7 +16,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.topics import Publish
 from mesh.topic_format import LABEL_LIMIT
 from protocols.errors import Refused
-from protocols.tasks.replication.tables import UNREADABLE
+from protocols.tasks.rows.tables import UNREADABLE
 
 LOGGED = ("task", "redriven", "id", "name", "topic", "offsets", "blob", "actor", "key")
 """The arguments and results that say what a change was about. None of them is a user's value."""

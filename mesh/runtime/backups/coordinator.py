@@ -23,7 +23,7 @@ from mesh.runtime.membership.absentees import absentees, departed, known_elector
 from protocols.backups import Action, BackupReceived, BackupReply, BackupRequest, SendBackup
 from protocols.errors import Refused
 from protocols.identity import text_id
-from protocols.tasks.replication.tables import UNREADABLE
+from protocols.tasks.rows.tables import UNREADABLE
 from protocols.wire import CountField, PeerIdField
 
 T = TypeVar("T")

@@ -14,7 +14,7 @@ from mesh.core.peer import PeerCore
 from mesh.runtime.backups.descriptions import Boots
 from mesh.storage.files import write_atomically
 from protocols.errors import ConfigurationError
-from protocols.tasks.replication.tables import UNREADABLE
+from protocols.tasks.rows.tables import UNREADABLE
 from protocols.wire import encode
 
 FILE = "known-peers"

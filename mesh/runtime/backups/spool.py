@@ -28,7 +28,7 @@ from protocols.backups import PIECE_BYTES
 from protocols.errors import MeshError, Refused
 from protocols.partitions.storage.leader_rows import LeaderRows
 from protocols.partitions.storage.store import LAST_KEY, Row
-from protocols.tasks.leader_check import ConfirmedLeader, ConfirmLeader
+from protocols.tasks.handlers.leader_check import ConfirmedLeader, ConfirmLeader
 from protocols.wire import encode
 
 FOLDER = "backup-spool"

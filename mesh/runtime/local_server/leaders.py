@@ -1,4 +1,4 @@
-"""Lets a service ask the leaders of partitions; see `protocols/tasks/leader_answers.py`."""
+"""Lets a service ask the leaders of partitions; see `protocols/tasks/handlers/`."""
 
 from collections.abc import Iterable
 from functools import partial
@@ -16,7 +16,7 @@ from protocols.machine import MILLISECOND_NS
 from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered
 from protocols.tasks.messages import LeaderAnswer
-from protocols.tasks.replication.tables import UNREADABLE
+from protocols.tasks.rows.tables import UNREADABLE
 from protocols.wire import encode
 
 T = TypeVar("T")

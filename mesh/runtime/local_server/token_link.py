@@ -8,7 +8,7 @@ from mesh.local.messages import LocalMessage
 from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.views.core_views import TOKEN_MARK
 from protocols.tasks.bounds import ActorPrefixes, Budget
-from protocols.tasks.cancelling import USER_BYTES
+from protocols.tasks.operations.cancel import USER_BYTES
 
 
 class ClientConnection(Link, Protocol):

@@ -18,8 +18,8 @@ from mesh.runtime.workers.hosted_skills import skill_spec
 from protocols.errors import Refused
 from protocols.hosting import HostingLimit
 from protocols.machine import SECOND_NS
-from protocols.tasks.replication.tables import UNREADABLE
-from protocols.tasks.skills import forbidden_part
+from protocols.tasks.rows.tables import UNREADABLE
+from protocols.tasks.skill_specs import forbidden_part
 from protocols.wire import NAME_LIMIT
 
 CONTEXT_VERBS = frozenset({

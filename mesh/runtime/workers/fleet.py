@@ -21,10 +21,10 @@ from protocols.auction.commands import PricedSlots, SetGroupPrices
 from protocols.errors import Refused
 from protocols.gossip.messages import SKILLS_PER_PEER_LIMIT
 from protocols.signals import LABEL_LIMIT, LABELS_LIMIT, Labels
-from protocols.tasks.adverts import advertised
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.rosters import WorkerRow
-from protocols.tasks.skills import SkillSpec, SlotGroup
+from protocols.tasks.skill_specs import SkillSpec, SlotGroup
+from protocols.tasks.skills.adverts import advertised
 from protocols.wire import NAME_LIMIT, encode
 
 ADVERTS_BYTES = 12 * 1024

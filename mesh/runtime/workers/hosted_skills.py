@@ -22,7 +22,7 @@ from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols.gossip.messages import LABEL_LIMIT, LABELS_PER_PEER_LIMIT
 from protocols.hosting import HostingLimit
 from protocols.tasks.commands import HostSkills
-from protocols.tasks.skills import REQUIRES_LIMIT, SKILL_SPEC_LIMIT, SkillSpec, forbidden_part
+from protocols.tasks.skill_specs import REQUIRES_LIMIT, SKILL_SPEC_LIMIT, SkillSpec, forbidden_part
 from protocols.wire import encode
 
 CRASHES_LIMIT = 3

@@ -6,5 +6,5 @@ turn_steps.py   the steps that only turns have
 calls.py        calls from handlers, which usually live in another partition
 cleaning.py     expiry, and deleting memory in portions
 
-Turns get their ids in `lifecycle/addressing.py`, and `replication/actor_rows.py` stores actors.
+Turns get their ids in `lifecycle/addressing.py`, and `rows/actor_rows.py` stores actors.
 """

@@ -1,4 +1,4 @@
-"""Lists, shows and deletes the actors of one partition, as handlers for `leader_answers.py`.
+"""Lists, shows and deletes the actors of one partition, for `handlers/partition_handlers.py`.
 
 They use only rows, so no task is paged in. Sensitive values do not leave the leader.
 """
@@ -14,9 +14,9 @@ from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.actors.memory import Entry, Memory
 from protocols.tasks.bounds import Address
 from protocols.tasks.messages import KeyField
-from protocols.tasks.replication.actor_rows import ACTORS, Actor, actor_decoder, address_in
-from protocols.tasks.replication.partition import Partition
-from protocols.tasks.replication.tables import end_of
+from protocols.tasks.rows.actor_rows import ACTORS, Actor, actor_decoder, address_in
+from protocols.tasks.rows.partition import Partition
+from protocols.tasks.rows.tables import end_of
 from protocols.wire import CountField, NameField
 
 INTERNAL = "mesh."

@@ -17,11 +17,11 @@ import msgspec
 from msgspec.structs import replace
 
 from protocols.machine import SECOND_NS, Now
+from protocols.tasks.actors.channels import Channels
 from protocols.tasks.actors.mailboxes import AGAIN_NS, Mailboxes
 from protocols.tasks.bounds import NOTHING, Address, Amounts, Bounds, Budget
 from protocols.tasks.events import Settled
 from protocols.tasks.fingerprints import fingerprint
-from protocols.tasks.following import LOST_TRACK, failure
 from protocols.tasks.lifecycle.addressing import is_turn
 from protocols.tasks.lifecycle.outcomes import Outcomes, told_of
 from protocols.tasks.lifecycle.submission import Submissions, key_conflict
@@ -31,12 +31,12 @@ from protocols.tasks.parameters import CLOCK_LOOK_NS
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
-from protocols.tasks.replication.channels import Channels
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.tables import UNREADABLE
-from protocols.tasks.replication.tombstones import ERASED_KEY
+from protocols.tasks.routing.result_watches import LOST_TRACK, failure
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.tables import UNREADABLE
+from protocols.tasks.rows.tombstones import ERASED_KEY
 from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import FAILED, SETTLED, UNDECIDED, WAITING, Task
 from protocols.wire import CountField, NameField, TextField
 

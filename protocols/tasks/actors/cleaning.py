@@ -3,8 +3,8 @@
 from protocols.machine import Now
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.parts import Part
-from protocols.tasks.replication.actor_rows import GARBAGE, ActorRows
-from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.rows.actor_rows import GARBAGE, ActorRows
+from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 
 ACTORS_PER_STEP = 64

@@ -23,7 +23,6 @@ from msgspec.structs import replace
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.bounds import Address, Turn
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.lifecycle.addressing import chain_below
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes, told_of
@@ -34,10 +33,11 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.records import KeptStep
-from protocols.tasks.replication.actor_rows import Actor
-from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.rows.actor_rows import Actor
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import Steps
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
     CANCELLED,
     DEAD,

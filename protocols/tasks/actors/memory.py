@@ -15,9 +15,9 @@ import msgspec
 from mesh.limits import UNDECODABLE
 from protocols.errors import Refused
 from protocols.tasks.messages import NIL, MemoryOperation
-from protocols.tasks.replication.actor_rows import Actor, ActorRows, memory_prefix
-from protocols.tasks.replication.index import number_key
-from protocols.tasks.replication.tables import end_of
+from protocols.tasks.rows.actor_rows import Actor, ActorRows, memory_prefix
+from protocols.tasks.rows.index import number_key
+from protocols.tasks.rows.tables import end_of
 from protocols.wire import encode
 
 NAME_BYTES = 256

@@ -14,14 +14,14 @@ from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.actors.mailboxes import Mailboxes, acquired, turn_in
 from protocols.tasks.actors.memory import INVALID, READS, Memory
-from protocols.tasks.marks import SENSITIVE_VALUE
 from protocols.tasks.messages import ACQUIRE, DONE, MEMORY, OPEN, RELEASE, Operations, Step
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.records import KeptStep
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.tables import UNREADABLE
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.tables import UNREADABLE
+from protocols.tasks.skills.sensitive_schemas import SENSITIVE_VALUE
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import body_of, busy
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import FAILED, Task, steps_of
 from protocols.wire import encode
 

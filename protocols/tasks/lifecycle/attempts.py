@@ -13,11 +13,9 @@ import msgspec
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import CompletionObserved
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.events import AttemptsStarted, TaskProgressed
 from protocols.tasks.ids import LOCAL, drawn_hint
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.outcomes import LATE, Change, Outcomes, must_compensate
 from protocols.tasks.lifecycle.redaction import redacted
 from protocols.tasks.lifecycle.stray_results import StrayResults
@@ -61,13 +59,15 @@ from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool, Slots
 from protocols.tasks.placement.versions import needed_version
 from protocols.tasks.records import KeptTask
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.skills import fault_of
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.skill_specs import fault_of
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.local_store import LocalStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.schedule import scheduled_wall_ns
 from protocols.tasks.state.steps import is_undo
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
     CANCELLED,
     CRASHED,

@@ -1,14 +1,14 @@
 """Tasks that name their peer with ``to``, and how long they wait while that peer is away."""
 
 from protocols.machine import NEVER, Now
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.paging.backlog import Backlog
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.parts import Part
+from protocols.tasks.placement.backlog import Backlog
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import DEAD, Task
 
 

@@ -13,7 +13,7 @@ from protocols.tasks.placement.breakers import OPEN, Breakers
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.timers import Timers
 
 

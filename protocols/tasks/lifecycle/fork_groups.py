@@ -28,10 +28,10 @@ from protocols.tasks.lifecycle.redrive_plan import has_undo_left, may_have_undon
 from protocols.tasks.messages import CALL, DONE, NIL, OPEN, UNDO
 from protocols.tasks.parts import Part
 from protocols.tasks.records import KeptStep
-from protocols.tasks.replication import tables
-from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.rows import tables
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import Steps, is_undo
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task, steps_of
 from protocols.tasks.stored.reading import peek
 from protocols.versions import ActiveVersion

@@ -21,7 +21,6 @@ from typing import Any, NamedTuple
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.events import (
     AttemptsFailed,
     CacheHit,
@@ -56,11 +55,12 @@ from protocols.tasks.records import (
     KeptStep,
     StepsRecorded,
 )
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.mailbox import UNREAD, unread_in_words
 from protocols.tasks.state.people import PEOPLE, PLACE
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import Steps, is_undo
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.strays import attach_strays
 from protocols.tasks.state.task import (
     ACCEPTED,

@@ -12,12 +12,12 @@ from collections.abc import Iterable
 from itertools import takewhile
 
 from protocols.machine import MICROSECOND_NS, Now
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.messages import BATCH_LIMIT, Beat, JobKey, ReclaimJobs
 from protocols.tasks.placement.exclusive import relies_on_key
 from protocols.tasks.placement.scheduler import RECLAIMED_NS, Pool
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import REFUSED, Attempt, Task
 
 BLIND_MOVES = 8

@@ -10,9 +10,9 @@ from functools import cache
 
 import msgspec
 
-from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.marks import SENSITIVE_VALUE, marked_schemas
 from protocols.tasks.messages import CALL, DONE
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.skills.sensitive_schemas import SENSITIVE_VALUE, marked_schemas
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.task import Task, steps_of
 from protocols.wire import TEXT_LIMIT

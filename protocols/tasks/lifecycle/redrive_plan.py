@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.lifecycle.workflow_outcomes import RAISED
 from protocols.tasks.messages import (
     BEGIN,
@@ -29,9 +28,10 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.placement.versions import follows_deployments, latest_of
 from protocols.tasks.records import KeptStep, Redriven, WorkflowStatus
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.people import PEOPLE
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import PARTLY_ERASED, Steps, is_fresh, is_stray, is_undo
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
     CANCELLED,
     CRASHED,

@@ -14,13 +14,13 @@ from collections.abc import Iterable
 from protocols.machine import Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.attempts import Attempts
-from protocols.tasks.lifecycle.followers import Followers
 from protocols.tasks.lifecycle.outcomes import must_compensate
+from protocols.tasks.lifecycle.result_watchers import Followers
 from protocols.tasks.messages import DONE
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Part
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import is_fresh, is_undo
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
     CANCELLED,
     DEAD,

@@ -7,8 +7,8 @@ tasks, and acknowledges their results when it learns that they have ended or are
 
 from collections.abc import Sequence
 
-from protocols.tasks.following import CUSTODIAN, Following
 from protocols.tasks.messages import BATCH_LIMIT, Results, ResultsAck
+from protocols.tasks.routing.result_watches import CUSTODIAN, Following
 from protocols.tasks.state.adoption_window import AdoptionWindow
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 

@@ -22,7 +22,6 @@ from protocols.tasks.bounds import (
     Bounds,
     Budget,
 )
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import NOBODY, SubmitTasks, TaskSpec
 from protocols.tasks.events import SubmissionRefused, TasksAccepted
 from protocols.tasks.fingerprints import fingerprint, matches_unsorted
@@ -32,7 +31,6 @@ from protocols.tasks.ids import (
     keyed_id,
     with_hint,
 )
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.addressing import (
     address_of,
     as_turn,
@@ -65,15 +63,17 @@ from protocols.tasks.records import (
     Envelope,
     WorkflowStatus,
 )
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.skills import KnownSkill, fault_of
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.skill_specs import KnownSkill, fault_of
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.local_store import Acceptance, LocalStore
 from protocols.tasks.state.mailbox import unread_in_words
 from protocols.tasks.state.people import KNOWN, PEOPLE, VERSION, question_of
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.schedule import SCHEDULE, SCHEDULING, schedule_of
 from protocols.tasks.state.steps import Steps
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED, Task
 from protocols.tasks.state.timers import Timers
 from protocols.trace_context import is_sampled

@@ -11,7 +11,7 @@ from protocols.tasks.parts import Part
 from protocols.tasks.placement.exclusive import waits_for
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import EXPIRED, RUNNING, WAITING, Task
 from protocols.tasks.state.timers import CLAIM, RETRY, Timers
 from protocols.tasks.state.waiting import awaits

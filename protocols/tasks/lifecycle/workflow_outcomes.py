@@ -29,10 +29,10 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.records import StepsRecorded
-from protocols.tasks.skills import fault_of
+from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import is_undo
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import CRASHED, LOST, OK, Attempt, Task, steps_of
 
 RAISED = ("failed", "rejected", SPENT)

@@ -53,13 +53,13 @@ from protocols.tasks.ids import keyed_id
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.limits.principals import PATIENCE_MS, Balance, Draw, Principal, Settlement
-from protocols.tasks.limits.registers import Registers
 from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
+from protocols.tasks.routing.registers import Registers
 from protocols.tasks.state.people import PEOPLE, Put
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import busy
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import DONE, FAILED, LEFT, REFUSED, UNDECIDED, Task
 from protocols.versions import ActiveVersion
 from protocols.wire import encode

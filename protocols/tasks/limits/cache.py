@@ -20,13 +20,13 @@ import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import MemberDown, MemberUp
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.messages import INPUT_LIMIT, CacheTold, CacheWanted
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.skills import fault_of
+from protocols.tasks.skill_specs import fault_of
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.task import Task
 
 CACHE_BYTES = 64 * 1024 * 1024

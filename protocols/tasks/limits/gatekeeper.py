@@ -18,8 +18,6 @@ from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.limits.cache import Cache, Cached
 from protocols.tasks.limits.rates import Rates
-from protocols.tasks.limits.registers import Registers
-from protocols.tasks.limits.schedule_firing import ScheduleFiring
 from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.messages import DONE, SwapAnswer
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
@@ -29,10 +27,12 @@ from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.placement.pause import WAITS_FOR
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
+from protocols.tasks.routing.registers import Registers
+from protocols.tasks.schedules.firing import ScheduleFiring
 from protocols.tasks.state.local_store import LocalStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.tasks.state.steps import request_of
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import ACCEPTED, FAILED, WAITING, Task
 from protocols.tasks.state.timers import STALE_LIMIT
 from protocols.tasks.topics.deliveries import Deliveries

@@ -21,7 +21,7 @@ from protocols.tasks.bounds import (
     plus,
     shortage_of,
 )
-from protocols.tasks.limits.registers import Register, decoded
+from protocols.tasks.routing.registers import Register, decoded
 from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.wire import encode
 

@@ -17,15 +17,15 @@ from msgspec.structs import replace
 from protocols.machine import Now
 from protocols.tasks.commands import SubmitTasks
 from protocols.tasks.ids import HINT_LENGTH, LOCAL, hint_for, peer_tag, was_drawn_for_local_store
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.submission import Group, Submissions
 from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import ANY_PARTITION, NOT_HERE, PENDING, SubmitBatch
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.rows import StandbyHas
-from protocols.tasks.replication.tombstones import keys_of_recorded
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.rows import StandbyHas
+from protocols.tasks.rows.tombstones import keys_of_recorded
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import Task
 
 

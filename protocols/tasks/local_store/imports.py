@@ -13,22 +13,22 @@ import msgspec
 
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.leaders import Leaders
-from protocols.tasks.lifecycle.followers import Followers
+from protocols.tasks.lifecycle.result_watchers import Followers
 from protocols.tasks.local_store.interrupted import InterruptedCalls
 from protocols.tasks.local_store.promotion import BATCH_BYTES, BATCH_TASKS, Promotion
 from protocols.tasks.messages import IMPORT_CHUNK_BYTES, ImportChunk, ImportProgress
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import Part
 from protocols.tasks.records import Frozen, TasksCopiedRecorded
-from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.resender import (
     Pace,
     Request,
     Resender,
 )
+from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import SETTLED
 from protocols.wire import encode
 

@@ -28,11 +28,11 @@ import msgspec
 
 from protocols.machine import SECOND_NS
 from protocols.tasks.ids import HINT_LENGTH, local_hint_in
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.local_store.promotion import Promotion, group_of
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import CANCELLED, UNDECIDED, Task
 
 HOLD_NS = 5 * SECOND_NS

@@ -12,8 +12,7 @@ import msgspec
 
 from protocols.machine import Now
 from protocols.tasks.ids import LOCAL, drawn_hint, hint_beside, hint_for, was_drawn_for_local_store
-from protocols.tasks.leaders import Leaders
-from protocols.tasks.lifecycle.followers import Followers
+from protocols.tasks.lifecycle.result_watchers import Followers
 from protocols.tasks.local_store.interrupted import WAITS_FOR, InterruptedCalls
 from protocols.tasks.local_store.promotion import Promotion, group_of
 from protocols.tasks.local_store.shelves import Shelves
@@ -32,12 +31,13 @@ from protocols.tasks.records import (
     TasksRecorded,
     TasksRedrivenRecorded,
 )
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.snapshots import kept_of, records_of_kept
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.snapshots import kept_of, records_of_kept
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.local_store import Acceptance
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import DEAD, DONE, UNDECIDED, Task
 
 

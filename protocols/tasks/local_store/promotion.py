@@ -26,17 +26,17 @@ from typing import NamedTuple
 
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.ids import HINT_LENGTH, LOCAL, was_drawn_for_local_store
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.parameters import LATE_NS, NEVER
 from protocols.tasks.parts import Part
 from protocols.tasks.records import Frozen, TasksCopiedRecorded
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.rows import StandbyHas
-from protocols.tasks.replication.snapshots import kept_bytes, kept_of
-from protocols.tasks.replication.tombstones import keys_of_recorded
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.rows import StandbyHas
+from protocols.tasks.rows.snapshots import kept_bytes, kept_of
+from protocols.tasks.rows.tombstones import keys_of_recorded
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import RUNNING, UNDECIDED, Task
 
 LONG_NS = 100 * MILLISECOND_NS

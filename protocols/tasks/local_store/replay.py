@@ -10,6 +10,7 @@ from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.stopping import UNCLAIMED
 from protocols.tasks.messages import DONE
+from protocols.tasks.paging.recovery import Recovery
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.records import (
     Accepted,
@@ -28,11 +29,10 @@ from protocols.tasks.records import (
     TasksRecorded,
     TasksRedrivenRecorded,
 )
-from protocols.tasks.recovery import Recovery
-from protocols.tasks.replication.snapshots import kept_of, own
+from protocols.tasks.rows.snapshots import kept_of, own
 from protocols.tasks.state.questions import Questions
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import MAIL, Steps, call_of
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
     OWN_STATUSES,
     SETTLED,

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import OPEN
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import DEAD, SETTLED, Task
 
 

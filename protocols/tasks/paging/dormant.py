@@ -15,13 +15,13 @@ from protocols.tasks.messages import ASK, DONE, NIL, OPEN
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.partition import Partition
-from protocols.tasks.replication.snapshots import task_of
-from protocols.tasks.replication.tables import StoredTask
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.partition import Partition
+from protocols.tasks.rows.snapshots import task_of
+from protocols.tasks.rows.tables import StoredTask
 from protocols.tasks.state.questions import Questions
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import Steps
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED, WAITING, Task
 
 

@@ -5,13 +5,13 @@ from msgspec.structs import replace
 from protocols.tasks.ids import drawn_hint
 from protocols.tasks.lifecycle.redrive_plan import has_undo_left
 from protocols.tasks.messages import NIL, OPEN
-from protocols.tasks.replication import index
-from protocols.tasks.replication.index import PagedOut, entry_key, listed_key
-from protocols.tasks.replication.kinds import range_of_task
-from protocols.tasks.replication.partition import Partition
+from protocols.tasks.rows import index
+from protocols.tasks.rows.index import PagedOut, entry_key, listed_key
+from protocols.tasks.rows.kinds import range_of_task
+from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state.questions import ABOUT_LIMIT, Questions, audiences_of
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.selection import actor_of
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.tasks.state.waiting import awaits, shown_places
 from protocols.tasks.stored.facets import children_range, facet

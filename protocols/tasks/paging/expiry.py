@@ -11,13 +11,13 @@ from itertools import islice
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.ids import drawn_hint
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.replication.deletion import AT_ONCE
-from protocols.tasks.replication.index import ENDED, entry_key, parsed
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.partition import Partition
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.rows.deletion import AT_ONCE
+from protocols.tasks.rows.index import ENDED, entry_key, parsed
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.partition import Partition
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import DEAD, SETTLED, Task
-from protocols.tasks.workflows.apart import ANY_CHILD_APART
+from protocols.tasks.workflows.separate_children import ANY_CHILD_APART
 
 DEFAULT, CALL = b"default", b"call"
 """The policies of durable runs, and of calls that began on the fast path. Others are durations."""

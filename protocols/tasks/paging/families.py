@@ -9,10 +9,10 @@ from collections.abc import Container, Iterator
 
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.lifecycle.attempts import GIVEN_UP
-from protocols.tasks.paging.backlog import Overflow
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.placement.backlog import Overflow
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.schedule import SCHEDULE
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import DONE, SETTLED, WAITING, Task
 from protocols.tasks.workflows.shared_children import REMOTE
 

@@ -8,8 +8,8 @@ is paged out: the pager asks for that caller instead.
 
 from collections import deque
 
-from protocols.tasks.replication.index import PagedOut
-from protocols.tasks.replication.partition import Partition
+from protocols.tasks.rows.index import PagedOut
+from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state.task import STEPS_LIKE_A_TASK
 from protocols.tasks.stored.reading import paged_out_children
 

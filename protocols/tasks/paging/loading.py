@@ -16,21 +16,21 @@ from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.paging.dormant import DormantTasks
 from protocols.tasks.paging.entries import OTHERS_LIMIT
 from protocols.tasks.paging.large_families import LargeFamily
+from protocols.tasks.paging.recovery import Recovery
 from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Part
 from protocols.tasks.records import Frozen, KeptTask
-from protocols.tasks.recovery import Recovery
-from protocols.tasks.replication.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
-from protocols.tasks.replication.index import PagedOut
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.partition import Partition
-from protocols.tasks.replication.tables import StoredTask, prefix_of
+from protocols.tasks.rows.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
+from protocols.tasks.rows.index import PagedOut
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.partition import Partition
+from protocols.tasks.rows.tables import StoredTask, prefix_of
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.questions import Questions
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import MAIL
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.workflows.open_steps import OpenSteps
 
 DOUBTS_LIMIT = 1024

@@ -12,10 +12,8 @@ from collections.abc import Callable
 from msgspec.structs import replace
 
 from protocols.machine import SECOND_NS, Now
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.messages import NIL
-from protocols.tasks.paging.backlog import Backlog, Overflow
 from protocols.tasks.paging.entries import describe
 from protocols.tasks.paging.expiry import Expiry
 from protocols.tasks.paging.families import (
@@ -30,15 +28,17 @@ from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER, TaskParameters
 from protocols.tasks.parts import Part
+from protocols.tasks.placement.backlog import Backlog, Overflow
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.replication.index import BACKING_OFF, DUE, QUEUED, entry_key, parsed
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.partition import Partition
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.index import BACKING_OFF, DUE, QUEUED, entry_key, parsed
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import ACCEPTED, SETTLED, WAITING, Task
-from protocols.tasks.workflows.apart import split_off
+from protocols.tasks.workflows.separate_children import split_off
 
 TASKS_PER_STEP = 128
 """How many tasks one step pages in of its own accord, or out. It never splits a family."""

@@ -3,14 +3,14 @@
 from collections.abc import Container, Iterable
 
 from protocols.machine import Now
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.placement.gate import Gate
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import ACCEPTED, SETTLED, WAITING, Task
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.shared_children import SharedChildren

@@ -8,7 +8,7 @@ from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
 
 

@@ -39,7 +39,7 @@ from protocols.tasks.parameters import (
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import (
     ACCEPTED,
     ACQUIRE,

@@ -2,7 +2,7 @@
 
 The gate only records which tasks have arrived, left or changed. At the end of the step,
 `limits/gatekeeper.py` checks those tasks and admits them. Most tasks have no bounds and pass at
-once, unless their queue is so long that they have to wait on disk (`paging/backlog.py`).
+once, unless their queue is so long that they have to wait on disk (`backlog.py`).
 
 Invariants:
     held-aside: a task at the gate is in the state accepted, and is in no queue.
@@ -17,14 +17,14 @@ from protocols.machine import Now
 from protocols.tasks.bounds import UNUSED
 from protocols.tasks.events import TaskLimited
 from protocols.tasks.messages import DONE, StepsTold, StepsWanted, StepTold
-from protocols.tasks.paging.backlog import Backlog
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.placement.backlog import Backlog
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.lingering import Lingering
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import ACCEPTED, UNDECIDED, WAITING, Task
 from protocols.wire import encode
 

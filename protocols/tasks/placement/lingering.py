@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.messages import Beat
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import Attempt, Task
 
 LINGER_NS = 300 * SECOND_NS

@@ -7,7 +7,7 @@ failovers. Nothing else sets it, which makes a repeated or late request to resum
 import msgspec
 
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.replication.partition import Partition
+from protocols.tasks.rows.partition import Partition
 
 PAUSED = "paused"
 """The name of the register."""

@@ -31,7 +31,6 @@ from typing import NamedTuple
 
 from protocols.machine import Now
 from protocols.signals import SlotsLost, SlotsRecalled, SlotsReturned, SlotsWanted, SlotsWon
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import ClaimSeen
 from protocols.tasks.events import ClaimsDecided, OfferPosted
 from protocols.tasks.messages import BATCH_LIMIT
@@ -50,6 +49,7 @@ from protocols.tasks.placement.scheduler import (
     avoids,
 )
 from protocols.tasks.records import Envelope
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.task import SETTLED, WAITING, Task
 
 MICROSECONDS = 1_000

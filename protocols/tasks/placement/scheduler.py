@@ -16,7 +16,7 @@ from protocols.tasks.messages import BATCH_LIMIT
 from protocols.tasks.parameters import NEVER, PARKED_PER_SLOT, PARKED_SPARE
 from protocols.tasks.placement.breakers import CLOSED, HALF_OPEN, Breaker, Breakers
 from protocols.tasks.placement.queue import Queue
-from protocols.tasks.skills import KnownSkill
+from protocols.tasks.skill_specs import KnownSkill
 from protocols.tasks.state.task import Task
 
 Key = tuple[str, str, bytes, tuple[str, ...], str]

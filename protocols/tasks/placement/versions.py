@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from protocols.errors import Refused
 from protocols.machine import Now
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.messages import NIL, UNDO
 from protocols.tasks.options import version_of_new_history
 from protocols.tasks.parts import Part
@@ -22,7 +21,8 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.records import Envelope, StepsRecorded
-from protocols.tasks.skills import KnownSkill, fault_of
+from protocols.tasks.skill_specs import KnownSkill, fault_of
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.task import WAITING, Task
 from protocols.versions import INTRODUCED, ActiveVersion

@@ -1,7 +1,7 @@
 """Takes a request to the leader of a partition, and repeats it until it is answered.
 
-`leader_answers.py` is the leader's side. A write that fails while its outcome is in doubt ends as
-`OutcomeUnknown`. Every other refusal means that nothing has happened.
+`handlers/partition_handlers.py` is the leader's side. A write that fails while its outcome is in
+doubt ends as `OutcomeUnknown`. Every other refusal means that nothing has happened.
 
 Invariants:
     request-ends-once: a request to a leader is answered once, and then nothing of it is left here.
@@ -11,12 +11,12 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import BODY_BYTES, LeaderAnswer, LeaderRequest, Redirect
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.parts import Part
 from protocols.tasks.requests.submissions import UNAVAILABLE
+from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.resender import (
     RETRY_NS,
     Outcome,

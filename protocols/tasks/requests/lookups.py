@@ -13,13 +13,13 @@ from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks import commands, events, messages
-from protocols.tasks.cancelling import cancellation
-from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import ANSWER_LIMIT, PENDING, AboutOne, Redirect
+from protocols.tasks.operations.cancel import cancellation
+from protocols.tasks.operations.signals_and_answers import ANSWERED
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import LOOKUPS_LIMIT, TaskParameters
 from protocols.tasks.parts import Part
+from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.locator import UNKNOWN_KEEPER, Locator, Search
 from protocols.tasks.routing.resender import (
     SOON_NS,
@@ -28,10 +28,10 @@ from protocols.tasks.routing.resender import (
     Resender,
     why_in_doubt,
 )
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.mailbox import require_version
-from protocols.tasks.state.store import TaskStore
-from protocols.tasks.workflows.answers import ANSWERED
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.versions import ActiveVersion
 from protocols.wire import NAME_LIMIT, encode
 

@@ -7,8 +7,8 @@ and the round after that asks for the caller again, and says what became of the 
 
 from msgspec.structs import replace
 
-from protocols.tasks.lifecycle.redrive import UNKNOWN_HERE
 from protocols.tasks.messages import REDRIVEN_LIMIT, RedriveTold, RedriveWanted
+from protocols.tasks.operations.redrive import UNKNOWN_HERE
 
 ROUNDS_LIMIT = 16
 """Each level of shared children takes two rounds."""

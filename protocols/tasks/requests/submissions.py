@@ -26,12 +26,9 @@ from msgspec.structs import replace
 
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import ChildrenAccepted, ChildrenSettled, SubmissionRefused
-from protocols.tasks.following import CLIENTS, Following, failure
 from protocols.tasks.ids import drawn_hint, keyed_id
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.submission import Group, Submissions, refusal_of
 from protocols.tasks.local_store.admission import LocalAdmission, suits_fast_path
 from protocols.tasks.messages import ANY_PARTITION, BATCH_LIMIT, Redirect, SubmitAnswer, SubmitBatch
@@ -39,6 +36,7 @@ from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, PARKED_SUBMISSIONS_LIMIT, TaskParameters
 from protocols.tasks.parts import Part
 from protocols.tasks.routing.agenda import Agenda
+from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.resender import (
     RETRY_NS,
     SOON_NS,
@@ -47,7 +45,9 @@ from protocols.tasks.routing.resender import (
     Request,
     Resender,
 )
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.routing.result_watches import CLIENTS, Following, failure
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import FAILED
 from protocols.wire import encode
 

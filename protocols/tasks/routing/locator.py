@@ -22,12 +22,12 @@ that lacks the task names the keepers that it knows.
 from collections.abc import Iterable, Sequence
 from typing import Generic, TypeVar
 
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.ids import was_drawn_for_local_store
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import ANY_PARTITION, NOT_HERE, UNKNOWN
 from protocols.tasks.parameters import MEMBERS_LIMIT, NEVER
+from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.resender import Outcome, Pace, Request, Resender
+from protocols.tasks.skills.catalogue import Catalogue
 
 UNKNOWN_KEEPER = (
     "it began in the local store of a peer that is not known here; either that peer is away and "

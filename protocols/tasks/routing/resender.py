@@ -25,11 +25,11 @@ from typing import Any, Generic, TypeVar
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import ANY_PARTITION, NOT_HERE
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.routing.agenda import Agenda
+from protocols.tasks.routing.leaders import Leaders
 
 SOON_NS = 50 * MILLISECOND_NS
 RETRY_NS = 100 * MILLISECOND_NS

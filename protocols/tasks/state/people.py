@@ -12,7 +12,7 @@ import msgspec
 
 from mesh.limits import UNDECODABLE
 from protocols.tasks.messages import NIL, Question
-from protocols.tasks.skills import KnownSkill, SkillSpec
+from protocols.tasks.skill_specs import KnownSkill, SkillSpec
 from protocols.wire import NameField, TextField, encode
 
 PEOPLE = "mesh.people"

@@ -29,8 +29,8 @@ from protocols.tasks.messages import (
 from protocols.tasks.parts import Part
 from protocols.tasks.records import KeptStep, QuestionsToldRecorded
 from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.selection import actor_around
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.wire import NAME_LIMIT, encode
 

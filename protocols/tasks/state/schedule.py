@@ -1,7 +1,7 @@
 """A schedule is a task of the skill `SCHEDULE`, which every custodian knows and no peer hosts.
 
-It is therefore replicated, listed and cancelled like any other task. `limits/schedule_firing.py`
-fires it, and `limits/schedule_control.py` pauses, resumes, triggers and edits it.
+It is therefore replicated, listed and cancelled like any other task. `schedules/firing.py`
+fires it, and `schedules/control.py` pauses, resumes, triggers and edits it.
 """
 
 import hashlib
@@ -15,7 +15,7 @@ from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import Amount, Duration, QueuedRun, ScheduleState, Terms
 from protocols.tasks.messages import NIL, TagsField, VersionField
 from protocols.tasks.options import TaskSpec, converter
-from protocols.tasks.skills import KnownSkill, SkillSpec
+from protocols.tasks.skill_specs import KnownSkill, SkillSpec
 from protocols.tasks.state.task import UNDECIDED, Task
 from protocols.wire import NameField, encode
 

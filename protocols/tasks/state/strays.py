@@ -9,8 +9,8 @@ any other child.
 from collections.abc import Iterator
 
 from protocols.tasks.records import KeptStep
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import STRAY_PREFIX, call_of
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import DONE, UNDECIDED, Task
 
 

@@ -164,7 +164,7 @@ class Attempt:
 
 
 class LaneSection(Protocol):
-    """The window or the overflow in which `paging/backlog.py` counts a queued task."""
+    """The window or the overflow in which `placement/backlog.py` counts a queued task."""
 
     lane: bytes
 

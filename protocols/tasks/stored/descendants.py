@@ -5,7 +5,7 @@ from copy import copy
 
 from protocols.tasks.messages import CALL
 from protocols.tasks.records import KeptStep
-from protocols.tasks.replication.partition import Partition
+from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state.task import Task, steps_of, weight_of
 from protocols.tasks.stored.reading import peek
 

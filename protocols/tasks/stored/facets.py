@@ -4,7 +4,7 @@ from hashlib import blake2b
 
 from protocols.tasks.ids import drawn_hint
 from protocols.tasks.messages import Selection
-from protocols.tasks.replication import index
+from protocols.tasks.rows import index
 from protocols.wire import encode
 
 

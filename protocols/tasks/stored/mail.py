@@ -13,10 +13,10 @@ from mesh.limits import RECEIPT_MESSAGE
 from protocols.machine import Now
 from protocols.tasks.messages import RECEIVE, MessageGiven
 from protocols.tasks.records import KeptStep
-from protocols.tasks.replication import tables
-from protocols.tasks.replication.index import PagedOut
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.partition import Partition
+from protocols.tasks.rows import tables
+from protocols.tasks.rows.index import PagedOut
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state import mailbox
 from protocols.tasks.state.steps import mail_size_of, size_of
 from protocols.tasks.state.task import Task

@@ -7,11 +7,11 @@ from typing import NamedTuple, cast
 import msgspec
 
 from protocols.tasks.messages import QuestionView
-from protocols.tasks.replication import index, tables
-from protocols.tasks.replication.index import PagedOut, entry_key, parsed
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.partition import Partition
-from protocols.tasks.replication.snapshots import task_of
+from protocols.tasks.rows import index, tables
+from protocols.tasks.rows.index import PagedOut, entry_key, parsed
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.partition import Partition
+from protocols.tasks.rows.snapshots import task_of
 from protocols.tasks.state.task import PoolOfTask, Task
 from protocols.tasks.stored.facets import children_range
 

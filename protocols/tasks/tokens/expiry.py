@@ -4,8 +4,8 @@ from protocols.credentials import CLOCK_TOLERANCE_S
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
-from protocols.tasks.replication.index import NUMBER_LENGTH, number_key
-from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.rows.index import NUMBER_LENGTH, number_key
+from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
 

@@ -16,10 +16,10 @@ from protocols.credentials import CLOCK_TOLERANCE_S
 from protocols.errors import Refused
 from protocols.identity import SIGNATURE_BYTES, Keyring
 from protocols.machine import SECOND_NS, Now
-from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.leaders import Leaders
-from protocols.tasks.replication.partition import Partition
-from protocols.tasks.replication.tables import end_of
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.partition import Partition
+from protocols.tasks.rows.tables import end_of
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.tokens.expiry import TokenExpiry
 from protocols.tasks.tokens.proofs import ProofField, unauthorized, verify_proof
 from protocols.tasks.tokens.rows import (

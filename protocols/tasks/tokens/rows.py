@@ -14,7 +14,7 @@ from typing import Annotated
 import msgspec
 
 from protocols.tasks.ids import partition_of_name
-from protocols.tasks.replication.rows import PartitionRows
+from protocols.tasks.rows.rows import PartitionRows
 
 STATUSES, DESCRIPTIONS, EXPIRIES = b"Y/s", b"Y/d", b"Y/e"
 ID_PREFIX = "tok_"

@@ -20,10 +20,8 @@ from mesh.topic_format import TopicEvent
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.bounds import UNBOUND, SubscriptionTerms, Turn
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import SubmitTasks
 from protocols.tasks.ids import hint_for
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.addressing import address_of, hint_of
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.submission import Group, Planned, Submissions
@@ -33,10 +31,12 @@ from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions, follows_deployments
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.skills import KnownSkill, fault_of
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.skill_specs import KnownSkill, fault_of
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import DEAD, DONE, SETTLED, Task
 from protocols.tasks.topics.led_topics import LedTopics
 from protocols.tasks.topics.log import Event

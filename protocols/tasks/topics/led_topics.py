@@ -12,10 +12,10 @@ import msgspec
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import SubscriptionTerms
-from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.parts import Part
-from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.topics.log import (
     RETENTION_BYTES,
     RETENTION_MS,

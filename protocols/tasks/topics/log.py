@@ -15,8 +15,8 @@ import msgspec
 
 from protocols.tasks.bounds import ActorPrefixes
 from protocols.tasks.ids import partition_of_name
-from protocols.tasks.replication.index import number_key
-from protocols.tasks.replication.rows import PartitionRows
+from protocols.tasks.rows.index import number_key
+from protocols.tasks.rows.rows import PartitionRows
 from protocols.wire import encode
 
 TOPICS, EVENTS, IDS, ID_EXPIRIES = b"T/", b"L/", b"K/", b"X/"

@@ -1,4 +1,4 @@
-"""The requests that a topic's leader answers; `leader_answers.py` has the rules for them."""
+"""The requests that a topic's leader answers, by the rules of `handlers/partition_handlers.py`."""
 
 from typing import Annotated
 
@@ -10,11 +10,11 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.bounds import ActorPrefixes, Duration
 from protocols.tasks.fingerprints import fingerprint
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.options import TRACE_LIMIT
-from protocols.tasks.replication.partition import Partition
-from protocols.tasks.replication.tables import UNREADABLE
-from protocols.tasks.skills import fault_of
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.partition import Partition
+from protocols.tasks.rows.tables import UNREADABLE
+from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.topics.deliveries import Deliveries, fields_decoder
 from protocols.tasks.topics.led_topics import LedTopics, Topic
 from protocols.tasks.topics.log import DAY_MS, Event, LogHead, hash_of

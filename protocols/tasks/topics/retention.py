@@ -3,9 +3,9 @@
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.parts import TimedPart
-from protocols.tasks.replication.index import NUMBER_LENGTH
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.rows import PartitionRows
+from protocols.tasks.rows.index import NUMBER_LENGTH
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.rows import PartitionRows
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.topics.led_topics import LedTopics, Topic
 from protocols.tasks.topics.log import HASH_LENGTH, ID_EXPIRIES, IDS, LogHead

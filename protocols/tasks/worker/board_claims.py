@@ -13,7 +13,6 @@ import random
 
 from protocols.machine import Now
 from protocols.signals import MemberDown
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import ClaimSeen, OfferGone, OfferSeen
 from protocols.tasks.events import PlacesClaimed
 from protocols.tasks.messages import Assign
@@ -27,6 +26,7 @@ from protocols.tasks.parameters import (
     TaskParameters,
 )
 from protocols.tasks.parts import Part
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.worker.jobs import Occupancy
 from protocols.tasks.worker.worker import Worker
 

@@ -23,7 +23,7 @@ from protocols.tasks.parameters import (
     LEASE_TTL_MS,
     NEVER,
 )
-from protocols.tasks.skills import SkillSpec
+from protocols.tasks.skill_specs import SkillSpec
 
 QUEUED, HANDED, PARKED, RETURNING, ENDED = "queued", "running", "parked", "returning", "ended"
 SHORT_US = 1_000

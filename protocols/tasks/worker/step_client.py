@@ -30,7 +30,6 @@ from protocols.tasks.events import (
     StepsRecalled,
     SubmissionRefused,
 )
-from protocols.tasks.following import Following
 from protocols.tasks.lifecycle.submission import InputRefused
 from protocols.tasks.messages import (
     ACQUIRE,
@@ -69,6 +68,7 @@ from protocols.tasks.options import Call, call_of, spans_of
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Part
+from protocols.tasks.routing.result_watches import Following
 from protocols.tasks.state.mailbox import require_version
 from protocols.tasks.worker.jobs import HeldJob
 from protocols.versions import ActiveVersion

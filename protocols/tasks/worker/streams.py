@@ -15,17 +15,17 @@ Invariants:
 import msgspec
 
 from protocols.machine import SECOND_NS, Now
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.commands import AddPart, ReadParts
 from protocols.tasks.events import PartsRead
 from protocols.tasks.messages import BATCH_LIMIT, INPUT_LIMIT, PartsTold, PartsWanted
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, PAGE_BYTES
 from protocols.tasks.parts import TimedPart
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.skills import fault_of
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.skill_specs import fault_of
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import busy
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import Task
 from protocols.tasks.stored.reading import peek_anywhere
 from protocols.tasks.worker.worker import Worker

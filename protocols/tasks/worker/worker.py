@@ -29,7 +29,6 @@ from protocols.tasks.events import (
     RunJobs,
     StopJobs,
 )
-from protocols.tasks.leaders import generation_of
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     INPUT_LIMIT,
@@ -65,6 +64,7 @@ from protocols.tasks.parameters import (
     TaskParameters,
 )
 from protocols.tasks.parts import Part
+from protocols.tasks.routing.leaders import generation_of
 from protocols.tasks.worker.delivery import Delivery
 from protocols.tasks.worker.jobs import (
     ENDED,

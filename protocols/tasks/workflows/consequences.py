@@ -34,13 +34,13 @@ from protocols.tasks.messages import (
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Part
 from protocols.tasks.records import StepsRecorded
-from protocols.tasks.replication.led_partitions import LedPartitions
+from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.mailbox import NAME_LIMIT
 from protocols.tasks.state.people import PLACE, question_of
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import Steps
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import (
     CANCELLED,
     FAILED,
@@ -50,8 +50,8 @@ from protocols.tasks.state.task import (
     ended_call,
     steps_of,
 )
-from protocols.tasks.workflows.apart import set_apart
 from protocols.tasks.workflows.open_steps import OpenSteps
+from protocols.tasks.workflows.separate_children import set_apart
 from protocols.tasks.workflows.withdrawals import Withdrawals
 from protocols.wire import encode
 

@@ -22,7 +22,6 @@ import msgspec
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.ids import LOCAL, Ids, hint_for
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.messages import (
     BATCH_LIMIT,
     CONFLICT,
@@ -41,16 +40,17 @@ from protocols.tasks.options import Call
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import Part
 from protocols.tasks.records import AccountsRecorded
-from protocols.tasks.replication.led_partitions import LedPartitions
-from protocols.tasks.replication.tables import Forward
+from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.resender import (
     SOON_NS,
     Pace,
     Request,
     Resender,
 )
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.tables import Forward
 from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import Task
 from protocols.tasks.workflows.shared_children import SharedChildren
 

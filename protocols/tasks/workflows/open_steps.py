@@ -26,8 +26,8 @@ from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.questions import Questions, ended_body
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import Body, body_of, busy
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import FAILED, UNDECIDED, WAITING, Task, steps_of
 from protocols.tasks.state.timers import STALE_LIMIT
 from protocols.tasks.workflows.step_replies import StepReplies
@@ -198,7 +198,7 @@ class OpenSteps(Part):
             error_kind: The kind of error that is raised in the handler if the step failed.
             error_message: The message of that error.
             by: Who answered: the peer's id as text, a space, and the system user's name.
-            signature: That peer's signed statement of the answer (see `answers.py`).
+            signature: That peer's signed statement of the answer (see `signals_and_answers.py`).
             now: The time of this step of the machine.
 
         Raises:

@@ -12,10 +12,10 @@ from collections.abc import Iterable
 
 from protocols.machine import Now
 from protocols.tasks.events import Settled
-from protocols.tasks.following import CUSTODIAN, Following
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.stopping import Stopping
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.routing.result_watches import CUSTODIAN, Following
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.task import UNDECIDED, WAITING, Task
 
 REMOTE = "@"

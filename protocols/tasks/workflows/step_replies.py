@@ -7,7 +7,7 @@ Invariants:
 
 from collections.abc import Iterable
 
-from protocols.tasks.lifecycle.followers import Followers
+from protocols.tasks.lifecycle.result_watchers import Followers
 from protocols.tasks.messages import BATCH_LIMIT, OPEN, FollowTasks, StepsTold, StepTold
 from protocols.tasks.parameters import PAGE_BYTES
 from protocols.tasks.parts import Part

@@ -19,7 +19,6 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors.turn_steps import TurnSteps
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.ids import keyed_id
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.submission import InputRefused, Submissions, key_conflict
@@ -54,8 +53,10 @@ from protocols.tasks.parameters import NEVER, PAGE_BYTES, WANTED_LIMIT, TaskPara
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Request
 from protocols.tasks.records import KeptStep, StepsRecorded
+from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.local_store import LocalStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import (
     OWN_FUNCTION,
     Body,
@@ -68,11 +69,10 @@ from protocols.tasks.state.steps import (
     told_of,
     withdrawal_of,
 )
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import SETTLED, Task, ended_call, steps_of
-from protocols.tasks.workflows.apart import set_apart
 from protocols.tasks.workflows.key_claims import Claim, KeyClaims
 from protocols.tasks.workflows.open_steps import OpenSteps
+from protocols.tasks.workflows.separate_children import set_apart
 from protocols.tasks.workflows.step_replies import StepReplies
 from protocols.tasks.workflows.withdrawals import Withdrawals
 from protocols.tasks.workflows.worker_versions import WorkerVersions

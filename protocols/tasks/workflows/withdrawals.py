@@ -20,8 +20,8 @@ from protocols.tasks.messages import ASK, BEGIN, NIL, OPEN, RECEIVE, SLEEP, UNDO
 from protocols.tasks.records import KeptStep, StepsRecorded
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.mailbox import taken_by
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.steps import is_undo
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import CANCELLED, UNDECIDED, WAITING, Task, steps_of
 from protocols.tasks.workflows.open_steps import OpenSteps
 

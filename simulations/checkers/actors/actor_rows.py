@@ -8,8 +8,8 @@ Invariants:
 import msgspec
 
 from protocols.machine import SECOND_NS
-from protocols.tasks.replication.actor_rows import ACTORS, EXPIRIES, GARBAGE, MAILBOXES, MEMORIES
-from protocols.tasks.replication.channels import OUTGOING
+from protocols.tasks.actors.channels import OUTGOING
+from protocols.tasks.rows.actor_rows import ACTORS, EXPIRIES, GARBAGE, MAILBOXES, MEMORIES
 from protocols.tasks.topics.subscription import WAITING
 from simulations.world.clock import SKEW_MOST_NS
 from simulations.world.peer import SimulatedPeer

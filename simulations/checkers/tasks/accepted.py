@@ -24,7 +24,7 @@ from protocols.tasks.events import (
     TasksResumed,
     TasksSettled,
 )
-from protocols.tasks.following import LEFT
+from protocols.tasks.routing.result_watches import LEFT
 from protocols.tasks.state.task import CANCELLED, DEAD, DONE, FAILED
 from simulations.world.observations import RedriveAsked
 from simulations.world.peer import SimulatedPeer

@@ -16,7 +16,7 @@ import msgspec
 
 from protocols.machine import Instant
 from protocols.tasks.events import TasksSettled
-from protocols.tasks.replication.feeds import FIRST, LATER
+from protocols.tasks.rows.feeds import FIRST, LATER
 from protocols.tasks.state.task import CANCELLED, DONE, SETTLED
 from simulations.clients.archivers import Archivers
 from simulations.world.peer import SimulatedPeer

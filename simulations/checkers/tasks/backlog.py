@@ -4,7 +4,7 @@ import msgspec
 
 from protocols.partitions.storage.store import ChangeRows, Write
 from protocols.tasks.paging.pager import QUEUE_NUMBERS
-from protocols.tasks.replication.index import CHILDREN, QUEUED, parsed
+from protocols.tasks.rows.index import CHILDREN, QUEUED, parsed
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import World
 

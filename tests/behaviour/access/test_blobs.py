@@ -7,7 +7,7 @@ import msgspec
 
 from mesh.runtime.access import blobs
 from protocols.errors import Refused
-from protocols.tasks import blob_readers
+from protocols.tasks.handlers import blob_readers
 from tests.behaviour.access.refusals import kind, refusal
 
 

@@ -116,7 +116,7 @@ def test_attaching_to_anothers_sensitive_task_is_forbidden(mesh, bob, talk, monk
     attach = Attach(request=1, tasks=[bob.submit("echo").id])
     token = mesh.client.tokens.create("dashboard", all_runs=True).token
     assert "Settled" in kinds(talk(attach, token=token))
-    monkeypatch.setattr("protocols.tasks.catalogue.Catalogue.spec", lambda *_: None)
+    monkeypatch.setattr("protocols.tasks.skills.catalogue.Catalogue.spec", lambda *_: None)
     assert kinds(talk(attach, token=token)) == ["Forbidden"]
 
 

@@ -9,7 +9,7 @@ import pytest
 from mesh import Agent, Context, Forbidden, Sensitive
 from mesh.local.values.sensitive import MASK
 from mesh.testing import LocalMesh
-from protocols.tasks.catalogue import Catalogue
+from protocols.tasks.skills.catalogue import Catalogue
 
 KEY = "key-of-the-tenant"
 Word = Annotated[str, Sensitive]

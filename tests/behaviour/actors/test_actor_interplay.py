@@ -10,8 +10,8 @@ from mesh.core.settings import CoreSettings
 from mesh.limits import DEPTH_LIMIT
 from mesh.testing import LocalMesh
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.replication import led_partitions
-from protocols.tasks.replication.rows import PartitionRows
+from protocols.tasks.rows import led_partitions
+from protocols.tasks.rows.rows import PartitionRows
 from tests.support.local_mesh.workflow_rig import (
     answer,
     do,

@@ -8,7 +8,7 @@ from mesh.limits import DEFERRED_STEPS
 from mesh.testing import LocalMesh
 from protocols.tasks.actors import calls, cleaning, mailboxes, memory
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.replication.rows import PartitionRows
+from protocols.tasks.rows.rows import PartitionRows
 from simulations.world.replica_disks import image_of, replicas_in
 
 LITTLE_MEMORY = CoreSettings(tasks=TaskParameters(resident_tasks=4))

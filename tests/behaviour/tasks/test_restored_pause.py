@@ -5,7 +5,7 @@ import pytest
 from mesh.runtime.local_server.cluster.restore_pause import PauseService
 from protocols.partitions.storage.store import Change, ChangeRows, Write
 from protocols.tasks.placement.pause import PAUSED
-from protocols.tasks.replication.tables import register_row
+from protocols.tasks.rows.tables import register_row
 from simulations.world.replica_disks import image_of, replicas_in
 from tests.support.agents.bank import agent
 from tests.support.local_mesh.token_mesh import TokenMesh

@@ -5,7 +5,7 @@ import pytest
 from mesh.agent import Agent, Context
 from mesh.client import BatchRefused, TaskFailed, core
 from mesh.client.generated.batches import BATCHES_LIMIT
-from protocols.tasks import following
+from protocols.tasks.routing import result_watches
 from simulations.world.world import PARTITIONS
 from tests.support.local_mesh.workflow_rig import local_mesh
 
@@ -155,7 +155,7 @@ def test_a_retry_after_an_unknown_outcome_submits_each_input_once(mesh, dead):
 
 
 def test_a_peer_accepts_more_tasks_than_it_can_follow(mesh, monkeypatch):
-    monkeypatch.setattr(following, "AWAITED_LIMIT", 2 * CHUNK)
+    monkeypatch.setattr(result_watches, "AWAITED_LIMIT", 2 * CHUNK)
     later = mesh.client.options(delay=100, patience=1)
     handles = [later.submit(double, n=n) for n in range(40)]
     handles += later.submit_many(double, numbers(40))

@@ -11,8 +11,8 @@ from mesh.local.options import Options
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import Terms
 from protocols.tasks.options import Call, Envelope, TaskSpec, likeness_of
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.state.schedule import Schedule
-from protocols.tasks.state.store import TaskStore
 from protocols.tasks.state.task import Task
 from tests.support.local_mesh.workflow_rig import local_mesh
 

@@ -8,7 +8,7 @@ import pytest
 from mesh import Context, Refused
 from mesh.runtime.local_server.tasks.questions import QuestionService
 from protocols.errors import Refused as ProtocolRefused
-from protocols.tasks.limits import schedule_control
+from protocols.tasks.schedules import control
 from tests.support.local_mesh.workflow_rig import local_mesh, result, until_suspended
 
 OTHERS = ("peer-2", "peer-3")
@@ -164,8 +164,8 @@ def test_a_trigger_that_has_fired_is_not_plainly_refused(agent, monkeypatch) -> 
 def test_a_refusal_is_certain_if_the_leader_had_only_put_the_request_off(
     agent, monkeypatch
 ) -> None:
-    verdicts = [schedule_control._NotYet, ProtocolRefused("Overlap", "it still runs")]  # noqa: SLF001
-    monkeypatch.setattr(schedule_control.ScheduleControl, "_apply", Mock(side_effect=verdicts))
+    verdicts = [control._NotYet, ProtocolRefused("Overlap", "it still runs")]  # noqa: SLF001
+    monkeypatch.setattr(control.ScheduleControl, "_apply", Mock(side_effect=verdicts))
     with local_mesh(agent) as mesh:
         mesh.client.schedule("@yearly", "inbox", name="mail")
         with pytest.raises(Refused) as caught:

@@ -9,7 +9,7 @@ from mesh.core import waiting_skills
 from mesh.core.settings import CoreSettings
 from mesh.local.errors import Refused
 from mesh.testing import LocalMesh
-from protocols.tasks.backlog_counts import SKILLS_LIMIT
+from protocols.tasks.handlers.backlog_counts import SKILLS_LIMIT
 from protocols.tasks.parameters import TaskParameters
 
 PAGING = CoreSettings(tasks=TaskParameters(resident_tasks=4))

@@ -9,7 +9,7 @@ from mesh import Agent, Context, Refused, Unanswered
 from mesh.limits import DEPTH_LIMIT, RECEIPT_MESSAGE
 from mesh.testing import replay
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.replication import tables
+from protocols.tasks.rows import tables
 from protocols.tasks.state import mailbox
 from protocols.versions import Software
 from tests.support.local_mesh.workflow_rig import (

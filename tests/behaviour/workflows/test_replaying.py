@@ -16,7 +16,7 @@ from mesh.local import run_history
 from mesh.local.api import async_exports
 from mesh.local.generated import exports
 from mesh.testing import BadHistory, LocalMesh, ReplayMismatch, RunHistory, replay
-from protocols.tasks.workflows import exports as pages
+from protocols.tasks.operations import export as pages
 
 effects = []
 

@@ -28,7 +28,7 @@ def finished(client, skill, **inputs):
 
 
 def test_steps_reads_all_pages_or_one_place(mesh, monkeypatch):
-    monkeypatch.setattr("protocols.tasks.workflows.step_details.BATCH_LIMIT", 3)
+    monkeypatch.setattr("protocols.tasks.operations.step_details.BATCH_LIMIT", 3)
     run = finished(mesh.client, "count", steps=10)
     assert mesh.client.ask("steps", {"task": run})["next"]
     steps = mesh.client.steps(run)

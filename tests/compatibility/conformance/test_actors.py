@@ -21,7 +21,7 @@ from protocols.tasks.ids import Ids
 from protocols.tasks.lifecycle.addressing import hint_of, turn_id
 from protocols.tasks.messages import ChannelAck, ChannelBatch
 from protocols.tasks.options import Envelope
-from protocols.tasks.replication.actor_rows import Actor
+from protocols.tasks.rows.actor_rows import Actor
 from protocols.wire import encode
 
 SOME, SEVEN, ADDRESS = (1, 2, 3, 4), msgspec.Raw(b"\x07"), Address("support", "42", "default")

@@ -1,7 +1,7 @@
 """The messages of a backup. They change only with a new protocol version."""
 
 from protocols.backups import BackupReply, BackupRequest
-from protocols.tasks.leader_check import ConfirmedLeader, ConfirmLeader
+from protocols.tasks.handlers.leader_check import ConfirmedLeader, ConfirmLeader
 from protocols.wire import encode
 
 

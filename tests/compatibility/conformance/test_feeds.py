@@ -5,7 +5,7 @@ import pytest
 
 from protocols.tasks.events import EndedRun
 from protocols.tasks.messages import EndsTold, EndsWanted
-from protocols.tasks.replication.tables import Ends
+from protocols.tasks.rows.tables import Ends
 from protocols.wire import encode
 
 WANTED = EndsWanted(request=1, partition=2, feed=1, after=3)

@@ -3,9 +3,9 @@
 import msgspec
 
 from protocols.machine import SECOND_NS
-from protocols.tasks.replication import index
-from protocols.tasks.replication.index import PagedOut, entry_key, listed_key
-from protocols.tasks.replication.kinds import Kind
+from protocols.tasks.rows import index
+from protocols.tasks.rows.index import PagedOut, entry_key, listed_key
+from protocols.tasks.rows.kinds import Kind
 from protocols.tasks.stored.facets import children_range, facet
 from protocols.wire import encode
 from tests.support.tasks.founded_mesh import founded

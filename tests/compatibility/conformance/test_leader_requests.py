@@ -4,7 +4,7 @@ import msgspec
 import pytest
 
 from protocols.tasks.actors.administration import DeleteActor, ListActors, Preview, ShowActor
-from protocols.tasks.backlog_counts import BacklogCounted, CountBacklog, SkillCount
+from protocols.tasks.handlers.backlog_counts import BacklogCounted, CountBacklog, SkillCount
 from protocols.tasks.messages import LeaderAnswer, LeaderRequest
 from protocols.wire import encode
 

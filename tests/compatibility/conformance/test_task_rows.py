@@ -18,7 +18,7 @@ from protocols.tasks.records import (
     KeptTask,
     TasksCopiedRecorded,
 )
-from protocols.tasks.replication import tables
+from protocols.tasks.rows import tables
 from protocols.tasks.state.steps import MAIL
 from protocols.wire import encode
 

@@ -9,7 +9,7 @@ from mesh.migration.shards import Source
 from protocols.partitions.storage.store import Change
 from protocols.tasks.bounds import Account, ScheduleState
 from protocols.tasks.ids import keyed_id, partition_of, partition_of_name
-from protocols.tasks.replication.tables import forwarding_row, register_row, rows_of
+from protocols.tasks.rows.tables import forwarding_row, register_row, rows_of
 from protocols.tasks.state.schedule import SCHEDULE
 from tests.support.releases.old_mesh import call, task
 

@@ -22,7 +22,7 @@ from protocols.gossip.records import IncarnationsReserved
 from protocols.identity import text_id
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.records import SpecRecorded, TasksKept
-from protocols.tasks.skills import SkillSpec
+from protocols.tasks.skill_specs import SkillSpec
 from protocols.wire import encode
 from tests.support.releases.old_mesh import OldMesh, entry, replica, task
 

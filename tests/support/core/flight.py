@@ -27,7 +27,7 @@ from protocols.partitions.storage.store import Write, Written
 from protocols.tasks.commands import HostSkills, JobsEnded, SubmitTasks, TaskSpec
 from protocols.tasks.events import RunJobs, TasksSettled
 from protocols.tasks.messages import Outcome
-from protocols.tasks.skills import SkillSpec
+from protocols.tasks.skill_specs import SkillSpec
 from protocols.wire import encode
 from simulations.world.store import SimulatedStore
 from tests.support.core.lone_core import ROOT, LoneCore

@@ -5,7 +5,7 @@ import msgspec
 from protocols.machine import SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.messages import EndsWanted
-from protocols.tasks.replication.feeds import FIRST
+from protocols.tasks.rows.feeds import FIRST
 
 
 def ask(made, feed=FIRST, after=0, at="w"):

@@ -20,7 +20,7 @@ from protocols.tasks.messages import (
     StepTold,
 )
 from protocols.tasks.options import Call
-from protocols.tasks.skills import SkillSpec
+from protocols.tasks.skill_specs import SkillSpec
 from tests.support.tasks.mesh import Mesh, Peer, hanging, raw, skill, spec
 
 WORKFLOW = b'{"x-mesh": {"workflow": true}}'

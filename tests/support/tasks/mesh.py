@@ -50,7 +50,7 @@ from protocols.tasks.ids import keyed_id, partition_of
 from protocols.tasks.messages import NIL, Outcome
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import RECORDS
-from protocols.tasks.skills import SkillSpec
+from protocols.tasks.skill_specs import SkillSpec
 from protocols.tasks.tasks import Tasks
 from protocols.trust import Trust
 from protocols.versions import NEWEST_VERSION, ActiveVersion

@@ -7,7 +7,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import AWAY, Step
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.replication import tables
+from protocols.tasks.rows import tables
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.handlers import timed
 from tests.support.tasks.mesh import Mesh, skill, spec

@@ -92,6 +92,6 @@ def test_the_simulator_notices_a_record_that_does_not_decode(monkeypatch, is_in_
         monkeypatch.setattr(simulated, "CHECKPOINT_RECORDS", 0)
         monkeypatch.setattr("protocols.tasks.tasks.Tasks.snapshot", lambda _: [unreadable])
     else:
-        monkeypatch.setattr("protocols.tasks.catalogue.SpecRecorded", lambda *_: unreadable)
+        monkeypatch.setattr("protocols.tasks.skills.catalogue.SpecRecorded", lambda *_: unreadable)
     with pytest.raises(AssertionError, match=r"^records-read-back: at peer-"):
         Run(Plan(SMALL, 0, ())).execute()

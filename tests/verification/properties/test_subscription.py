@@ -4,7 +4,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from protocols.tasks.messages import NIL
-from protocols.tasks.replication.rows import PartitionRows
+from protocols.tasks.rows.rows import PartitionRows
 from protocols.tasks.topics.log import Event, Log, LogHead
 from protocols.tasks.topics.subscription import WAITING, Progress, Subscription
 from tests.support.protocols.empty_rows import EMPTY

@@ -28,7 +28,7 @@ from protocols.partitions.storage.store import Write, Written
 from protocols.tasks.commands import HostSkills, JobsEnded, LookUpTask
 from protocols.tasks.events import RunJobs, TaskLookedUp
 from protocols.tasks.messages import NO_TIME_MS, Assign, Job, Results
-from protocols.tasks.skills import SkillSpec
+from protocols.tasks.skill_specs import SkillSpec
 from protocols.wire import BULK_LIMIT, Codec, encode
 from simulations.world.store import SimulatedStore
 from tests.support.core.lone_core import LoneCore

@@ -11,8 +11,13 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LeaderClient
 from protocols.errors import Refused
-from protocols.tasks.backlog_counts import SKILLS_LIMIT, BacklogCounted, CountBacklog, SkillCount
 from protocols.tasks.events import WaitingDeclared
+from protocols.tasks.handlers.backlog_counts import (
+    SKILLS_LIMIT,
+    BacklogCounted,
+    CountBacklog,
+    SkillCount,
+)
 from protocols.tasks.parameters import SPECS_LIMIT
 from protocols.wire import NameField
 

@@ -30,7 +30,7 @@ from protocols.tasks.bounds import Address
 from protocols.tasks.ids import partition_of
 from protocols.tasks.lifecycle.addressing import hint_of
 from protocols.tasks.messages import KeyField, LedField
-from protocols.tasks.replication.actor_rows import Actor
+from protocols.tasks.rows.actor_rows import Actor
 from protocols.wire import NameField
 
 SPARE_ACTORS = 32

@@ -22,7 +22,7 @@ from protocols.identity import text_id
 from protocols.tasks.commands import ReadEnds
 from protocols.tasks.events import EndedRun, EndsRead
 from protocols.tasks.messages import DetailsPage, EndsTold, EndsWanted, FeedField, PartitionField
-from protocols.tasks.replication.tables import UNREADABLE
+from protocols.tasks.rows.tables import UNREADABLE
 from protocols.wire import CountField
 
 WAIT_S = 5.0

@@ -21,8 +21,8 @@ from protocols.tasks.commands import ListTasks
 from protocols.tasks.events import TasksListed, TaskView
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import EraseTold, EraseWanted, RunAnswer, Selection, TaskId
+from protocols.tasks.operations.fork import FORK_KEY
 from protocols.tasks.parameters import LISTED_EVERYWHERE_LIMIT
-from protocols.tasks.workflows.forks import FORK_KEY
 
 FIRST_REQUEST = 1 << 41
 """No other service numbers its lists from here on."""

@@ -1,7 +1,7 @@
 """What people and scripts want of runs: open questions, answers, messages, workflows.
 
 Whoever answers is named by the system user that is behind the connection: the system says who
-that is, not the client. This peer signs it (`protocols/tasks/workflows/answers.py`).
+that is, not the client. This peer signs it (`protocols/tasks/operations/signals_and_answers.py`).
 """
 
 import hashlib

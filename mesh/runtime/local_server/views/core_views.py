@@ -29,7 +29,7 @@ from protocols.tasks.bounds import total
 from protocols.tasks.events import AttemptView, BreakerView, ClaimsDecided, StepView, TaskView
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import NOTE, SLEEP, StepTold
-from protocols.tasks.skills import version_order
+from protocols.tasks.skill_specs import version_order
 from protocols.tasks.state.steps import is_undo
 
 FORKED = "signed two different blackboard writes with the same sequence number"

@@ -13,8 +13,8 @@ import msgspec
 from mesh.local.values.json_values import json_bytes
 from mesh.local.values.sensitive import MASK, Marks, is_marked
 from protocols.tasks.events import TaskView
-from protocols.tasks.marks import ALL_MARKED, SENSITIVE, inherited_values
 from protocols.tasks.messages import MarkedValue
+from protocols.tasks.skills.sensitive_schemas import ALL_MARKED, SENSITIVE, inherited_values
 
 SECRETS_LIMIT = 64
 """With more sensitive texts and numbers than this, all values of the task are masked."""

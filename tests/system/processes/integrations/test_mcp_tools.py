@@ -255,7 +255,7 @@ def test_a_tool_declares_no_more_than_peers_take():
     from mcp.types import Tool
 
     from mesh.integrations.mcp import values
-    from protocols.tasks.skills import SKILL_SPEC_LIMIT
+    from protocols.tasks.skill_specs import SKILL_SPEC_LIMIT
 
     def schemas(**parts):
         schema = {"type": "object", **parts}

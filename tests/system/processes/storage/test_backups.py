@@ -16,7 +16,7 @@ from mesh.backup.taking import take_backup
 from mesh.client import Refused
 from mesh.runtime.backups.source import SPOOLS_LIMIT
 from protocols.backups import PIECE_BYTES
-from protocols.tasks.replication.channels import INCOMING, OUTGOING
+from protocols.tasks.actors.channels import INCOMING, OUTGOING
 from tests.support.processes.rig import AGENTS, LocalMesh, local_mesh, until
 from tests.system.processes.storage.object_store import MINIO, minio
 

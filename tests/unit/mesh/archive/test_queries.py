@@ -9,8 +9,8 @@ from mesh.archive.live import LiveRuns
 from mesh.archive.queries import check_query, opened
 from mesh.archive.rows import COLUMNS
 from mesh.local.values.sensitive import MASK
-from protocols.tasks.marks import ALL_MARKED
 from protocols.tasks.messages import NIL, DetailsPage, MarkedValue, StepDetail, StepTold
+from protocols.tasks.skills.sensitive_schemas import ALL_MARKED
 from protocols.wire import encode
 from tests.support.storage.scripted_archive import ScriptedMesh, plainly, run
 from tests.support.tasks.mesh import raw

@@ -15,7 +15,7 @@ from protocols.backups import BackupReceived, BackupRequest, SendBackup
 from protocols.partitions.routes import FIRST_GENERATION
 from protocols.partitions.storage.leader_rows import LeaderRows
 from protocols.partitions.storage.store import Change
-from protocols.tasks.leader_check import ConfirmedLeader
+from protocols.tasks.handlers.leader_check import ConfirmedLeader
 from simulations.world.store import SimulatedStore
 from tests.support.core.lone_core import LoneCore
 

@@ -13,7 +13,7 @@ from protocols.signals import SkillAdvert
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import ChildrenSettled
 from protocols.tasks.messages import CacheTold, CacheWanted
-from protocols.tasks.skills import SkillSpec
+from protocols.tasks.skill_specs import SkillSpec
 from protocols.voting.commands import AdoptElectorate, OpenBallot
 from protocols.voting.events import BallotDecided
 from protocols.voting.messages import Want

@@ -6,7 +6,7 @@ import pytest
 
 from mesh.core.waiting_skills import PREFIX, read
 from protocols.hosting import with_limit
-from protocols.tasks.skills import SkillSpec
+from protocols.tasks.skill_specs import SkillSpec
 from protocols.wire import encode
 
 

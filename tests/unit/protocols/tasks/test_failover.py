@@ -430,7 +430,7 @@ def test_only_a_restart_of_a_member_delays_the_acknowledgement_of_an_unknown_res
 
 
 def test_values_that_take_several_rows_are_read_by_the_next_leader(monkeypatch):
-    monkeypatch.setattr("protocols.tasks.replication.tables.PIECE_BYTES", 600)
+    monkeypatch.setattr("protocols.tasks.rows.tables.PIECE_BYTES", 600)
     made = founded(hanging)
     (task,) = made.submit("a", spec("flow", "i" * 2000))
     Attempt(made, task).begin(note("1", "n" * 2000))

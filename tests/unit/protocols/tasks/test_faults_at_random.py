@@ -8,7 +8,7 @@ import pytest
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
-from protocols.tasks.following import CLIENTS, LEFT
+from protocols.tasks.routing.result_watches import CLIENTS, LEFT
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.mesh import echo, skill, spec
 from tests.support.tasks.scripts import Scripts

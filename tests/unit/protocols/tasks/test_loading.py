@@ -7,7 +7,7 @@ from protocols.tasks import commands, events
 from protocols.tasks.bounds import Terms
 from protocols.tasks.failover import Failover
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.replication.partition import Partition
+from protocols.tasks.rows.partition import Partition
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.mesh import echo, spec
 

@@ -7,7 +7,7 @@ from mesh.limits import DEPTH_LIMIT, TooMuchWork
 from protocols.errors import Refused
 from protocols.tasks import commands, events
 from protocols.tasks.messages import Assign, Job, Outcome, Results
-from protocols.tasks.skills import fault_of
+from protocols.tasks.skill_specs import fault_of
 from tests.support.tasks.mesh import Mesh, Peer, echo, skill, spec
 
 

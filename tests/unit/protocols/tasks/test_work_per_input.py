@@ -18,10 +18,10 @@ from protocols.tasks.messages import (
     RedriveWanted,
     Step,
 )
-from protocols.tasks.replication import tables
-from protocols.tasks.replication.partition import Partition
+from protocols.tasks.rows import tables
+from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.store import TaskStore
+from protocols.tasks.state.resident_tasks import TaskStore
 from protocols.tasks.tasks import Tasks
 from protocols.tasks.workflows import fork_plan
 from protocols.wire import encode
@@ -230,7 +230,7 @@ def test_a_fan_out_continues_as_new(most, run):
 def test_a_slow_redrive_keeps_the_children_that_it_has_loaded(
     most, monkeypatch, is_leader_replaced
 ):
-    monkeypatch.setattr("protocols.tasks.requests.surveys.OWN_PAGE_NS", SECOND_NS // 8)
+    monkeypatch.setattr("protocols.tasks.requests.scatter_gather.OWN_PAGE_NS", SECOND_NS // 8)
     fan = FanOut(CHILDREN, FAILS, is_keyed=True)
     fan.fail()
     fan.run = None

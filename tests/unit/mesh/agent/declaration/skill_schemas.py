@@ -2,7 +2,7 @@
 
 from mesh.agent import Agent, Context
 from mesh.core.schemas import compile_schema
-from protocols.tasks.skills import KnownSkill, SkillSpec
+from protocols.tasks.skill_specs import KnownSkill, SkillSpec
 
 
 def schema_of(**options):

@@ -24,7 +24,7 @@ from mesh.integrations.durable.contexts.changes import LABEL
 from mesh.integrations.durable.contexts.snapshots import VALUES_LIMIT
 from mesh.integrations.langgraph import MeshSaver, run_graph
 from mesh.integrations.openai_agents import run_agent
-from protocols.tasks.marks import CONTEXT_CHANGES
+from protocols.tasks.skills.sensitive_schemas import CONTEXT_CHANGES
 from tests.support.frameworks.attempts import Workflow
 from tests.support.frameworks.graph_threads import SAVER
 from tests.support.frameworks.graphs import make_strict

@@ -16,10 +16,10 @@ from mesh.runtime.workers.listing import WorkerListing
 from protocols.errors import Refused
 from protocols.gossip.messages import SKILLS_PER_PEER_LIMIT
 from protocols.signals import LABEL_LIMIT, LABELS_LIMIT
-from protocols.tasks.adverts import advertised
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.events import RosterReceived
 from protocols.tasks.rosters import WorkerRow
+from protocols.tasks.skills.adverts import advertised
 from protocols.wire import MESSAGE_LIMIT, encode
 
 OWN = HostSkills((), labels=("zone:a",))

@@ -15,7 +15,7 @@ from mesh.runtime.workers.hosted_skills import (
 )
 from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols.tasks.commands import HostSkills
-from protocols.tasks.skills import SKILL_SPEC_LIMIT
+from protocols.tasks.skill_specs import SKILL_SPEC_LIMIT
 from protocols.wire import encode
 
 SCHEMA = '{"type":"object"}'

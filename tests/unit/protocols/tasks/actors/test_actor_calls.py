@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from protocols.machine import SECOND_NS
 from protocols.tasks.actors import calls
 from protocols.tasks.actors.administration import DeleteActor
+from protocols.tasks.actors.channels import Channels
 from protocols.tasks.actors.memory import ITEMS_LIMIT, SCANS_LIMIT
 from protocols.tasks.bounds import Address, Bounds, Turn
 from protocols.tasks.commands import AskLeader
@@ -18,7 +19,6 @@ from protocols.tasks.messages import (
     StepsTold,
     StepsWanted,
 )
-from protocols.tasks.replication.channels import Channels
 from protocols.wire import encode
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.handlers import call, workflow

@@ -9,7 +9,7 @@ from protocols.tasks.actors.administration import DeleteActor
 from protocols.tasks.actors.cleaning import ROWS_PER_STEP
 from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered
-from protocols.tasks.replication.actor_rows import ACTORS, GARBAGE, MEMORIES, Actor, memory_prefix
+from protocols.tasks.rows.actor_rows import ACTORS, GARBAGE, MEMORIES, Actor, memory_prefix
 from protocols.wire import encode
 from tests.support.tasks.founded_mesh import founded
 

@@ -6,8 +6,9 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.commands import SwapRegister
 from protocols.tasks.events import RegisterSwapped
-from protocols.tasks.limits import register_rows, registers
+from protocols.tasks.handlers import register_rows
 from protocols.tasks.messages import SwapAnswer, SwapWanted
+from protocols.tasks.routing import registers
 from protocols.wire import encode
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.mesh import Mesh

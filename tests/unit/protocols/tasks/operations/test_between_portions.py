@@ -92,9 +92,9 @@ def test_a_redrive_in_portions_keeps_a_failure_that_was_caught():
 
 
 def test_the_list_of_a_run_goes_on_for_as_long_as_its_pages_come(monkeypatch):
-    monkeypatch.setattr("protocols.tasks.lifecycle.lists.LISTED_LIMIT", 1)
-    monkeypatch.setattr("protocols.tasks.requests.surveys.OWN_PAGE_NS", SECOND_NS)
-    monkeypatch.setattr("protocols.tasks.requests.surveys.AGAIN_NS", 2 * SECOND_NS)
+    monkeypatch.setattr("protocols.tasks.search.lists.LISTED_LIMIT", 1)
+    monkeypatch.setattr("protocols.tasks.requests.scatter_gather.OWN_PAGE_NS", SECOND_NS)
+    monkeypatch.setattr("protocols.tasks.requests.scatter_gather.AGAIN_NS", 2 * SECOND_NS)
     fan = FanOut(CHILDREN, SUCCEEDS)
     request = fan.made.send("a", commands.ListTasks, limit=100, only=Selection(run=fan.task))
     fan.made.run(CHILDREN * SECOND_NS)

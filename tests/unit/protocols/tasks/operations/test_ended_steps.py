@@ -4,11 +4,12 @@ import msgspec
 import pytest
 
 from protocols.machine import SECOND_NS
-from protocols.tasks import commands, ended_runs
+from protocols.tasks import commands
+from protocols.tasks.handlers import ended_runs
 from protocols.tasks.messages import DetailsPage, DetailsWanted
-from protocols.tasks.replication import tables
-from protocols.tasks.replication.feeds import LATER
-from protocols.tasks.workflows import ended_steps
+from protocols.tasks.operations import ended_steps
+from protocols.tasks.rows import tables
+from protocols.tasks.rows.feeds import LATER
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.feeds import ask, read
 from tests.support.tasks.founded_mesh import HOSTED, founded

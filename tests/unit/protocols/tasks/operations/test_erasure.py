@@ -9,7 +9,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import ANEW, EraseWanted, RunAnswer, TasksErased
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.replication import index, tombstones
+from protocols.tasks.rows import index, tombstones
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.erasing import child_of, erase, known, plan
 from tests.support.tasks.founded_mesh import founded

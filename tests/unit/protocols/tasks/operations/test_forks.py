@@ -7,8 +7,8 @@ from protocols.tasks import commands, events
 from protocols.tasks.bounds import Terms
 from protocols.tasks.lifecycle import fork_groups
 from protocols.tasks.messages import EraseWanted, ForkWanted, RunAnswer
+from protocols.tasks.operations import fork as forks
 from protocols.tasks.records import KeptStep
-from protocols.tasks.workflows import forks
 from protocols.tasks.workflows.fork_plan import is_repeatable
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.founded_mesh import founded

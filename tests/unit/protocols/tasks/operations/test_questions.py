@@ -24,11 +24,11 @@ from protocols.tasks.messages import (
     QuestionsWanted,
     QuestionView,
 )
+from protocols.tasks.operations.list_questions import LIST_BYTES
+from protocols.tasks.operations.signals_and_answers import ANSWERED
 from protocols.tasks.parameters import LOOKUPS_LIMIT
 from protocols.tasks.records import KeptStep
 from protocols.tasks.state.questions import ABOUT_LIMIT, question_id
-from protocols.tasks.workflows.all_questions import LIST_BYTES
-from protocols.tasks.workflows.answers import ANSWERED
 from protocols.wire import Signed
 from tests.support.protocols.chains import make_chain
 from tests.support.tasks.attempt import Attempt
@@ -506,7 +506,7 @@ def test_so_many_wishes_wait_and_no_more() -> None:
 
 
 def test_what_all_members_tell_together_has_a_limit(monkeypatch: Any) -> None:
-    monkeypatch.setattr("protocols.tasks.requests.surveys.QUESTIONS_BYTES", 700)
+    monkeypatch.setattr("protocols.tasks.requests.scatter_gather.QUESTIONS_BYTES", 700)
     made, _ = asked(*(ask(f"{number}", f"{number}" * 100) for number in range(1, 9)))
     found = listed(made)
     assert 0 < len(found.questions) < 8

@@ -6,7 +6,7 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import AWAY, ExportWanted, MoveWanted, RunAnswer
-from protocols.tasks.workflows import exports
+from protocols.tasks.operations import export as exports
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.handlers import ask, begin, call, note, timed, workflow
 from tests.support.tasks.mesh import hanging, skill, spec, written

@@ -4,7 +4,7 @@ import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.messages import NIL, NOTE, DetailsWanted, Noted, RunAnswer, Step
-from protocols.tasks.workflows import step_details
+from protocols.tasks.operations import step_details
 from tests.support.tasks.handlers import ask, call, note
 from tests.support.tasks.mesh import raw, skill
 from tests.support.tasks.run_requests import MARKED, answered, running, send, told

@@ -9,7 +9,7 @@ from protocols.signals import SpaceReported, SpaceUse
 from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import Selection, WorkflowReport
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.replication import index
+from protocols.tasks.rows import index
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.founded_mesh import founded, keeping
 from tests.support.tasks.handlers import note
@@ -114,7 +114,7 @@ def shown(told):
     ],
 )
 def test_a_list_is_the_same_from_disk_as_from_memory(meshes, fields, count, monkeypatch):
-    monkeypatch.setattr("protocols.tasks.stored.listing.CANDIDATES_LIMIT", 3)
+    monkeypatch.setattr("protocols.tasks.search.listing.CANDIDATES_LIMIT", 3)
     resident, paged = (made.listed("w", **fields) for made in meshes)
     assert (len(paged.views), paged.left, paged.unsearched_before) == (count, 0, None)
     assert shown(paged) == shown(resident)
@@ -138,8 +138,8 @@ def test_pages_neither_overlap_nor_leave_gaps_and_count_the_rest(meshes):
 def test_a_search_that_runs_out_of_time_says_where_to_go_on(meshes, monkeypatch):
     made = meshes[1]
     wanted = made.listed("w", only=Selection(text="it broke")).views
-    monkeypatch.setattr("protocols.tasks.stored.listing.CANDIDATES_LIMIT", 2)
-    monkeypatch.setattr("protocols.tasks.requests.surveys.SEARCH_NS", 0)
+    monkeypatch.setattr("protocols.tasks.search.listing.CANDIDATES_LIMIT", 2)
+    monkeypatch.setattr("protocols.tasks.requests.scatter_gather.SEARCH_NS", 0)
     found, before, searches = [], None, 0
     while before or not searches:
         told = made.listed("w", only=Selection(text="it broke", before=before))
@@ -162,8 +162,8 @@ def test_a_paged_out_run_is_listed_with_its_steps_and_descendants():
 
 
 def test_a_workflow_with_warnings_is_found_without_reading_the_others(monkeypatch):
-    monkeypatch.setattr("protocols.tasks.stored.listing.CANDIDATES_LIMIT", 2)
-    monkeypatch.setattr("protocols.tasks.requests.surveys.PAGES_NS", 0)
+    monkeypatch.setattr("protocols.tasks.search.listing.CANDIDATES_LIMIT", 2)
+    monkeypatch.setattr("protocols.tasks.requests.scatter_gather.PAGES_NS", 0)
     made = founded(hanging, parameters=little_memory())
     warned = Attempt(made, *made.submit("w", spec("flow")))
     warned.end(workflow=WorkflowReport(warnings=("a step has changed",)))

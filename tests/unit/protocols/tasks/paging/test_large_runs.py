@@ -5,8 +5,8 @@ import pytest
 from protocols.machine import SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.messages import ANEW, AWAY, BEGIN, DetailsWanted, EraseWanted, ForkWanted, Step
-from protocols.tasks.replication import tables
-from protocols.tasks.replication.index import Index
+from protocols.tasks.rows import tables
+from protocols.tasks.rows.index import Index
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.erasing import child_of, erase, known, plan
 from tests.support.tasks.founded_mesh import HOSTED, founded

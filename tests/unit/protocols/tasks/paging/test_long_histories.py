@@ -6,9 +6,9 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import AWAY
 from protocols.tasks.paging import loading
-from protocols.tasks.replication import tables
-from protocols.tasks.replication.deletion import DELETING
-from protocols.tasks.replication.rows import PartitionRows
+from protocols.tasks.rows import tables
+from protocols.tasks.rows.deletion import DELETING
+from protocols.tasks.rows.rows import PartitionRows
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.erasing import child_of, known
 from tests.support.tasks.feeds import read
@@ -47,7 +47,7 @@ def steps_read(monkeypatch):
         counts[-1] += sum(b"\0s" in key for key, _ in rows)
         return rows
 
-    monkeypatch.setattr("protocols.tasks.replication.rows.PAGE_ROWS", 9)
+    monkeypatch.setattr("protocols.tasks.rows.rows.PAGE_ROWS", 9)
     monkeypatch.setattr(PartitionRows, "_scan", scanned)
     monkeypatch.setattr(Mesh, "_step_of", lambda *a: counts.append(0) or step(*a))
     return counts
@@ -55,7 +55,7 @@ def steps_read(monkeypatch):
 
 @pytest.mark.parametrize("woken_by", ["sleep", "cancel", "failover"])
 def test_it_is_loaded_in_portions_and_in_its_order(woken_by, steps_read, monkeypatch):
-    monkeypatch.setattr("protocols.tasks.replication.partition.Partition.check", lambda *_: None)
+    monkeypatch.setattr("protocols.tasks.rows.partition.Partition.check", lambda *_: None)
     made = mesh()
     flow = long_run(made)
     if woken_by == "failover":

@@ -234,7 +234,7 @@ def test_the_questions_of_paged_out_workflows_are_listed_told_and_answered():
 
 
 def test_all_dead_letters_are_redriven_once_however_many_pages_they_take(monkeypatch):
-    monkeypatch.setattr("protocols.tasks.lifecycle.redrive.PAGED_IN_LIMIT", 2)
+    monkeypatch.setattr("protocols.tasks.operations.redrive.PAGED_IN_LIMIT", 2)
     made = mesh(failing(), partitions=2)
     tasks = made.submit("w", *[spec(key=f"k{number}", retries=1) for number in range(7)])
     made.run(3 * SECOND_NS)

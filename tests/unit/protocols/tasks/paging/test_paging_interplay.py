@@ -75,7 +75,7 @@ def test_calls_that_wait_for_an_equal_call_do_not_block_others(parameters):
 
 @both
 def test_a_redrive_of_all_finds_dead_siblings_across_a_page_boundary(parameters, monkeypatch):
-    monkeypatch.setattr("protocols.tasks.lifecycle.redrive.PAGED_IN_LIMIT", 2)
+    monkeypatch.setattr("protocols.tasks.operations.redrive.PAGED_IN_LIMIT", 2)
     made = founded(hanging, parameters=parameters)
     flow = Attempt(made, *made.submit("w", spec("flow")))
     made.run_with(failing())
@@ -178,7 +178,7 @@ def test_the_inputs_of_paged_out_tasks_leave_memory():
 
 
 def test_a_redrive_of_all_pages_in_a_bounded_number_of_bytes_in_one_step(monkeypatch):
-    monkeypatch.setattr("protocols.tasks.replication.led_partitions.LOADED_BYTES", 100_000)
+    monkeypatch.setattr("protocols.tasks.rows.led_partitions.LOADED_BYTES", 100_000)
     made = founded(failing(), parameters=little_memory())
     made.submit("w", *[spec(value="x" * 100_000, retries=1)] * 4)
     made.submit("w", *[spec(value="x" * 100_000, retries=1)] * 4)

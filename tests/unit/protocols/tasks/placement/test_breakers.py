@@ -5,7 +5,7 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import PeerBarred
 from protocols.tasks import events
-from protocols.tasks.lifecycle.queries import views_of
+from protocols.tasks.operations.queries import views_of
 from protocols.tasks.placement.breakers import (
     BREAKERS_LIMIT,
     CLOSED,

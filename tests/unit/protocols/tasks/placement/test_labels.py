@@ -5,7 +5,7 @@ import pytest
 from protocols.errors import Refused
 from protocols.signals import SlotsWanted
 from protocols.tasks import commands
-from protocols.tasks.skills import REQUIRES_LIMIT
+from protocols.tasks.skill_specs import REQUIRES_LIMIT
 from tests.support.protocols.members import up
 from tests.support.tasks.mesh import Mesh, Peer, peer_id, skill, spec
 

@@ -7,10 +7,10 @@ from protocols.errors import Refused
 from protocols.identity import text_id
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events, messages
-from protocols.tasks.cancelling import SIGNED_TAG
-from protocols.tasks.lifecycle import lists
 from protocols.tasks.messages import REDRIVEN_LIMIT
-from protocols.tasks.requests import surveys
+from protocols.tasks.operations.cancel import SIGNED_TAG
+from protocols.tasks.requests import scatter_gather
+from protocols.tasks.search import lists
 from protocols.wire import Signed, encode
 from tests.support.protocols.members import down
 from tests.support.tasks.listing import answer, listed, plain
@@ -36,7 +36,7 @@ def test_any_peer_lists_the_tasks_of_all_the_newest_first() -> None:
 
 
 def test_long_lists_come_in_pages(monkeypatch: pytest.MonkeyPatch) -> None:
-    for module in (lists, surveys):
+    for module in (lists, scatter_gather):
         monkeypatch.setattr(module, "LISTED_LIMIT", 10)
     made = plain("a", "b", "c")
     for name in "bc":

@@ -2,11 +2,11 @@
 
 from mesh.core.schemas import compile_schema
 from protocols.signals import PartitionRouted
-from protocols.tasks.catalogue import Catalogue
-from protocols.tasks.leaders import Leaders
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.resender import Resender
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.trust import Trust
 from tests.support.protocols.members import up
 

@@ -5,9 +5,9 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands
 from protocols.tasks.events import CancelAnswered, ChildrenAccepted, ChildrenSettled
-from protocols.tasks.following import LOST_TRACK
-from protocols.tasks.lifecycle import followers
+from protocols.tasks.lifecycle import result_watchers
 from protocols.tasks.messages import LATER, OPEN, FollowTasks, TaskEnd, TasksEnded
+from protocols.tasks.routing.result_watches import LOST_TRACK
 from tests.support.tasks.mesh import Mesh, echo, first, hanging, peer_id, raw, skill, spec
 
 BOSS = peer_id("a")
@@ -59,7 +59,7 @@ def test_an_end_without_a_value_travels_too():
 
 
 def test_results_beyond_what_one_answer_holds_are_told_when_asked_again(monkeypatch):
-    monkeypatch.setattr(followers, "ANSWER_BYTES", 100)
+    monkeypatch.setattr(result_watchers, "ANSWER_BYTES", 100)
     made = custodian(echo())
     tasks = made["a"].submit(*[spec(value="x" * 60)] * 3)
     made.settle()
@@ -68,7 +68,7 @@ def test_results_beyond_what_one_answer_holds_are_told_when_asked_again(monkeypa
 
 
 def test_beyond_the_limit_a_follower_finds_out_by_asking(monkeypatch):
-    monkeypatch.setattr(followers, "FOLLOWERS_LIMIT", 1)
+    monkeypatch.setattr(result_watchers, "FOLLOWERS_LIMIT", 1)
     made = custodian(echo(50 * MILLISECOND_NS))
     tasks = made.submit("a", spec(), spec(), is_detached=True)
     made["a"].receive(made["b"], FollowTasks(tuple(tasks)))
@@ -143,7 +143,7 @@ def test_a_custodian_that_is_back_is_asked_at_once():
 
 
 def test_what_is_told_later_is_asked_for_at_once(monkeypatch):
-    monkeypatch.setattr(followers, "ANSWER_BYTES", 100)
+    monkeypatch.setattr(result_watchers, "ANSWER_BYTES", 100)
     made = custodian(echo())
     tasks = made["a"].submit(*[spec(value="x" * 60)] * 3)
     made.settle()
@@ -181,7 +181,7 @@ def test_only_a_peer_that_was_asked_says_how_a_task_ended():
 
 @pytest.mark.parametrize("limit", ["BATCH_LIMIT", "ASKED_AT_ONCE"])
 def test_many_tasks_are_asked_for_in_several_messages(monkeypatch, limit):
-    monkeypatch.setattr(f"protocols.tasks.following.{limit}", 3)
+    monkeypatch.setattr(f"protocols.tasks.routing.result_watches.{limit}", 3)
     made, _ = awaiting(4)
     made.run(8 * SECOND_NS)
     assert [len(tasks) for tasks in asked(made)] == [3, 1]

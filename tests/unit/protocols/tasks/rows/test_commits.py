@@ -9,7 +9,7 @@ from protocols.partitions.parameters import COMMIT_BYTES_LIMIT, PartitionParamet
 from protocols.partitions.routes import peer_of
 from protocols.tasks import commands, events
 from protocols.tasks.messages import ResultsAck
-from protocols.tasks.replication.tables import STAGED
+from protocols.tasks.rows.tables import STAGED
 from tests.support.tasks.attempt import Attempt, give_answer, questions
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.handlers import ask, note

@@ -6,10 +6,11 @@ from protocols.errors import Refused
 from protocols.machine import SECOND_NS
 from protocols.partitions.commands import Commit
 from protocols.partitions.storage.store import Change
-from protocols.tasks import commands, ended_runs, events
+from protocols.tasks import commands, events
+from protocols.tasks.handlers import ended_runs
 from protocols.tasks.messages import EndsTold, EndsWanted, EraseWanted
-from protocols.tasks.replication import feeds, tables
-from protocols.tasks.replication.feeds import FIRST, LATER, given_between
+from protocols.tasks.rows import feeds, tables
+from protocols.tasks.rows.feeds import FIRST, LATER, given_between
 from tests.support.tasks.feeds import ask, read
 from tests.support.tasks.founded_mesh import founded, keeping
 from tests.support.tasks.mesh import echo, failing, raw, spec

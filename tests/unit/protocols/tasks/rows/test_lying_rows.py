@@ -7,7 +7,7 @@ import msgspec
 import pytest
 
 from protocols.machine import MILLISECOND_NS
-from protocols.tasks.replication.tables import STAGED
+from protocols.tasks.rows.tables import STAGED
 from tests.support.tasks.corrupt_values import WORDS, changed, go_on, leaves
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.handlers import ask, timed

@@ -7,8 +7,7 @@ import pytest
 
 from mesh import Agent, Context, Refused
 from mesh.testing import LocalMesh
-from protocols.tasks.limits import schedule_control
-from protocols.tasks.limits import schedule_firing as firing
+from protocols.tasks.schedules import control, firing
 from simulations.schedule import Crash
 
 agent = Agent("clock")
@@ -105,7 +104,7 @@ def test_a_trigger_leaves_the_next_time_alone(mesh):
 
 
 def test_a_repeated_pause_does_not_undo_a_later_resume(mesh, monkeypatch):
-    monkeypatch.setattr(schedule_control, "SCHEDULE_REQUESTS_LIMIT", 2)
+    monkeypatch.setattr(control, "SCHEDULE_REQUESTS_LIMIT", 2)
     mesh.client.schedule("@yearly", tick)
     keyed = mesh.client.options(key="p-1")
     keyed.pause_schedule("tick")
@@ -206,7 +205,7 @@ def test_a_pause_holds_queued_times_but_not_triggers(mesh):
 
 
 def test_a_full_queue_refuses_triggers_and_its_times_count_as_missed(mesh, monkeypatch):
-    for module in (firing, schedule_control):
+    for module in (firing, control):
         monkeypatch.setattr(module, "SCHEDULE_QUEUE_LIMIT", 2)
     added = mesh.client.schedule(EACH_10_S, slow, {"seconds": 100}, overlap="queue", missed="all")
     mesh.run(60)

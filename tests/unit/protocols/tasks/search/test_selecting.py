@@ -3,8 +3,8 @@
 from protocols.machine import SECOND_NS
 from protocols.tasks.commands import LookUpTask
 from protocols.tasks.events import TaskLookedUp
-from protocols.tasks.lifecycle.queries import INPUT_SHOWN_BYTES
 from protocols.tasks.messages import Selection
+from protocols.tasks.operations.queries import INPUT_SHOWN_BYTES
 from protocols.tasks.parameters import INPUT_KEPT_BYTES
 from tests.support.tasks.listing import answer, listed, plain
 from tests.support.tasks.mesh import hanging, spec

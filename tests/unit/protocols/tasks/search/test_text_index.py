@@ -10,12 +10,10 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.commands import Commit
 from protocols.partitions.storage.store import Change
 from protocols.tasks.bounds import Terms
-from protocols.tasks.lifecycle import lists
 from protocols.tasks.messages import Selection
-from protocols.tasks.paging import segment_builder, text_indexer
-from protocols.tasks.replication import index, signatures, text_rows
-from protocols.tasks.replication.text_rows import range_of
-from protocols.tasks.stored import listing, text_candidates
+from protocols.tasks.rows import bloom_filters, index, text_rows
+from protocols.tasks.rows.text_rows import range_of
+from protocols.tasks.search import listing, lists, segment_builder, text_candidates, text_indexer
 from tests.support.tasks.erasing import erase
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.mesh import echo, failing, skill, spec
@@ -101,13 +99,13 @@ def scanned(made, monkeypatch, text, **fields):
 def test_every_part_of_a_text_has_each_of_its_windows_in_some_column(part, start, length, after):
     rng = random.Random(start)
     text = "".join(rng.choices("abcdé住🙂 ", k=start)) + part[:length] + "z" * after
-    columns = list(map(signatures.bits_of, signatures.chunks_of(text)))
-    for bits in signatures.windows_of(text[max(0, start - length) : start + length]):
+    columns = list(map(bloom_filters.bits_of, bloom_filters.chunks_of(text)))
+    for bits in bloom_filters.windows_of(text[max(0, start - length) : start + length]):
         assert any(column.issuperset(bits) for column in columns)
 
 
 def test_the_bits_of_a_text_are_part_of_the_stored_format():
-    assert sorted(signatures.bits_of(b"t-70")) == [667, 753, 770]
+    assert sorted(bloom_filters.bits_of(b"t-70")) == [667, 753, 770]
 
 
 def test_the_index_finds_what_the_scan_finds(monkeypatch):
@@ -180,8 +178,8 @@ def test_the_index_is_deleted_when_the_skill_no_longer_asks_for_it(monkeypatch):
 def has_bits(made, text):
     """Return whether any column of the first segment has all bits of a text."""
     slices, columns = list(table(made, text_rows.SLICES).values()), -1
-    for bit in signatures.bits_of(text.encode()):
-        columns &= signatures.slice_in(slices[bit // signatures.SLICES_PER_ROW], bit)
+    for bit in bloom_filters.bits_of(text.encode()):
+        columns &= bloom_filters.slice_in(slices[bit // bloom_filters.SLICES_PER_ROW], bit)
     return bool(columns)
 
 
@@ -274,7 +272,7 @@ def test_a_search_falls_back_to_the_scan_if_the_index_is_damaged(name):
     made = mesh_with()
     tasks = store(made, *numbered(8))
     partitions = made["a"].partitions
-    changes = tuple([Change(key, b"") for key in list(table(made, name))[-signatures.ROWS :]])
+    changes = tuple([Change(key, b"") for key in list(table(made, name))[-bloom_filters.ROWS :]])
     commit = Commit(0, partitions.rows(0).last_commit + 1, changes)
     partitions.submit(commit, made.clock())
     made.run(SECOND_NS)

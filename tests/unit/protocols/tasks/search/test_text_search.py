@@ -5,7 +5,7 @@ import pytest
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.messages import Selection
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.state import text_search
+from protocols.tasks.search import text_search
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.handlers import workflow
@@ -60,7 +60,7 @@ def test_values_are_searched_unless_they_are_large_or_may_be_sensitive(history, 
 
 
 def test_the_values_of_a_skill_whose_schemas_are_not_known_are_not_searched(history, monkeypatch):
-    monkeypatch.setattr("protocols.tasks.catalogue.Catalogue.spec", lambda *_: None)
+    monkeypatch.setattr("protocols.tasks.skills.catalogue.Catalogue.spec", lambda *_: None)
     assert found(history[0], "first answer") == []
 
 

@@ -2,10 +2,10 @@
 
 import pytest
 
-from protocols.tasks.catalogue import Catalogue
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.skills import version_order
+from protocols.tasks.skill_specs import version_order
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.trust import Trust
 from tests.support.protocols.members import up
 from tests.support.tasks.mesh import compile_schema

@@ -6,7 +6,7 @@ import pytest
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import SlotsGranted
-from protocols.tasks import commands, following
+from protocols.tasks import commands
 from protocols.tasks.events import (
     ChildrenAccepted,
     ChildrenSettled,
@@ -39,6 +39,7 @@ from protocols.tasks.messages import (
     TasksEnded,
 )
 from protocols.tasks.options import Call
+from protocols.tasks.routing import result_watches
 from protocols.tasks.worker import step_client
 from protocols.wire import encode
 from tests.support.protocols.members import up
@@ -457,7 +458,7 @@ def test_an_attempt_waits_for_so_many_steps_at_most(monkeypatch):
 
 
 def test_when_too_much_is_awaited_nothing_more_is_submitted(monkeypatch):
-    monkeypatch.setattr(following, "AWAITED_LIMIT", 1)
+    monkeypatch.setattr(result_watches, "AWAITED_LIMIT", 1)
     made, peer = working()
     call(peer, child())
     answer(peer, wanted(made)[0], OPEN)

@@ -7,9 +7,9 @@ from protocols.effects import Effect, Emit, Perform, Send
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import CapacityChanged, SlotsGranted, WorkObserved
 from protocols.tasks import commands, events, messages
-from protocols.tasks.leaders import TERM_BITS
 from protocols.tasks.messages import NIL, Assign, Job, JobKey, Outcome, Rejected, Results
 from protocols.tasks.parameters import CHUNK_LIMIT, JOBS_PER_CUSTODIAN_LIMIT, TaskParameters
+from protocols.tasks.routing.leaders import TERM_BITS
 from protocols.tasks.state.adoption_window import ADOPTION_NS
 from protocols.tasks.worker.jobs import Occupancy
 from tests.support.protocols.members import down, up

@@ -3,7 +3,7 @@
 import pytest
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.tasks.replication.tables import FORWARDS, forward_decoder
+from protocols.tasks.rows.tables import FORWARDS, forward_decoder
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.founded_mesh import keeping
 from tests.support.tasks.keyed_children import caller, mesh

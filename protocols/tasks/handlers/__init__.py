@@ -1,0 +1,1 @@
+"""Where the requests of other peers arrive at a leader. `requests/` is the other side."""

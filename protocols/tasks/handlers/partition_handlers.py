@@ -1,0 +1,157 @@
+"""A leader answers the requests that `requests/leader_requests.py` sends to its partitions.
+
+A request is a tagged struct that is listed in `Request`. Its handler returns the answer, or None if
+it has changed nothing and wants to be asked again shortly, or raises `Refused` before it changes
+anything. Answers and refusals leave once the step's changes are committed, and a majority has
+confirmed that this peer still leads.
+
+A request can arrive several times, at several leaders, and long after it was answered. A handler
+that writes must recognise that. Any member can send one, so the handler checks all its fields.
+"""
+
+import msgspec
+
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.actors import administration
+from protocols.tasks.actors.cleaning import Cleaning
+from protocols.tasks.handlers import backlog_counts, blob_readers
+from protocols.tasks.handlers.leader_check import ConfirmedLeader, ConfirmLeader
+from protocols.tasks.messages import (
+    BODY_BYTES,
+    NOT_HERE,
+    PENDING,
+    LeaderAnswer,
+    LeaderRequest,
+    Redirect,
+)
+from protocols.tasks.placement import pause
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.partition import Partition
+from protocols.tasks.rows.tables import UNREADABLE
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.tokens import requests as tokens
+from protocols.tasks.tokens.requests import TokenRegistration
+from protocols.tasks.topics import requests as topics
+from protocols.tasks.topics.requests import TopicRequests
+from protocols.wire import TEXT_LIMIT, encode
+
+Request = (
+    administration.ListActors
+    | administration.ShowActor
+    | administration.DeleteActor
+    | tokens.RegisterToken
+    | tokens.RevokeTokens
+    | tokens.ResumeTokens
+    | tokens.CheckTokens
+    | tokens.ListTokens
+    | blob_readers.BlobAccess
+    | pause.PauseRequest
+    | ConfirmLeader
+    | backlog_counts.CountBacklog
+    | topics.Publish
+    | topics.ListTopics
+    | topics.SetRetention
+    | topics.Unsubscribe
+    | topics.AwaitSubscription
+)
+_decoder: msgspec.msgpack.Decoder[Request] = msgspec.msgpack.Decoder(Request)
+
+
+class PartitionHandlers:
+    """Answers for the partitions that are led here."""
+
+    def __init__(
+        self,
+        me: bytes,
+        catalogue: Catalogue,
+        store: TaskStore,
+        partitions: LedPartitions,
+        gate: Gate,
+        cleaning: Cleaning,
+        topic_requests: TopicRequests,
+        token_registration: TokenRegistration,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._me = me
+        self._catalogue = catalogue
+        self._store = store
+        self._partitions = partitions
+        self._gate = gate
+        self._cleaning = cleaning
+        self._topic_requests = topic_requests
+        self._token_registration = token_registration
+        self._outbox = outbox
+
+    def answer(self, link: bytes, message: LeaderRequest, now: Now) -> None:
+        """Answer a request, or say that this peer cannot do so now."""
+        partitions, outbox, number = self._partitions, self._outbox, message.request
+        partition = partitions.by_number.get(message.partition)
+        if partition is None or outbox.is_full_for(partition.number):
+            is_coming = partition is not None or message.partition in partitions.loading
+            outbox.send(link, Redirect(number, PENDING if is_coming else NOT_HERE), prompt=True)
+            return
+        partitions.confirm(partition.number)
+        try:
+            request = _decoded(message.body)
+            if isinstance(request, tokens.ADMINISTRATION):
+                tokens.require_administrator(self._catalogue, link)
+            answer = self._carry_out(partition, request, now)
+        except Refused as refused:
+            retry_ns, text = refused.retry_after_ns, refused.message[:TEXT_LIMIT]
+            retry_ms = -1 if retry_ns is None else retry_ns // MILLISECOND_NS
+            outbox.send_for(
+                partition.number, link, LeaderAnswer(number, b"", refused.kind, text, retry_ms)
+            )
+            return
+        if answer is None:
+            outbox.send(link, Redirect(number, PENDING), prompt=True)
+        else:
+            outbox.send_for(partition.number, link, LeaderAnswer(number, encode(answer)))
+
+    def _carry_out(self, partition: Partition, request: Request, now: Now) -> msgspec.Struct | None:
+        match request:
+            case administration.ListActors():
+                return administration.list_actors(partition, request)
+            case administration.ShowActor():
+                return administration.show_actor(partition, request)
+            case administration.DeleteActor():
+                return administration.delete_actor(self._cleaning, partition, request, now)
+            case tokens.RegisterToken():
+                return self._token_registration.register(partition, request, now)
+            case tokens.RevokeTokens() | tokens.ResumeTokens():
+                return tokens.change(partition, request)
+            case tokens.CheckTokens():
+                return tokens.check(partition, request, now)
+            case tokens.ListTokens():
+                return tokens.list_tokens(partition, request)
+            case blob_readers.BlobAccess():
+                return blob_readers.blob_access(partition, request)
+            case pause.PauseRequest():
+                return pause.answer(self._gate, partition, request)
+            case ConfirmLeader():
+                return ConfirmedLeader(self._me)
+            case backlog_counts.CountBacklog():
+                return backlog_counts.count_backlog(self._store, partition, request, now)
+            case topics.Publish():
+                return self._topic_requests.publish(partition, request, now)
+            case topics.ListTopics():
+                return self._topic_requests.list_topics(partition, request)
+            case topics.SetRetention():
+                return self._topic_requests.set_retention(partition, request, now)
+            case topics.Unsubscribe():
+                return self._topic_requests.unsubscribe(partition, request, now)
+            case topics.AwaitSubscription():
+                return self._topic_requests.await_subscription(partition, request, now)
+
+
+def _decoded(body: bytes) -> Request:
+    if len(body) > BODY_BYTES:
+        raise Refused("TooLarge", f"the request is over the limit of {BODY_BYTES} bytes")
+    try:
+        return _decoder.decode(body)
+    except UNREADABLE as error:
+        raise Refused("InvalidInput", f"the leader cannot read the request: {error}") from None

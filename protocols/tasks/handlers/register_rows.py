@@ -1,0 +1,128 @@
+"""The leader's side of registers: it compares a swap's value, commits the change and answers.
+
+Besides the registers, a partition has two kinds of rows in the same table:
+    clock: The last time that was sent in an answer.
+    receipts/WRITER: The number of a writer's last swap, and whether that swap succeeded.
+
+A receipt is committed together with its swap. A swap that is sent again, to this leader or to a
+later one, therefore gets the same answer and changes nothing.
+
+Invariants:
+    time-goes-on: the time of a partition never goes back, and no requester's clock moves it.
+    swapped-once: a swap takes effect at most once while its receipt is kept.
+"""
+
+from hashlib import blake2b
+
+from mesh.limits import RATES_PREFIX, REGISTER_PREFIXES
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.bounds import Amount
+from protocols.tasks.limits.rates import has_passed
+from protocols.tasks.messages import SwapAnswer, SwapWanted
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.parts import TimedPart
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.routing.registers import RECEIPT_NS, decoded, partition_of_register
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.wire import encode
+
+CLOCK, RECEIPTS = "clock", "receipts/"
+NAME_BYTES = 1000
+"""A longer key does not fit into a row's key, and is shortened with its digest."""
+
+
+class RegisterRows(TimedPart):
+    """Answers swaps for the partitions that this peer leads, and deletes expired rows.
+
+    Attributes:
+        due: When `wake` should be called next.
+    """
+
+    def __init__(
+        self, leaders: Leaders, partitions: LedPartitions, outbox: CustodianOutbox
+    ) -> None:
+        self._leaders = leaders
+        self._partitions = partitions
+        self._outbox = outbox
+        self._offsets: dict[int, int] = {}
+        """How far the time of each partition is ahead of the monotonic clock, in nanoseconds."""
+        self._fresh: set[str] = set()
+        """The receipts that were written or loaded since the last sweep."""
+        self.due = NEVER
+
+    def wanted(self, link: bytes, message: SwapWanted, now: Now) -> None:
+        """Apply a swap if the register holds the expected value. The answer awaits the commit."""
+        partition = partition_of_register(message.key, self._leaders)
+        rows = self._rows(partition)
+        if rows is None or not message.key.startswith(REGISTER_PREFIXES):
+            return  # The sender repeats the swap until it has found the leader.
+        name, receipt = _row_name(message.key), f"{RECEIPTS}{message.writer:x}"
+        number, is_made = decoded(rows.get(receipt), tuple[int, bool], (0, False))
+        if message.number < number:
+            return
+        if message.number > number:
+            is_made = rows.get(name) == message.expected
+            if message.wanted != message.expected:
+                if is_made:
+                    self._set(partition, name, message.wanted)
+                self._set(partition, receipt, encode((message.number, is_made)))
+                self._fresh.add(receipt)
+                self.due = min(self.due, now.monotonic_ns + RECEIPT_NS)
+        time_ms = self._time_ms(partition, rows, now)
+        self._set(partition, CLOCK, encode(time_ms))
+        value = message.wanted if is_made else rows.get(name)
+        self._outbox.send_for(
+            partition, link, SwapAnswer(message.writer, message.number, is_made, value, time_ms)
+        )
+
+    def leadership_started(self, partition: int, now: Now) -> None:
+        """Schedule the cleanup of the rows of a partition that this peer now leads."""
+        rows = self._partitions.by_number[partition].registers
+        self._fresh.update(name for name in rows if name.startswith(RECEIPTS))
+        if any(name.startswith((RECEIPTS, RATES_PREFIX)) for name in rows):
+            self.due = min(self.due, now.monotonic_ns + RECEIPT_NS)
+
+    def wake(self, now: Now) -> None:
+        """Delete old receipts, and the rate limits whose turns have all expired."""
+        if self.due > now.monotonic_ns:
+            return
+        self.due = NEVER
+        for partition, led in self._partitions.by_number.items():
+            rows = led.registers
+            time_ms = self._time_ms(partition, rows, now)
+            for name in [name for name in rows if name.startswith((RECEIPTS, RATES_PREFIX))]:
+                if name.startswith(RECEIPTS):
+                    is_over = name not in self._fresh
+                else:
+                    is_over = has_passed(name, rows[name], time_ms)
+                if is_over:
+                    self._set(partition, name, None)
+                    self._set(partition, CLOCK, encode(time_ms))
+                else:
+                    self.due = now.monotonic_ns + RECEIPT_NS
+        self._fresh.clear()
+
+    def _time_ms(self, partition: int, rows: dict[str, bytes], now: Now) -> int:
+        """Return the partition's time, which is the wall clock unless that is behind.
+
+        If a later time has already been reported, the time advances from there with the monotonic
+        clock.
+        """
+        least_ns = max(now.wall_ns, decoded(rows.get(CLOCK), Amount, 0) * MILLISECOND_NS)
+        time_ns = max(least_ns, now.monotonic_ns + self._offsets.get(partition, -NEVER))
+        self._offsets[partition] = time_ns - now.monotonic_ns
+        return time_ns // MILLISECOND_NS
+
+    def _rows(self, partition: int) -> dict[str, bytes] | None:
+        led = self._partitions.by_number.get(partition)
+        return None if led is None else led.registers
+
+    def _set(self, partition: int, name: str, value: bytes | None) -> None:
+        self._partitions.change(partition).set_register(name, value)
+
+
+def _row_name(key: str) -> str:
+    if len(key.encode()) <= NAME_BYTES:
+        return key
+    return key[:100] + blake2b(key.encode(), digest_size=16).hexdigest() + key[-100:]

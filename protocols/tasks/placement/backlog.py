@@ -1,0 +1,242 @@
+"""Decides which queued tasks wait on disk, and says when more of them are wanted in memory.
+
+A *lane* holds replicated tasks that a short queue would start one after the other, and that wait
+for the same things; see `Backlog.lane_of`. Only the first few, its *window*, pass the gate and are
+queued as usual. So the queue in memory has the head of every lane, and its priorities and fairness
+apply to the whole backlog.
+
+A task that comes to a full window, or to a lane in which others wait already, is held at the gate.
+It joins the lane's *overflow* when the step ends, and is paged out as soon as its family can be. A
+window is refilled from the overflow and the disk together, so a task's place does not depend on
+where it waits.
+
+Invariants:
+    windows-add-up: a window or an overflow has exactly the accepted tasks that refer to it.
+"""
+
+from bisect import bisect_left, insort
+from collections import Counter
+from hashlib import blake2b
+
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.parts import Part
+from protocols.tasks.rows.index import NUMBER_LIMIT, QUEUED, entry_key
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.state.people import PEOPLE
+from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.schedule import SCHEDULE
+from protocols.tasks.state.task import ACCEPTED, Task
+from protocols.wire import encode
+
+FULL_WINDOWS = 8
+"""This many lanes can have windows of the full size. With more lanes, the windows shrink."""
+WINDOW_LEAST = 4
+"""A window has room for this many tasks, however large they are and however many lanes exist."""
+ASIDE = b""
+"""Stands for a lane in the window of the tasks that were set aside."""
+
+
+class Window:
+    """The first tasks of one lane, which are in memory and may start."""
+
+    __slots__ = ("_backlog", "bytes", "lane", "tasks")
+
+    def __init__(self, backlog: "Backlog", lane: bytes) -> None:
+        self._backlog = backlog
+        self.lane = lane
+        self.tasks = self.bytes = 0
+
+    def remove(self, task: Task) -> None:
+        """Stop counting a task that has started, ended or left."""
+        self.tasks -= 1
+        self.bytes -= task.size
+        self._backlog.has_shrunk(self)
+
+
+class Overflow:
+    """The tasks of one lane that are behind its window, and still in memory.
+
+    Attributes:
+        keys: The keys that their entries in the index would have, in order.
+    """
+
+    __slots__ = ("_backlog", "_key_of", "keys", "lane")
+
+    def __init__(self, backlog: "Backlog", lane: bytes) -> None:
+        self._backlog = backlog
+        self.lane = lane
+        self.keys: list[bytes] = []
+        self._key_of: dict[Task, bytes] = {}
+
+    @property
+    def tasks(self) -> int:
+        """How many tasks it has."""
+        return len(self.keys)
+
+    def key_of(self, task: Task) -> bytes:
+        """Return the key of one of its tasks."""
+        return self._key_of[task]
+
+    def add(self, task: Task, key: bytes) -> None:
+        """Add a task at the place of its key."""
+        self._key_of[task] = key
+        insort(self.keys, key)
+
+    def remove(self, task: Task) -> None:
+        """Forget a task that has moved up into the window, has ended or has left."""
+        del self.keys[bisect_left(self.keys, self._key_of.pop(task))]
+        if not self.keys:
+            del self._backlog.overflows[self.lane]
+
+
+class Backlog(Part):
+    """The lanes of one custodian.
+
+    Attributes:
+        turned_away: The tasks that join the overflows when this step ends, with their lanes.
+        overflows: The overflows that have tasks, by lane.
+        low: The lanes that have tasks behind their windows, and room for them.
+    """
+
+    def __init__(
+        self, parameters: TaskParameters, store: TaskStore, partitions: LedPartitions
+    ) -> None:
+        self._parameters = parameters
+        self._store = store
+        self._partitions = partitions
+        self._windows: dict[bytes, Window] = {}
+        self._long: dict[bytes, None] = {}
+        """The lanes that may have tasks behind their windows."""
+        self.turned_away: dict[Task, bytes] = {}
+        self.overflows: dict[bytes, Overflow] = {}
+        self.low: dict[bytes, None] = {}
+
+    def lane_of(self, task: Task) -> bytes:
+        """Return a task's lane. Tasks that could hold each other up must not share one.
+
+        Tasks that resume or are retried go before new ones, and deeper ones before their callers.
+        The queue takes children in the order of their arrival, whoever submitted them, but rate
+        limits and budgets tell submitters apart. The caller's version decides how long a call waits
+        for the peer that it names, and a call that named no version may move to another.
+        """
+        envelope = task.envelope
+        submitter = "" if envelope.depth and envelope.bounds is None else envelope.submitter
+        said: tuple[object, ...] = (task.pool.key, envelope.priority, submitter, task.is_resuming)
+        if envelope.parent:
+            caller = self._store.tasks.get(envelope.parent) if envelope.to else None
+            said += (envelope.depth, envelope.is_version_open, caller and caller.pool.key[:2])
+        elif envelope.is_version_open and (task.bounds.turn or task.bounds.event) is None:
+            said += (True,)
+        digest = blake2b(encode(said), digest_size=8, person=b"mesh lane")
+        return QUEUED + digest.hexdigest().encode()
+
+    def turns_away(self, task: Task) -> bool:
+        """Return whether a task that is ready to be queued has to wait behind its window."""
+        if task.partition == LOCAL:
+            if task.envelope.bounds is not None:
+                # It may get a turn or a reservation now, and must not lose it when it is promoted.
+                self.admit(task, ASIDE)
+            return False
+        if isinstance(task.window, Window) or not _has_lane(task):
+            return False
+        lane = self.lane_of(task)
+        if task.window is not None and task.window.lane == lane:
+            return True
+        # The window may be waiting for what a task has reserved already.
+        if (lane not in self._long and self.room(lane) > 0) or task.account.tab is not None:
+            self.admit(task, lane)
+            return False
+        task.leave_window()  # It was in another lane's overflow if its version has changed.
+        self.turned_away[task] = lane
+        self._long[lane] = None
+        return True
+
+    def line_up(self, task: Task, lane: bytes) -> None:
+        """Put a task that was turned away into its lane's overflow. Its rows have to be written."""
+        rank = self._partitions.by_number[task.partition].rank_of(task.id)
+        overflow = self.overflows.get(lane)
+        if overflow is None:
+            overflow = self.overflows[lane] = Overflow(self, lane)
+        order = (NUMBER_LIMIT - task.weight_us, task.accepted_wall, rank)
+        overflow.add(task, entry_key(lane, task.id, *order))
+        task.window = overflow
+
+    def admit(self, task: Task, lane: bytes) -> None:
+        """Put a task into a lane's window, unless it is in a window already."""
+        self.turned_away.pop(task, None)
+        if task.state == ACCEPTED and not isinstance(task.window, Window):
+            task.leave_window()
+            window = self._windows.get(lane)
+            if window is None:
+                window = self._windows[lane] = Window(self, lane)
+            window.tasks += 1
+            window.bytes += task.size
+            task.window = window
+
+    def set_aside(self, task: Task) -> None:
+        """Let others of its lane overtake a task that waits for something that only concerns it.
+
+        The task then keeps its whole family in memory. So it keeps its place instead if memory is
+        nearly full, because the work that it waits for might be refused otherwise.
+        """
+        aside, most = self._windows.get(ASIDE), self._parameters.pending_tasks
+        has_room = aside is None or aside.tasks < most // 2
+        has_room &= self._store.has_room(most // 4, self._parameters.pending_bytes // 4)
+        if isinstance(task.window, Window) and task.window is not aside and has_room:
+            task.leave_window()
+            self.admit(task, ASIDE)
+
+    def room(self, lane: bytes, quarters: int = 4) -> int:
+        """Return how many more tasks fit into a lane's window, or into this much of it."""
+        window, parameters = self._windows.get(lane), self._parameters
+        tasks, size = (0, 0) if window is None else (window.tasks, window.bytes)
+        shares = 4 * max(FULL_WINDOWS, len(self._windows))
+        most = parameters.resident_tasks * FULL_WINDOWS * quarters // shares
+        if size >= parameters.resident_bytes * FULL_WINDOWS * quarters // shares:
+            most = 0
+        return max(most, min(WINDOW_LEAST, parameters.resident_tasks)) - tasks
+
+    def has_more_behind(self, task: Task) -> bool:
+        """Return whether further tasks may wait behind the window that a task is in."""
+        return task.window is not None and task.window.lane in self._long
+
+    def has_shrunk(self, window: Window) -> None:
+        """Note that a task has left a window."""
+        if window.lane in self._long:
+            self.mark_long(window.lane)
+        if not window.tasks:
+            del self._windows[window.lane]
+
+    def mark_long(self, lane: bytes) -> None:
+        """Note that tasks may wait behind a window. They are fetched once a quarter has gone."""
+        self._long[lane] = None
+        if self.room(lane, 3) > 0:
+            self.low[lane] = None
+
+    def review(self, lane: bytes) -> None:
+        """Find out whether tasks wait behind a lane's window. If not, new ones may enter it."""
+        led = self._partitions.by_number.values()
+        if lane in self.overflows or any(lane in each.index.counts for each in led):
+            self.mark_long(lane)
+        else:
+            self._long.pop(lane, None)
+
+    def check(self) -> None:
+        """Assert the invariant in the module's docstring, and that no lane is forgotten."""
+        counted = [task for task in self._store.tasks.values() if task.window is not None]
+        assert all(task.state == ACCEPTED for task in counted), "windows-add-up: one has started"
+        is_held = all(task.is_aside for task in counted if isinstance(task.window, Overflow))
+        assert is_held, "windows-add-up: one has passed the gate before its turn"
+        counts = Counter(task.window for task in counted)
+        parts: list[Window | Overflow] = [*self._windows.values(), *self.overflows.values()]
+        assert counts == {part: part.tasks for part in parts}, "windows-add-up: tasks"
+        led = self._partitions.by_number.values()
+        for lane in (*self.overflows, *[one for each in led for one in each.index.ranges(QUEUED)]):
+            is_tended = lane in self._long and (lane in self._windows or lane in self.low)
+            assert is_tended, "windows-add-up: nothing will fetch the tasks of a lane"
+
+
+def _has_lane(task: Task) -> bool:
+    """Return whether a task belongs to a lane. One that waits for its key would hold up others."""
+    return task.envelope.exclusive is None and task.envelope.skill not in (PEOPLE, SCHEDULE)

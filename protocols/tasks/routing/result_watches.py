@@ -1,0 +1,339 @@
+"""Follows tasks that somebody at this peer awaits, wherever they are, until they have ended.
+
+`locator.py` says whom to ask. The peer that has a task reports its end. That report may be
+lost, so all tasks are asked for again now and then. Questions about many tasks travel together, and
+carry the number of their round.
+
+Invariants:
+    followed-until-told: a task is followed until its end has come, and each awaiter is told once.
+"""
+
+from collections.abc import Iterable
+
+import msgspec
+
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, Now
+from protocols.tasks.commands import AttachTasks, TaskSpec
+from protocols.tasks.events import ChildrenSettled, Settled, TasksAttached
+from protocols.tasks.messages import (
+    BATCH_LIMIT,
+    LATER,
+    NIL,
+    OPEN,
+    UNKNOWN,
+    FollowTasks,
+    TaskEnd,
+    TasksEnded,
+)
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.parameters import NEVER, TaskParameters
+from protocols.tasks.parts import Part
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.routing.locator import Locator, Search
+from protocols.tasks.routing.resender import (
+    Pace,
+    Resender,
+)
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.task import CANCELLED, FAILED, SETTLED
+
+AWAITED_LIMIT = 262_144
+"""Tasks that are followed here; beyond that, nothing more is submitted."""
+ASKED_AT_ONCE = 16_384
+"""Tasks that are asked for after one input. Further ones wait for the next wake."""
+SPECS_BYTES = 64 * 1024 * 1024
+"""Inputs that are kept so that calls on the fast path can be submitted again."""
+BUSY_RETRY_NS = 100 * MILLISECOND_NS
+CLIENTS = b""
+CUSTODIAN = b"\0"
+"""Who awaits a task: clients, this peer's custodian, or else handlers, by their job's origin."""
+LOST_TRACK = "LostTrack"
+"""The kind of error of a task that nobody knows any more."""
+LEFT = "Left"
+"""The kind of error of a task that goes on, while nobody here awaits it any more."""
+
+
+class _Followed(Search):
+    """One task.
+
+    Attributes:
+        awaiters: How many calls of each awaiter wait for it.
+        spec: What it takes to submit it again, and when it was first submitted.
+        serial: A number that distinguishes it from earlier tasks with the same key and id.
+    """
+
+    __slots__ = ("awaiters", "serial", "spec")
+
+    def __init__(self, task: str, pace: Pace, serial: int) -> None:
+        super().__init__(task, pace)
+        self.serial = serial
+        self.awaiters: dict[bytes, int] = {}
+        self.spec: tuple[TaskSpec, int] | None = None
+
+
+class _Attaching(msgspec.Struct):
+    """A command that is answered once it is known which of its tasks exist."""
+
+    request: int
+    undecided: dict[str, None]
+    due: int
+    unknown: list[str] = []
+    ends: list[Settled] = []
+
+
+class Following(Part):
+    """The tasks that somebody at this peer awaits.
+
+    Attributes:
+        for_custodian: Ends that this peer's custodian has yet to take.
+        lost: Calls on the fast path that have to be submitted again, and when they first were.
+    """
+
+    def __init__(
+        self, parameters: TaskParameters, catalogue: Catalogue, leaders: Leaders, outbox: TaskOutbox
+    ) -> None:
+        self._parameters = parameters
+        self._outbox = outbox
+        self._tasks: dict[str, _Followed] = {}
+        pause = parameters.resend_first_ns
+        self._pace = Pace(pause, pause, grid_ns=pause // 2)
+        self._resender: Resender[_Followed] = Resender(leaders, outbox)
+        self._locator = Locator(catalogue, leaders, self._resender, pause, is_patient=True)
+        self._attaching: list[_Attaching] = []
+        self._round = 1
+        self._serial = 0
+        self._specs_bytes = 0
+        self.for_custodian: list[Settled] = []
+        self.lost: list[tuple[TaskSpec, int]] = []
+
+    @property
+    def is_full(self) -> bool:
+        """Whether so much is awaited already that nothing more should be submitted."""
+        return len(self._tasks) >= AWAITED_LIMIT
+
+    def has_room_for(self, size: int) -> bool:
+        """Return whether inputs of this size can be kept for submitting them again."""
+        return self._specs_bytes + size <= SPECS_BYTES
+
+    # What is awaited.
+
+    def add(
+        self, awaiter: bytes, tasks: Iterable[str], peer: bytes, now: int, is_known: bool = False
+    ) -> None:
+        """Await tasks that a peer has, if any is known to. `is_known`: it knows that already."""
+        due = self._next_poll(now) if is_known else now
+        for task in tasks:
+            self._resender.hurry(self._follow(awaiter, task, peer), due)
+
+    def expect(self, tasks: list[str], peer: bytes, now: int) -> None:
+        """Await clients' tasks whose leader will report their ends, and ask only if it is slow."""
+        for task in tasks:
+            followed = self._follow(CLIENTS, task, peer)
+            followed.is_confirmed = False
+            if followed.due > now + self._pace.first_ns:
+                self._resender.await_answer(followed, now)
+
+    def _follow(self, awaiter: bytes, task: str, peer: bytes) -> _Followed:
+        followed = self._tasks.get(task)
+        if followed is None:
+            self._serial += 1
+            followed = self._tasks[task] = _Followed(task, self._pace, self._serial)
+            followed.due = NEVER
+        followed.awaiters[awaiter] = followed.awaiters.get(awaiter, 0) + 1
+        followed.peer = peer or followed.peer
+        return followed
+
+    def _next_poll(self, now: int) -> int:
+        """Return when all tasks that have been found are next asked for together."""
+        period = self._parameters.resend_most_ns
+        return (now // period + 1) * period
+
+    def keep_spec(self, task: str, spec: TaskSpec, submitted_at: int) -> None:
+        """Have a task that is awaited submitted again if its leader is lost with it."""
+        followed = self._tasks[task]
+        if followed.spec is None:
+            followed.spec = (spec, submitted_at)
+            self._specs_bytes += len(spec.input)
+
+    def attach(self, command: AttachTasks, now: int) -> None:
+        """Find the tasks of a command, and follow those that exist.
+
+        Raises:
+            Refused: Too many tasks are followed already.
+        """
+        if len(self._tasks) + len(command.tasks) > AWAITED_LIMIT:
+            raise Refused(
+                "Busy",
+                f"this peer can wait for at most {AWAITED_LIMIT} tasks at once: try again when "
+                "some have ended",
+                BUSY_RETRY_NS,
+            )
+        due = now + self._parameters.unavailable_ns
+        self._attaching.append(_Attaching(command.request, dict.fromkeys(command.tasks), due))
+        self.add(CLIENTS, command.tasks, b"", now)
+
+    def with_serials(self, tasks: Iterable[str]) -> list[tuple[str, int]]:
+        """Return tasks that are awaited now, in the form that `drop` takes."""
+        return [(task, self._tasks[task].serial) for task in tasks]
+
+    def drop(self, awaiter: bytes, tasks: Iterable[tuple[str, int]]) -> None:
+        """Stop awaiting tasks for some calls, and tell whoever waited in them.
+
+        A task that has ended since is skipped, even if other calls await a new one under its id.
+        """
+        left: list[Settled] = []
+        for task, serial in tasks:
+            followed = self._tasks.get(task)
+            if followed is None or followed.serial != serial or awaiter not in followed.awaiters:
+                continue
+            followed.awaiters[awaiter] -= 1
+            if not followed.awaiters[awaiter]:
+                del followed.awaiters[awaiter]
+                left.append(failure(task, CANCELLED, LEFT, "the attempt that awaited it has ended"))
+            if not followed.awaiters:
+                self._forget(task)
+        if left:
+            self._outbox.emit(ChildrenSettled(tuple(left), awaiter))
+
+    def _forget(self, task: str) -> _Followed:
+        followed = self._tasks.pop(task)
+        self._resender.finish(followed)
+        if followed.spec is not None:
+            self._specs_bytes -= len(followed.spec[0].input)
+        return followed
+
+    # What peers say.
+
+    def told(self, link: bytes, message: TasksEnded, now: int) -> None:
+        """Take what a peer says of tasks."""
+        ends: dict[bytes, list[Settled]] = {}
+        for end in message.ends:
+            followed = self._tasks.get(end.task)
+            if followed is None or not self._locator.may_answer(followed, link, now):
+                continue
+            if not end.state:
+                if self._locator.denied(followed, link, message.round, UNKNOWN, now):
+                    self._not_in_partition(followed, ends, now)
+            elif end.state in SETTLED:
+                self._ended(settled_of(end), ends)
+            elif end.state in (OPEN, LATER):
+                self._found(link, followed, now if end.state == LATER else self._next_poll(now))
+            else:
+                self._outbox.blame(link, "reported an invalid outcome for a task")
+        for task, verdict in message.moved:
+            followed = self._tasks.get(task)
+            if followed is not None and self._locator.may_answer(followed, link, now):
+                self._locator.denied(followed, link, message.round, verdict, now)
+        for awaiter, settled in ends.items():
+            if awaiter == CUSTODIAN:
+                self.for_custodian += settled
+            else:
+                self._outbox.emit(ChildrenSettled(tuple(settled), awaiter))
+
+    def _found(self, link: bytes, followed: _Followed, ask_at: int) -> None:
+        self._locator.restart(followed, link, ask_at)
+        for attaching in self._attaching:
+            attaching.undecided.pop(followed.task, None)
+
+    def _ended(self, end: Settled, ends: dict[bytes, list[Settled]]) -> None:
+        awaiters = self._forget(end.task).awaiters
+        for attaching in self._attaching:
+            if attaching.undecided.pop(end.task, True) is None:
+                attaching.ends.append(end)
+                awaiters.pop(CLIENTS, None)
+        for awaiter in awaiters:
+            ends.setdefault(awaiter, []).append(end)
+
+    def _not_in_partition(
+        self, followed: _Followed, ends: dict[bytes, list[Settled]], now: int
+    ) -> None:
+        if followed.spec is not None:
+            self.lost.append(followed.spec)
+            self._forget(followed.task)
+        elif not (self._locator.may_come_back(followed) or self._locator.widen(followed, now)):
+            self._unknown(followed.task, ends)
+
+    def _unknown(self, task: str, ends: dict[bytes, list[Settled]]) -> None:
+        for attaching in self._attaching:
+            if attaching.undecided.pop(task, True) is None:
+                attaching.unknown.append(task)
+                awaiters = self._tasks[task].awaiters
+                if (others := awaiters.pop(CLIENTS, 0) - 1) > 0:
+                    awaiters[CLIENTS] = others
+        text = "no peer knows it any more: it was forgotten, or lost with the only disk that had it"
+        self._ended(failure(task, FAILED, LOST_TRACK, text), ends)
+
+    # Members and leaders change.
+
+    def leaders_changed(self, peer: bytes, partition: int, now: Now) -> None:
+        """Ask at once for the tasks of a peer that came or went, or of a new leader's partition."""
+        for followed in self._tasks.values():
+            is_there = not followed.peer or followed.peer == peer
+            if is_there or self._locator.partition_of(followed) == partition:
+                followed.is_confirmed = False
+                self._resender.schedule(followed)
+
+    def wake(self, now: Now) -> None:
+        """Ask again for the tasks whose pause is over."""
+        self._send_due(now.monotonic_ns)
+
+    def moved(self, tasks: Iterable[str], peer: bytes) -> None:
+        """Ask a peer for tasks that it has, such as the children of a job that it has adopted."""
+        for task in tasks:
+            followed = self._tasks.get(task)
+            if followed is not None:
+                followed.peer = peer
+                self._resender.schedule(followed)
+
+    # Asking.
+
+    def end_step(self, now: int) -> None:
+        """Send the questions that are due, and answer the commands that can be answered."""
+        if self._resender.due <= now:
+            self._send_due(now)
+        if not self._attaching:
+            return
+        for done in [each for each in self._attaching if not each.undecided or each.due <= now]:
+            self._attaching.remove(done)
+            self._outbox.emit(TasksAttached(done.request, tuple(done.unknown)))
+            if done.ends:
+                self._outbox.emit(ChildrenSettled(tuple(done.ends)))
+
+    def _send_due(self, now: int) -> None:
+        """Send the questions that are due."""
+        questions: dict[tuple[bytes, int], list[str]] = {}
+        for followed in self._resender.due_requests(now, ASKED_AT_ONCE):
+            for asked in self._locator.ask(followed, self._round, now).items():
+                questions.setdefault(asked, []).append(followed.task)
+        for (peer, partition), tasks in questions.items():
+            for at in range(0, len(tasks), BATCH_LIMIT):
+                batch = tuple(tasks[at : at + BATCH_LIMIT])
+                self._outbox.send(peer, FollowTasks(batch, partition, self._round))
+        self._round += 1
+
+    def deadline(self) -> int:
+        """Return when `end_step` is wanted."""
+        due = self._resender.due
+        return min(due, *[each.due for each in self._attaching]) if self._attaching else due
+
+    def check(self) -> None:
+        """Assert that no task is followed for nobody, and that the sum of bytes is right."""
+        assert all(each.awaiters for each in self._tasks.values()), (
+            "followed-until-told: a task is followed for nobody"
+        )
+        assert len(self._resender) == len(self._tasks), "followed-until-told: one is not asked for"
+        specs = [each.spec[0] for each in self._tasks.values() if each.spec is not None]
+        assert self._specs_bytes == sum([len(spec.input) for spec in specs]), (
+            "followed-until-told: the bytes are wrong"
+        )
+
+
+def failure(task: str, state: str, kind: str, message: str) -> Settled:
+    """Return the end of a task as this peer reports it where no leader does."""
+    return Settled(task, state, NIL, kind, message, 0, False, b"", -1, 0)
+
+
+def settled_of(end: TaskEnd) -> Settled:
+    """Return a task's end as those who await it are told."""
+    return Settled(*msgspec.structs.astuple(end))

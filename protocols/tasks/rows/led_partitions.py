@@ -1,0 +1,233 @@
+"""The partitions that this peer leads: where a task is, and the rows that each step changes."""
+
+from collections.abc import Callable, Sequence
+
+from protocols.machine import Now
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.messages import ANY_PARTITION, NOT_HERE, PENDING, UNKNOWN
+from protocols.tasks.parts import Part
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.index import PagedOut
+from protocols.tasks.rows.partition import Partition
+from protocols.tasks.rows.snapshots import kept_of
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.questions import Questions
+from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.task import SETTLED, Task
+
+LOADED_BYTES = 8 * 1024 * 1024
+"""A step that has paged in this much pages in only what a request names."""
+
+
+class LedPartitions(Part):
+    """The partitions of one custodian.
+
+    Attributes:
+        by_number: The partitions, for reading. `change` returns one that is to be changed.
+        loading: The partitions that this peer will lead once it has read their tasks.
+        loaded_bytes: How much has been paged in, or copied into channels, since the last commit.
+    """
+
+    load_family: Callable[[Partition, str, PagedOut, Now, bool], bool]
+    """An upcall to the loader, which loads a paged-out task with its family."""
+
+    def __init__(
+        self,
+        leaders: Leaders,
+        store: TaskStore,
+        questions: Questions,
+        outbox: CustodianOutbox,
+    ) -> None:
+        self._leaders = leaders
+        self._store = store
+        self._questions = questions
+        self._outbox = outbox
+        self.by_number: dict[int, Partition] = {}
+        self.loading: set[int] = set()
+        self.loaded_bytes = 0
+        self._touched: dict[int, bool] = {}
+        """The partitions that this step concerns, and whether it has to confirm a read."""
+
+    def change(self, partition: int) -> Partition:
+        """Return a partition whose changes are committed when this step ends."""
+        self._touched.setdefault(partition, False)
+        return self.by_number[partition]
+
+    def confirm(self, partition: int) -> None:
+        """Hold what this step says of a partition until a majority has confirmed this leader."""
+        if partition != LOCAL:
+            self._touched[partition] = True
+
+    def note_read(self, partition: int) -> None:
+        """Note that an answer shows something of a partition, which need not be confirmed."""
+        if partition in self.by_number:
+            self._touched.setdefault(partition, False)
+
+    def answered(self, mark: int, *partitions: int) -> None:
+        """Let the effects since a mark rest on these partitions, and on all that a request used.
+
+        Those are the partitions that this step has confirmed, changed or noted as read so far.
+        """
+        outbox = self._outbox
+        used = {*partitions, *self._touched, *outbox.changed.values(), *outbox.stepped.values()}
+        outbox.rests_on(mark, *used)
+
+    def partition_of(self, task_id: str) -> int:
+        """Return the partition that an id belongs to."""
+        return self._leaders.partition_of(task_id)
+
+    def paged_out(self, task_id: str, partition: int) -> tuple[Partition, PagedOut] | None:
+        """Return where a task is if it is paged out. `ANY_PARTITION` means the id's own."""
+        led = self.by_number.get(
+            self.partition_of(task_id) if partition == ANY_PARTITION else partition
+        )
+        found = None if led is None else led.index.paged_out(task_id)
+        return None if led is None or found is None else (led, found)
+
+    def paged_out_as_ended(self, task_id: str) -> Partition | None:
+        """Return the partition that has paged a task out after it ended, if one of these has."""
+        for led in self.by_number.values():
+            if (found := led.index.paged_out(task_id)) is not None and found.state in SETTLED:
+                return led
+        return None
+
+    def has_erased_any(self, ids: Sequence[str]) -> bool:
+        """Return whether one of these partitions has the tombstone of one of these tasks."""
+        for led in self.by_number.values():
+            if led.tombstones.may_exist and any(
+                self.partition_of(task) == led.number and led.tombstones.has(task) for task in ids
+            ):
+                return True
+        return False
+
+    def page_in(self, task_id: str, partition: int, now: Now, can_wait: bool = False) -> bool:
+        """Load a task if that partition has paged it out. Return False if it has to wait.
+
+        Only a caller that `can_wait`, by asking again soon, gets a long history read in portions.
+        """
+        task = self._store.tasks.get(task_id)
+        if task is not None and task.partition != LOCAL:  # A local call gives way to its twin.
+            return True
+        found = self.paged_out(task_id, partition)
+        return found is None or self.load_family(found[0], task_id, found[1], now, can_wait)
+
+    def page_in_beside(self, relative: Task, task_id: str, now: Now) -> bool:
+        """As `page_in`, for a task that is stored with a relative. Local ones are in memory."""
+        return relative.partition == LOCAL or self.page_in(task_id, relative.partition, now)
+
+    def resident(self, task_id: str, partition: int) -> Task | None:
+        """Return a task that is in memory, unless the asked partition may have a twin of it."""
+        task = self._store.tasks.get(task_id)
+        is_final = task is not None and (task.partition != LOCAL or partition == ANY_PARTITION)
+        return task if is_final else None
+
+    def has(self, task_id: str, partition: int) -> bool:
+        """Return whether this partition has a task, in memory or paged out."""
+        task = self._store.tasks.get(task_id)
+        is_here = task is not None and task.partition == partition
+        return is_here or self.paged_out(task_id, partition) is not None
+
+    def locate(
+        self,
+        task_id: str,
+        partition: int,
+        now: Now,
+        must_confirm: bool = True,
+        can_wait: bool = False,
+    ) -> Task | int:
+        """Page a task in if that is needed, and then find it as `look_for` does."""
+        is_ready = self.page_in(task_id, partition, now, can_wait)
+        return self.look_for(task_id, partition, must_confirm) if is_ready else PENDING
+
+    def look_for(self, task_id: str, partition: int, must_confirm: bool = True) -> Task | int:
+        """Find a task that is not paged out, for a peer that takes this one for its leader.
+
+        With `ANY_PARTITION`, the peer asks for whatever is here. That a partition
+        lacks the task is confirmed by a majority, unless the caller is about to commit anyway.
+
+        Returns:
+            The task; the partition that has claimed its id; `UNKNOWN` if the partition has no such
+            task; `NOT_HERE` if this peer cannot say; or `PENDING` if it will be able to soon.
+        """
+        is_leader = partition in self.by_number
+        task = self._store.tasks.get(task_id) if is_leader else self.resident(task_id, partition)
+        if task is not None:
+            return task
+        if task_id in self._store.frozen or task_id in self._store.reserved:
+            return PENDING
+        if not is_leader:
+            return NOT_HERE
+        if must_confirm:
+            self.confirm(partition)
+        forward = self.by_number[partition].forward(task_id)
+        return UNKNOWN if forward is None else forward.partition
+
+    @property
+    def has_loaded_enough(self) -> bool:
+        """Whether work that can wait for the next step should not page in more."""
+        return self.loaded_bytes >= LOADED_BYTES
+
+    def page_in_ancestors(
+        self, parent: str, partition: int, now: Now, can_wait: bool = False
+    ) -> bool:
+        """Load a task that is about to get an undecided child, and its ancestors, as `page_in`."""
+        seen = {""}
+        while parent not in seen:
+            if not self.page_in(parent, partition, now, can_wait):
+                return False
+            seen.add(parent)
+            above = self._store.tasks.get(parent)
+            parent = "" if above is None else above.envelope.parent
+        return True
+
+    def copies(self, task: Task) -> int:
+        """Return how many copies to show for a task. It has one until its partition commits it."""
+        partition = self.by_number.get(task.partition)
+        is_committed = partition is not None and partition.has_committed(task.id)
+        return self._leaders.copies(task.partition) if is_committed else 1
+
+    def write(self) -> list[Task]:
+        """Write the rows of the tasks that have changed. Return those that may be idle now."""
+        written: list[Task] = []
+        changed, stepped, store = self._outbox.changed, self._outbox.stepped, self._store
+        for task_id, number in changed.items():
+            if number not in self.by_number:
+                continue
+            task = store.tasks.get(task_id)
+            if task is None or task.partition != number:
+                self.change(number).delete_task(task_id)
+            else:
+                kept = kept_of(task, store, with_steps=False)
+                self.change(number).write_task(task, kept, self._questions.told_at(task))
+                written.append(task)
+        for task_id, number in stepped.items():
+            if task_id not in changed and number in self.by_number:
+                self.change(number).write_steps(store.tasks[task_id])
+        changed.clear()
+        stepped.clear()
+        return written
+
+    def commit(self) -> None:
+        """Commit what this step has written."""
+        for number, must_confirm in self._touched.items():
+            self.by_number[number].commit(must_confirm)
+        self._touched.clear()
+        self.loaded_bytes = 0
+
+    @property
+    def has_changes(self) -> bool:
+        """Whether `write` or `commit` has anything to do."""
+        return bool(self._outbox.changed or self._outbox.stepped or self._touched)
+
+    def check(self) -> None:
+        """Assert that every replicated task has current rows, and that no others have any."""
+        tasks: dict[int, list[str]] = {number: [] for number in self.by_number}
+        for task in self._store.tasks.values():
+            if task.partition != LOCAL:
+                assert task.partition in tasks, "rows-are-current: its partition is not led here"
+                tasks[task.partition].append(task.id)
+                kept = kept_of(task, self._store, with_steps=False)
+                told = self._questions.told_at(task)
+                self.by_number[task.partition].check_task(task, kept, told)
+        for number, mine in tasks.items():
+            self.by_number[number].check(mine)

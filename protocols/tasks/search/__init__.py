@@ -1,0 +1,1 @@
+"""Lists and searches tasks, in memory and on disk, and builds the text index."""

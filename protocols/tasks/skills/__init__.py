@@ -1,0 +1,1 @@
+"""What a peer knows about skills: their specs, their hosts and their sensitive parts."""

@@ -1,0 +1,556 @@
+"""The catalogue of skills: which peers host each skill, and its spec.
+
+Members advertise `name@version` with the digest of its spec. Each spec is fetched once, stored on
+disk (as are this peer's own), and compiled when it is first needed. A leader can therefore validate
+the inputs and outputs of skills that it does not host, even just after a restart, when it knows of
+no host yet.
+
+Gossip has already removed the names that a member's hosting limit excludes. What only a spec shows,
+such as an actor type or a subscription, is checked here before the spec is stored or used.
+"""
+
+import difflib
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from protocols.hosting import HostingLimit, allows_skill
+from protocols.identity import text_id
+from protocols.machine import Now
+from protocols.signals import Labels, LoadChanged, MemberUp, SkillAdvert
+from protocols.tasks.bounds import ActorTerms, SubscriptionTerms
+from protocols.tasks.commands import HostSkills
+from protocols.tasks.events import WaitingDeclared
+from protocols.tasks.messages import DescribeSkill, SkillDescribed
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.parameters import MEMBERS_LIMIT, NEVER, SPECS_LIMIT, TaskParameters
+from protocols.tasks.parts import Part
+from protocols.tasks.records import LabelsRecorded, SpecRecorded
+from protocols.tasks.skill_specs import (
+    ANYTHING,
+    INDEX_TEXT,
+    SKILL_SPEC_LIMIT,
+    SUBSCRIPTIONS,
+    WAIT_FOR_WORKERS,
+    Compile,
+    KnownSkill,
+    Order,
+    SkillSpec,
+    forbidden_part,
+    version_order,
+)
+from protocols.tasks.skills.adverts import advertised
+from protocols.trust import Trust
+
+ASKED_AT_ONCE = 8
+_decoder = msgspec.msgpack.Decoder(SkillSpec)
+
+
+class _Wanted:
+    """The retry state of a spec that is being fetched."""
+
+    __slots__ = ("again_at", "asked")
+
+    def __init__(self) -> None:
+        self.again_at = 0
+        self.asked = 0
+
+
+def _is_allowed(member: MemberUp, advert: SkillAdvert, spec: SkillSpec) -> bool:
+    is_as_advertised = advert.key == (spec.name, spec.version)
+    return is_as_advertised and not forbidden_part(member.hosting_limit, spec)
+
+
+class Catalogue(Part):
+    """The members, the skills that they host, and the specs of those skills."""
+
+    def __init__(
+        self,
+        me: bytes,
+        parameters: TaskParameters,
+        compile_schema: Compile,
+        outbox: TaskOutbox,
+        trust: Trust,
+    ) -> None:
+        self._trust = trust
+        self._me = me
+        self._parameters = parameters
+        self._compile = compile_schema
+        self._outbox = outbox
+        self.members: dict[bytes, MemberUp] = {}
+        self.limits: dict[bytes, HostingLimit] = {}
+        """The hosting limits of the members that have one."""
+        self._loads: dict[bytes, int] = {}
+        """The load that each member last advertised, in milliseconds."""
+        self._names: dict[bytes, str] = {}
+        """The names of members, and of former ones that may return. The oldest are evicted."""
+        self._remembered: dict[bytes, str] = {}
+        """The names of the peers that were members before this peer restarted."""
+        self._departed: set[bytes] = set()
+        """The peers that have left in an orderly way, and have not come back."""
+        self._hosts: dict[tuple[str, str], dict[bytes, bytes]] = {}
+        self._own: dict[tuple[str, str], SkillSpec] = {}
+        self._labels: dict[tuple[bytes, tuple[str, str]], tuple[Labels, ...]] = {}
+        """By host and skill, the labels of each group that runs it there."""
+        self.labels_seen: dict[str, None] = {}
+        """The labels that members have had, up to a limit. They are stored on disk."""
+        self._sick: dict[tuple[str, str], dict[bytes, None]] = {}
+        self._specs: dict[bytes, SkillSpec] = {}
+        self._kept: dict[bytes, None] = {}
+        """The digests of the specs that are on disk."""
+        self._latest: dict[tuple[str, str], bytes] = {}
+        """The digest of the spec that was stored last, by skill and version."""
+        self.indexed: dict[str, None] = {}
+        """The skills of which some stored spec may ask for a text index."""
+        self.subscribers: dict[str, None] = {}
+        """The skills of which some stored spec may declare a subscription."""
+        self.subscriptions: dict[tuple[str, str], tuple[str, SubscriptionTerms]] = {}
+        """By topic and name, the skill whose newest hosted version declares a subscription."""
+        self.waiting: dict[str, SkillSpec] = {}
+        """By name, the skills whose calls wait while they have no host."""
+        self._known: dict[bytes, KnownSkill | str] = {}
+        self._wanted: dict[bytes, _Wanted] = {}
+
+    # Members.
+
+    def up(self, member: MemberUp, now: int) -> None:
+        """Add a member, or update what it hosts."""
+        if member.peer not in self.members and len(self.members) >= MEMBERS_LIMIT:
+            return
+        load_ms = self.load_of(member.peer)
+        self.down(member.peer)
+        self._loads[member.peer] = load_ms
+        self.members[member.peer] = member
+        if member.hosting_limit:
+            self.limits[member.peer] = member.hosting_limit
+        self._names[member.peer] = member.name
+        self._departed.discard(member.peer)
+        if len(self._names) > MEMBERS_LIMIT:
+            oldest = next(iter(self._names))
+            del self._names[oldest]
+            self._departed.discard(oldest)
+        self._label(member.peer, member.labels, member.skills)
+        for skill in member.skills:
+            self._hosts.setdefault(skill.key, {})[member.peer] = skill.digest
+            self.want(skill.digest, now)
+        self._ail(member.peer, tuple(skill.key for skill in member.skills if skill.sick))
+        if member.hosting_limit:
+            self._screen(member.peer, self._specs)
+
+    def _screen(self, peer: bytes, specs: Mapping[bytes, SkillSpec]) -> None:
+        """Withdraw the skills of a limited member that these specs show to be outside its limit."""
+        member = self.members[peer]
+        barred = tuple(
+            skill.key
+            for skill in member.skills
+            if skill.digest in specs and not _is_allowed(member, skill, specs[skill.digest])
+        )
+        if barred:
+            self._unhost(peer, barred)
+            left = tuple(skill for skill in member.skills if skill.key not in barred)
+            self.members[peer] = msgspec.structs.replace(member, skills=left)
+
+    def _screen_all(self, digest: bytes, spec: SkillSpec) -> None:
+        for peer in self.limits:
+            self._screen(peer, {digest: spec})
+
+    def may_host(self, peer: bytes, skill: str) -> bool:
+        """Return whether a peer is live, and its credential allows skills of this name."""
+        return self.is_here(peer) and allows_skill(self.limits.get(peer, ()), skill)
+
+    def down(self, peer: bytes) -> None:
+        """Remove a member."""
+        self._loads.pop(peer, None)
+        self.limits.pop(peer, None)
+        member = self.members.pop(peer, None)
+        if member is not None:
+            self._unhost(peer, tuple(skill.key for skill in member.skills))
+
+    def remember(self, peers: Iterable[tuple[bytes, str]]) -> None:
+        """Record the ids and names of the peers that were members before this peer restarted."""
+        self._remembered = dict(peers)
+
+    def departed(self, peer: bytes) -> None:
+        """Record that a peer has left in an orderly way."""
+        self._departed.add(peer)
+
+    def forget(self, peer: bytes) -> None:
+        """Stop counting a peer as away, because it will not come back with any task."""
+        self._names.pop(peer, None)
+        self._remembered.pop(peer, None)
+        self._departed.discard(peer)
+
+    def loaded(self, command: LoadChanged) -> None:
+        """Record the load of a member or of this peer."""
+        if command.peer in self.members or command.peer == self._me:
+            self._loads[command.peer] = command.load
+
+    def load_of(self, peer: bytes) -> int:
+        """Return a member's last advertised load in milliseconds, or 0 if there is none."""
+        return self._loads.get(peer, 0)
+
+    def host(self, command: HostSkills) -> None:
+        """Replace the set of skills that this peer hosts."""
+        specs = [spec for spec, _ in command.skills]
+        adverts = advertised(command)
+        self._unhost(self._me, tuple(self._own))
+        self._label(self._me, command.labels, adverts)
+        deployed = [spec for spec in specs if self._own.get((spec.name, spec.version)) != spec]
+        self._own = {(spec.name, spec.version): spec for spec in specs}
+        for key, spec in self._own.items():
+            digest = spec.digest()
+            self._wanted.pop(digest, None)
+            if digest not in self._kept:
+                self._screen_all(digest, spec)
+                self.keep(spec)
+                self._outbox.persist(SpecRecorded(spec))
+            self._hosts.setdefault(key, {})[self._me] = digest
+        self._ail(self._me, tuple(skill.key for skill in adverts if skill.sick))
+        for spec in deployed:
+            self._declare_waiting(spec)
+
+    def _declare_waiting(self, spec: SkillSpec) -> None:
+        """Let the newest hosted version of a skill decide whether its calls wait for workers."""
+        may_wait = WAIT_FOR_WORKERS.encode() in spec.input_schema
+        known = self.skill(spec.name, spec.version) if may_wait else None
+        declared = spec if known is not None and known.waits_for_workers else None
+        if declared != self.waiting.get(spec.name) and spec.version == self.newest(spec.name):
+            self._outbox.emit(WaitingDeclared(spec.name, declared))
+
+    def set_waiting(self, specs: tuple[SkillSpec, ...]) -> bool:
+        """Replace the skills that wait for workers, and return whether they have changed."""
+        before, self.waiting = self.waiting, {spec.name: spec for spec in specs}
+        for spec in specs:
+            if spec != before.get(spec.name):
+                digest = spec.digest()
+                self._wanted.pop(digest, None)
+                self._screen_all(digest, spec)
+                if self._latest.get((spec.name, spec.version)) != digest:
+                    self.keep(spec)
+                    self._outbox.persist(SpecRecorded(spec))
+        return before != self.waiting
+
+    def waits(self, name: str, version: str) -> bool:
+        """Return whether calls wait while a skill has no host. "" stands for any version."""
+        return name in self.waiting and version in ("", self.waiting[name].version)
+
+    def _label(self, peer: bytes, own: Labels, adverts: tuple[SkillAdvert, ...]) -> None:
+        self._see(own)
+        for advert in adverts:
+            self._labels[peer, advert.key] = advert.label_sets or (own,)
+            for labels in advert.label_sets:
+                self._see(labels)
+
+    def _see(self, labels: Iterable[str]) -> None:
+        if new := tuple([label for label in labels if label not in self.labels_seen]):
+            self.keep_labels(new)
+            self._outbox.persist(LabelsRecorded(new))
+
+    def keep_labels(self, labels: Iterable[str]) -> None:
+        """Add labels that are on disk. Over the limit, evict the oldest."""
+        self.labels_seen |= dict.fromkeys(labels)
+        while len(self.labels_seen) > MEMBERS_LIMIT:
+            del self.labels_seen[next(iter(self.labels_seen))]
+
+    def _ail(self, peer: bytes, sick: tuple[tuple[str, str], ...]) -> None:
+        for key in sick:
+            if peer in self._hosts.get(key, ()):
+                self._sick.setdefault(key, {})[peer] = None
+
+    def _unhost(self, peer: bytes, keys: tuple[tuple[str, str], ...]) -> None:
+        for key in keys:
+            self._labels.pop((peer, key), None)
+            hosts = self._hosts.get(key)
+            if hosts is not None and hosts.pop(peer, None) is not None and not hosts:
+                del self._hosts[key]
+            sick = self._sick.get(key)
+            if sick is not None and sick.pop(peer, NEVER) is None and not sick:
+                del self._sick[key]
+
+    def is_here(self, peer: bytes) -> bool:
+        """Return whether a peer is this one or a live member."""
+        return peer == self._me or peer in self.members
+
+    def is_gone(self, peer: bytes) -> bool:
+        """Return whether a peer is away or has been revoked."""
+        return (peer in self._names or self.is_revoked(peer)) and not self.is_here(peer)
+
+    def has_departed(self, peer: bytes) -> bool:
+        """Return whether a peer has left in an orderly way, and has not come back."""
+        return peer in self._departed
+
+    def is_revoked(self, peer: bytes) -> bool:
+        """Return whether a peer is known to have been revoked, so that it cannot come back."""
+        return peer in self._outbox.forsaken or peer in self._trust.outcasts
+
+    def revoked(self) -> tuple[bytes, ...]:
+        """Return the peers that are known to have been revoked."""
+        return (*self._outbox.forsaken, *self._trust.outcasts)
+
+    def name_of(self, peer: bytes) -> str:
+        """Return the name under which a peer is shown to users."""
+        name = self._names.get(peer) or self._remembered.get(peer)
+        return name or ("its custodian" if peer == self._me else text_id(peer))
+
+    def acquaintances(self) -> tuple[bytes, ...]:
+        """Return the peers that are members or have been, also before this peer restarted."""
+        return tuple(self._names | self._remembered)
+
+    def everybody(self) -> tuple[bytes, ...]:
+        """Return this peer and the live members."""
+        return (self._me, *self.members)
+
+    def hosts(self, skill: str, version: str, requires: tuple[str, ...] = ()) -> list[bytes]:
+        """Return the live peers that host a skill and have these labels."""
+        hosts = self._hosts.get((skill, version), ())
+        return [peer for peer in hosts if not self.lacks(peer, (skill, version), requires)]
+
+    def able(self, skill: str, version: str, requires: tuple[str, ...] = ()) -> list[bytes]:
+        """Return the hosts with these labels at which the skill is healthy."""
+        sick = self._sick.get((skill, version), ())
+        return [peer for peer in self.hosts(skill, version, requires) if peer not in sick]
+
+    def lacks(self, peer: bytes, key: tuple[str, str], requires: Labels) -> list[str]:
+        """Return the required labels that are missing in a host's closest group for a skill."""
+        if not requires:
+            return []
+        groups = self._labels.get((peer, key), ((),))
+        return min(([label for label in requires if label not in has] for has in groups), key=len)
+
+    # Skills.
+
+    def newest(self, skill: str, peer: bytes = b"", requires: tuple[str, ...] = ()) -> str | None:
+        """Return the highest version that any peer (or `peer`) with these labels hosts, or None.
+
+        A version that is healthy at some host is preferred to one that is healthy nowhere.
+        """
+        versions = [version for name, version in self._hosts if name == skill]
+        if len(versions) == 1 and not peer and not requires and self._hosts[skill, versions[0]]:
+            return versions[0]
+        found: list[tuple[bool, Order, str]] = []
+        for version in versions:
+            hosts = self._hosts[skill, version]
+            fit = [
+                p
+                for p in hosts
+                if peer in (b"", p) and not self.lacks(p, (skill, version), requires)
+            ]
+            if fit:
+                sick = self._sick.get((skill, version), {})
+                is_well = any(each not in sick for each in fit)
+                found.append((is_well, version_order(version), version))
+        return max(found)[2] if found else None
+
+    def near(self, skill: str) -> list[str]:
+        """Return up to three hosted skills with a similar name."""
+        names = list(dict.fromkeys(name for name, _ in self._hosts))
+        return difflib.get_close_matches(skill[:128], names, n=3)
+
+    def versions(self, skill: str) -> list[str]:
+        """Return every hosted version of a skill as ``name@version``, highest first."""
+        found = [version for name, version in self._hosts if name == skill]
+        return [f"{skill}@{each}" for each in sorted(found, key=version_order, reverse=True)]
+
+    def names(self) -> list[str]:
+        """Return the names of all hosted skills."""
+        return sorted({name for name, _ in self._hosts})
+
+    def digest_of(self, skill: str, version: str, peer: bytes = b"") -> bytes | None:
+        """Return the digest of the spec to use: `peer`'s, else this peer's, else the commonest."""
+        hosts = self._hosts.get((skill, version))
+        if not hosts:
+            return None
+        if peer:
+            return hosts.get(peer)
+        if self._me in hosts:
+            return hosts[self._me]
+        digests = list(hosts.values())
+        return max(sorted(dict.fromkeys(digests)), key=digests.count)
+
+    def known(self, digest: bytes) -> KnownSkill | str | None:
+        """Return the skill for a digest, the reason why it is unusable, or None if not fetched."""
+        known = self._known.get(digest)
+        if known is not None:
+            return known
+        spec = self._specs.get(digest)
+        if spec is None:
+            return None
+        try:
+            known = KnownSkill(spec, self._compile)
+        except (ValueError, TypeError, RecursionError) as error:
+            known = f"the schema of {spec.name}@{spec.version} does not compile: {error}"
+        if len(self._known) >= SPECS_LIMIT:
+            self._known.clear()
+        self._known[digest] = known
+        return known
+
+    def skill(self, name: str, version: str, peer: bytes = b"") -> KnownSkill | None:
+        """Return a hosted skill if its spec has been fetched and is usable."""
+        digest = self.digest_of(name, version, peer)
+        known = self.known(digest) if digest is not None else None
+        return known if isinstance(known, KnownSkill) else None
+
+    def remembered(self, name: str, version: str) -> KnownSkill | None:
+        """Return a skill from its last stored spec, for use when no host is known."""
+        digest = self._latest.get((name, version))
+        known = self.known(digest) if digest is not None else None
+        return known if isinstance(known, KnownSkill) else None
+
+    def hosted_or_remembered(self, name: str, version: str) -> KnownSkill | None:
+        """Return a skill as it is hosted now, or else as it was last stored."""
+        return self.skill(name, version) or self.remembered(name, version)
+
+    def read_subscriptions(self) -> None:
+        """Update `subscriptions`. If two skills declare the same one, the first by name is used."""
+        self.subscriptions.clear()
+        names = sorted(self.subscribers)
+        skills = [(name, self.skill(name, self.newest(name) or "")) for name in names]
+        # Events become tasks also while their workers are away, so that they count as a backlog.
+        away = [self.waiting[name] for name, known in skills if not known and name in self.waiting]
+        skills += [(spec.name, self.remembered(spec.name, spec.version)) for spec in away]
+        for skill, known in skills:
+            for terms in () if known is None else known.subscriptions:
+                self.subscriptions.setdefault((terms.topic, terms.name), (skill, terms))
+
+    def actor_of(self, name: str, version: str) -> ActorTerms | None:
+        """Return the actor that a skill belongs to, if any. "" stands for the newest version."""
+        version = version or self.newest(name) or self.last_version(name) or ""
+        known = self.hosted_or_remembered(name, version)
+        return None if known is None else known.actor
+
+    def is_strict(self, name: str, version: str) -> bool:
+        """Return whether a skill is a workflow that was declared with ``strict=True``."""
+        known = self.hosted_or_remembered(name, version)
+        return known is not None and known.is_strict
+
+    def wants_index(self, name: str) -> bool | None:
+        """Return whether a skill's highest version asks for a text index, or None if not known."""
+        version = self.last_version(name)
+        known = None if version is None else self.hosted_or_remembered(name, version)
+        return None if known is None else known.wants_index
+
+    def last_version(self, name: str) -> str | None:
+        """Return the version of a skill that waits for workers, or else the highest stored one."""
+        if name in self.waiting:
+            return self.waiting[name].version
+        versions = [version for each, version in self._latest if each == name]
+        return max(versions, key=version_order, default=None)
+
+    def spec(self, name: str, version: str) -> SkillSpec | None:
+        """Return a skill's spec if it is known. This changes no state."""
+        digest = self.digest_of(name, version) or self._latest.get((name, version), b"")
+        return self._specs.get(digest)
+
+    def output_schema(self, name: str, version: str) -> bytes:
+        """Return a skill's output schema, or ``{}`` if it is not known. This changes no state."""
+        spec = self.spec(name, version)
+        return b"{}" if spec is None or not spec.output_schema else spec.output_schema
+
+    def fault_of_schema(self, schema: bytes) -> str:
+        """Return why a schema does not compile, or "" if it does."""
+        if schema in ANYTHING:
+            return ""
+        try:
+            self._compile(schema)
+        except (ValueError, TypeError, RecursionError) as error:
+            return f"it is not a valid JSON Schema: {error}"
+        return ""
+
+    # Fetching specs.
+
+    def want(self, digest: bytes, now: int) -> None:
+        """Request a spec, unless it is here or has already been requested."""
+        if digest in self._specs or digest in self._wanted or len(self._wanted) >= SPECS_LIMIT:
+            return
+        self._wanted[digest] = _Wanted()
+        self._ask(digest, now)
+
+    def _advertisers(self, digest: bytes) -> list[bytes]:
+        return [
+            member.peer
+            for member in self.members.values()
+            if any(skill.digest == digest for skill in member.skills)
+        ]
+
+    def _ask(self, digest: bytes, now: int) -> None:
+        peers = self._advertisers(digest)
+        if not peers:
+            del self._wanted[digest]
+            return
+        wanted = self._wanted[digest]
+        self._outbox.send(peers[wanted.asked % len(peers)], DescribeSkill(digest), prompt=True)
+        wanted.asked += 1
+        pause = self._parameters.describe_again_ns << min(wanted.asked - 1, 8)
+        wanted.again_at = now + pause
+
+    def describe(self, link: bytes, message: DescribeSkill) -> None:
+        """Answer a peer's request for a spec."""
+        spec = self._specs.get(message.digest)
+        if spec is not None:
+            encoded = msgspec.msgpack.encode(spec)
+            if len(encoded) <= SKILL_SPEC_LIMIT:
+                self._outbox.send(link, SkillDescribed(message.digest, encoded), prompt=True)
+
+    def described(self, link: bytes, message: SkillDescribed) -> bool:
+        """Store a spec that has arrived. Return whether it was requested and is valid."""
+        if message.digest not in self._wanted:
+            return False
+        try:
+            spec = _decoder.decode(message.spec)
+        except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
+            self._outbox.blame(link, "a skill's spec that does not decode")
+            return False
+        if spec.digest() != message.digest:
+            self._outbox.blame(link, "a skill's spec that is not what was asked for")
+            return False
+        del self._wanted[message.digest]
+        self._screen_all(message.digest, spec)
+        # A stored spec stands in for absent hosts, so a member that may host it must vouch for it.
+        if self._advertisers(message.digest):
+            self.keep(spec)
+            self._outbox.persist(SpecRecorded(spec))
+        return True
+
+    def keep(self, spec: SkillSpec) -> None:
+        """Add a spec that is on disk. Over the limit, evict the oldest that nobody hosts."""
+        digest = spec.digest()
+        self._specs[digest] = spec
+        self._kept[digest] = None
+        self._latest[spec.name, spec.version] = digest
+        if INDEX_TEXT.encode() in spec.input_schema:
+            self.indexed[spec.name] = None
+        if SUBSCRIPTIONS.encode() in spec.input_schema:
+            self.subscribers[spec.name] = None
+        if len(self._kept) > SPECS_LIMIT:
+            used = {d for hosts in self._hosts.values() for d in hosts.values()}
+            used |= {each.digest() for each in self.waiting.values()}
+            unused = [d for d in self._kept if d not in used] or list(self._kept)
+            for old in unused[: max(1, len(unused) // 2)]:
+                self._drop(old)
+            self.indexed = {name: None for name, _ in self._latest if name in self.indexed}
+            names = [each.name for each in self._specs.values()]
+            self.subscribers = {name: None for name in names if name in self.subscribers}
+
+    def _drop(self, digest: bytes) -> None:
+        del self._kept[digest]
+        self._known.pop(digest, None)
+        spec = self._specs.pop(digest, None)
+        if spec is not None and self._latest.get((spec.name, spec.version)) == digest:
+            del self._latest[spec.name, spec.version]
+
+    def kept(self) -> list[SkillSpec]:
+        """Return the specs that belong in a snapshot."""
+        return [self._specs[digest] for digest in self._kept if digest in self._specs]
+
+    def wake(self, now: Now) -> None:
+        """Repeat the requests that have not been answered."""
+        mono = now.monotonic_ns
+        due = [digest for digest, wanted in self._wanted.items() if wanted.again_at <= mono]
+        for digest in due[:ASKED_AT_ONCE]:
+            self._ask(digest, mono)
+
+    def deadline(self) -> int:
+        """Return when `wake` should be called next."""
+        if not self._wanted:
+            return NEVER
+        return min(wanted.again_at for wanted in self._wanted.values())

@@ -1,0 +1,343 @@
+"""The custodian: the leader's side of tasks, from acceptance to their end.
+
+This module only builds and registers its parts. A task passes through these folders:
+
+    topics/       creates it, if it delivers an event
+    lifecycle/    accepts it, sends attempts, and ends or retries it
+    limits/       enforces its budgets, rate limits and start times
+    actors/       lets it wait for its actor's key, if it has one
+    placement/    chooses the slot that runs it
+    workflows/    records what its handler calls and waits for
+    replication/  stores what has changed as rows of its partition
+    paging/       takes it out of memory while it only waits, and after its end
+
+All of them work on what `state/` holds.
+"""
+
+import random
+from collections.abc import Callable
+
+from protocols.identity import Keyring
+from protocols.machine import Now
+from protocols.tasks.actors.calls import ActorCalls
+from protocols.tasks.actors.channels import Channels
+from protocols.tasks.actors.cleaning import Cleaning
+from protocols.tasks.actors.mailboxes import Mailboxes
+from protocols.tasks.actors.turn_steps import TurnSteps
+from protocols.tasks.handlers.forwarded_submissions import Forwarded
+from protocols.tasks.handlers.lookup_handlers import Answering
+from protocols.tasks.handlers.partition_handlers import PartitionHandlers
+from protocols.tasks.handlers.register_rows import RegisterRows
+from protocols.tasks.handlers.survey_handlers import SurveyHandlers
+from protocols.tasks.ids import Ids
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.direct import DirectTasks
+from protocols.tasks.lifecycle.dispatcher import Dispatcher
+from protocols.tasks.lifecycle.fork_groups import ForkGroups
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.lifecycle.reclaiming import Reclaiming
+from protocols.tasks.lifecycle.result_watchers import Followers
+from protocols.tasks.lifecycle.stopping import Stopping
+from protocols.tasks.lifecycle.stray_results import StrayResults
+from protocols.tasks.lifecycle.submission import Submissions
+from protocols.tasks.lifecycle.task_timers import TaskTimers
+from protocols.tasks.lifecycle.worker_liveness import WorkerLiveness
+from protocols.tasks.lifecycle.workflow_outcomes import WorkflowOutcomes
+from protocols.tasks.limits.budgets import Budgets
+from protocols.tasks.limits.cache import Cache
+from protocols.tasks.limits.gatekeeper import Gatekeeper
+from protocols.tasks.limits.settlements import UncommittedSettlements
+from protocols.tasks.local_store.admission import LocalAdmission
+from protocols.tasks.local_store.interrupted import InterruptedCalls
+from protocols.tasks.local_store.local_tasks import LocalTasks
+from protocols.tasks.local_store.promotion import Promotion
+from protocols.tasks.local_store.shelves import Shelves
+from protocols.tasks.operations.cancel import Cancels
+from protocols.tasks.operations.erase import Erasure
+from protocols.tasks.operations.fork import Forks
+from protocols.tasks.operations.list_questions import AllQuestions
+from protocols.tasks.operations.queries import Queries
+from protocols.tasks.operations.redrive import Redrives
+from protocols.tasks.operations.run_requests import RunRequests
+from protocols.tasks.operations.signals_and_answers import Answers
+from protocols.tasks.paging.loading import Loader
+from protocols.tasks.paging.pager import Pager
+from protocols.tasks.paging.recovery import Recovery
+from protocols.tasks.paging.resumption import Resumption
+from protocols.tasks.paging.unloading import Unloading
+from protocols.tasks.parameters import (
+    TaskParameters,
+)
+from protocols.tasks.parts import Part
+from protocols.tasks.placement.backlog import Backlog
+from protocols.tasks.placement.breakers import Breakers
+from protocols.tasks.placement.exclusive import Exclusion
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.versions import Versions
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.routing.registers import Registers
+from protocols.tasks.routing.result_watches import Following
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.rows import StandbyHas
+from protocols.tasks.schedules.control import ScheduleControl
+from protocols.tasks.schedules.firing import ScheduleFiring
+from protocols.tasks.search.lists import Lists
+from protocols.tasks.search.text_indexer import Indexer
+from protocols.tasks.skill_specs import Compile
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.questions import Questions
+from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.timers import Timers
+from protocols.tasks.tokens.expiry import TokenExpiry
+from protocols.tasks.tokens.requests import TokenRegistration
+from protocols.tasks.topics.deliveries import Deliveries
+from protocols.tasks.topics.led_topics import LedTopics
+from protocols.tasks.topics.requests import TopicRequests
+from protocols.tasks.topics.retention import Retention
+from protocols.tasks.workflows.consequences import Consequences
+from protocols.tasks.workflows.key_claims import KeyClaims
+from protocols.tasks.workflows.open_steps import OpenSteps
+from protocols.tasks.workflows.shared_children import SharedChildren
+from protocols.tasks.workflows.step_replies import StepReplies
+from protocols.tasks.workflows.step_requests import StepRequests
+from protocols.tasks.workflows.withdrawals import Withdrawals
+from protocols.tasks.workflows.worker_versions import WorkerVersions
+from protocols.trust import Trust
+from protocols.versions import ActiveVersion
+
+
+class Custodian:
+    """The tasks of the partitions that this peer leads, and those of its local store."""
+
+    def __init__(
+        self,
+        keyring: Keyring,
+        trust: Trust,
+        boot: int,
+        parameters: TaskParameters,
+        catalogue: Catalogue,
+        leaders: Leaders,
+        following: Following,
+        cache: Cache,
+        compile_schema: Compile,
+        rng: random.Random,
+        may_submit: Callable[[str], bool],
+        outbox: CustodianOutbox,
+        standby_has: StandbyHas,
+        version: ActiveVersion,
+    ) -> None:
+        """`may_submit` says whether tasks are accepted from a handler, or from a client ("")."""
+        self.peer = me = keyring.peer
+        self.outbox = outbox
+        drawn = rng.getrandbits(64)
+        shelves = Shelves(parameters)
+        self.store = store = TaskStore(parameters, outbox.changed, version, shelves)
+        self.questions = Questions(store, outbox)
+        self.partitions = partitions = LedPartitions(leaders, store, self.questions, outbox)
+        self.backlog = Backlog(parameters, store, partitions)
+        self.followers = Followers(partitions, outbox)
+        self.promotion = promotion = Promotion(
+            leaders, store, partitions, self.questions, outbox, standby_has
+        )
+        self.interrupted = InterruptedCalls(me, leaders, store, promotion)
+        self.local = local = LocalTasks(
+            me, leaders, store, shelves, self.questions, partitions, promotion, self.interrupted,
+            self.followers, outbox,
+        )  # fmt: skip
+        self.timers = timers = Timers()
+        self.breakers = breakers = Breakers()
+        self.pools = pools = Pools(me, parameters, outbox, breakers, catalogue, rng)
+        self.exclusion = exclusion = Exclusion(me, boot, drawn, pools.dirty, outbox, store)
+        self.gate = gate = Gate(exclusion, self.backlog, pools.dirty, outbox, local, store)
+        self.outcomes = outcomes = Outcomes(
+            parameters, store, exclusion, gate, catalogue, breakers, timers, outbox, rng
+        )
+        direct = DirectTasks(parameters, catalogue, store, pools, self.backlog, outcomes)
+        self.versions = Versions(catalogue, pools, gate, outbox, version)
+        self.strays = StrayResults(following, store.adoptions, outbox)
+        self.attempts = Attempts(
+            parameters, store, partitions, pools, breakers, exclusion, gate, outcomes,
+            WorkflowOutcomes(store, outcomes, self.versions, outbox), catalogue, timers, leaders,
+            local, self.strays, outbox,
+        )  # fmt: skip
+        self.reclaiming = Reclaiming(store, catalogue, outbox)
+        ids = Ids(me, boot, drawn)
+        self.submissions = Submissions(
+            me, parameters, ids, leaders, store, partitions, pools, gate, outcomes, local,
+            timers, catalogue, outbox, may_submit, version,
+        )  # fmt: skip
+        self.fork_groups = fork_groups = ForkGroups(store, partitions, outcomes, version)
+        self.replies = replies = StepReplies(self.followers, outbox)
+        self.open_steps = open_steps = OpenSteps(
+            parameters, store, outcomes, self.attempts, self.questions, replies, local, outbox
+        )
+        self.stopping = Stopping(parameters, store, self.attempts, self.followers)
+        self.task_timers = TaskTimers(
+            parameters, store, timers, pools, outcomes, self.attempts, self.stopping, outbox
+        )
+        self.liveness = WorkerLiveness(parameters, pools, self.attempts, self.reclaiming)
+        self.dispatcher = Dispatcher(
+            store, timers, breakers, pools, gate, self.attempts, direct, self.reclaiming,
+            self.stopping, self.task_timers, outbox,
+        )  # fmt: skip
+        self.channels = Channels(leaders, partitions, outbox)
+        self.cleaning = Cleaning(partitions, outbox)
+        self.mailboxes = Mailboxes(
+            catalogue, store, partitions, pools, gate, self.versions, outcomes, self.attempts,
+            self.cleaning, open_steps.end,
+        )  # fmt: skip
+        turn_steps = TurnSteps(store, partitions, gate, self.mailboxes)
+        self.actor_calls = ActorCalls(
+            store, partitions, pools, gate, self.versions, outcomes, self.submissions,
+            self.channels, self.mailboxes, outbox,
+        )  # fmt: skip
+        withdrawals = Withdrawals(
+            store,
+            self.attempts,
+            open_steps,
+            self.stopping,
+            fork_groups,
+            outbox,
+            self.actor_calls.wind_down,
+        )
+        self.consequences = Consequences(
+            parameters, store, partitions, outcomes, open_steps, self.stopping, withdrawals,
+            local, fork_groups, outbox,
+        )  # fmt: skip
+        self.register_rows = RegisterRows(leaders, partitions, outbox)
+        self.settlements = UncommittedSettlements(outbox)
+        registers = Registers(leaders, rng, outbox)
+        firing = ScheduleFiring(
+            leaders, store, partitions, gate, registers, self.submissions, outcomes
+        )
+        self.schedules = ScheduleControl(
+            gate, firing, self.submissions.checks, catalogue, outcomes, outbox
+        )
+        self.topics = LedTopics(catalogue, leaders, partitions)
+        self.deliveries = Deliveries(
+            me, catalogue, leaders, store, partitions, pools, gate, self.versions, self.attempts,
+            self.submissions, self.topics, outbox,
+        )  # fmt: skip
+        self.retention = Retention(partitions, self.topics, outbox)
+        self.token_expiry = TokenExpiry(partitions, self.outbox)
+        self.budgets = Budgets(
+            store, gate, registers, self.settlements, self.attempts, self.submissions,
+            self.actor_calls, version,
+        )  # fmt: skip
+        self.gatekeeper = Gatekeeper(
+            store, local, pools, gate, outcomes, registers, self.budgets, self.settlements, firing,
+            cache, self.versions, self.mailboxes, self.actor_calls, self.deliveries,
+        )  # fmt: skip
+        forks = Forks(
+            parameters, store, partitions, leaders, self.submissions, catalogue, fork_groups, outbox
+        )
+        self.run_requests = RunRequests(
+            store, partitions, catalogue, self.versions, open_steps, forks, self.deliveries, outbox
+        )
+        self.shared = SharedChildren(store, outcomes, self.stopping, following)
+        self.claims = KeyClaims(leaders, ids, store, partitions, self.shared, rng, outbox)
+        self.admission = LocalAdmission(
+            me, leaders, store, partitions, self.submissions, local, promotion, may_submit,
+            standby_has,
+        )  # fmt: skip
+        self.forwarded = Forwarded(
+            catalogue, leaders, store, partitions, self.admission, self.claims, self.submissions,
+            self.followers, outbox,
+        )  # fmt: skip
+        self.step_requests = StepRequests(
+            parameters,
+            store,
+            outcomes,
+            self.submissions,
+            open_steps,
+            withdrawals,
+            replies,
+            leaders,
+            self.claims,
+            local,
+            self.gatekeeper,
+            turn_steps,
+            fork_groups,
+            WorkerVersions(self.attempts, outcomes, self.versions),
+            outbox,
+        )
+        self.resumption = Resumption(
+            catalogue, store, gate, outcomes, self.attempts, self.submissions, self.stopping,
+            local, open_steps, self.shared,
+        )  # fmt: skip
+        self.unloading = Unloading(store, self.questions, pools, exclusion, gate, outcomes)
+        self.loader = Loader(
+            me, parameters, store, self.questions, partitions, self.attempts, local,
+            open_steps, self.unloading, self.begin_recovery, outbox,
+        )  # fmt: skip
+        self.pager = Pager(
+            parameters, leaders, store, self.questions, partitions, self.backlog, gate,
+            self.stopping, self.unloading, self.loader, outbox,
+        )  # fmt: skip
+        self.redrives = Redrives(
+            parameters, catalogue, store, partitions, pools, exclusion, gate, outcomes,
+            self.submissions, local, fork_groups, self.resumption, self.pager, outbox,
+        )  # fmt: skip
+        self.erasure = Erasure(
+            me, parameters, catalogue, store, partitions, gate, outcomes, local, self.pager, outbox
+        )
+        self.indexer = Indexer(parameters, catalogue, leaders, partitions, outbox)
+        self.lists = Lists(store, partitions, catalogue)
+        self.queries = Queries(
+            me, store, partitions, self.lists, breakers, catalogue, pools.decisions
+        )
+        self.all_questions = AllQuestions(self.questions, partitions)
+        self.answers = Answers(keyring, trust, store, open_steps, compile_schema, outbox)
+        cancels = Cancels(
+            keyring, self.attempts, self.stopping, local, self.mailboxes, self.queries,
+            outbox,
+        )  # fmt: skip
+        self.answering = Answering(
+            leaders, store, partitions, self.actor_calls, self.schedules, self.loader, self.pager,
+            self.queries, self.answers, self.run_requests, self.erasure, cancels, outbox,
+        )  # fmt: skip
+        self.survey_handlers = SurveyHandlers(
+            leaders, local, partitions, self.queries, self.all_questions, self.redrives, outbox
+        )
+        topic_requests = TopicRequests(
+            leaders, self.cleaning, self.topics, self.deliveries, self.retention
+        )
+        token_registration = TokenRegistration(keyring, trust, leaders, self.token_expiry)
+        self.partition_handlers = PartitionHandlers(
+            me, catalogue, store, partitions, gate, self.cleaning, topic_requests,
+            token_registration, outbox,
+        )  # fmt: skip
+
+        # The upcalls: these parts call one that is built on top of them.
+        partitions.load_family = self.loader.page_in
+        self.attempts.actor_memory = turn_steps
+        self.mailboxes.report_wait = self.actor_calls.report_wait
+        self.actor_calls.budgets = self.budgets
+        self.unloading.forget_idle = self.pager.forget
+        self.pager.is_needed = self.redrives.need
+
+        self.parts: tuple[Part, ...] = (
+            self.task_timers, open_steps, self.step_requests, self.register_rows, fork_groups,
+            self.liveness, store, local, direct, breakers, pools, self.pager, self.loader,
+            self.redrives, forks, self.indexer, self.mailboxes, self.cleaning, self.versions,
+            self.topics, self.deliveries, self.retention, self.token_expiry, exclusion,
+            self.stopping, promotion, self.interrupted, self.consequences, self.gatekeeper,
+            self.settlements, self.followers, replies, self.questions, partitions, self.backlog,
+            self.dispatcher, self.claims, self.channels, store.adoptions, outbox,
+        )  # fmt: skip
+        """The parts that are notified, in this order."""
+
+    def begin_recovery(self, now: Now) -> Recovery:
+        """Return what restores one batch of tasks."""
+        return Recovery(
+            self.peer,
+            self.store,
+            self.questions,
+            self.pools,
+            self.exclusion,
+            self.outcomes,
+            self.resumption,
+            now,
+        )

@@ -1,0 +1,131 @@
+"""Stores the finished calls of a large run apart from their caller, so that families stay small.
+
+A family is paged in and out in one step, which must be short. So once a caller's history is long,
+or a child has much below it, the step of a call that ends takes a copy of the outcome and stops
+being the child's asker. The child notes the place of that step instead, and is neither deleted nor
+erased on its own while the step is there (`Partition.is_called_at`). It is deleted with that step.
+The step also notes whether a fork may repeat the call, so that no fork has to load the child.
+
+Only the child's parent keeps it in this way. Another caller, which has joined it by its key, just
+takes the copy. A redrive ties a child to its parent again.
+
+Before mesh version 9, only successful calls without a key or a failure below them are stored apart.
+"""
+
+from itertools import islice
+
+from msgspec.structs import replace
+
+from protocols.tasks.lifecycle.redrive_plan import has_undo_left
+from protocols.tasks.messages import DONE, OPEN
+from protocols.tasks.records import KeptStep
+from protocols.tasks.rows.partition import Partition
+from protocols.tasks.state.resident_tasks import TaskStore, keeps_child
+from protocols.tasks.state.task import (
+    DEAD,
+    FAILED,
+    SETTLED,
+    Task,
+    children_apart,
+    steps_of,
+    weight_of,
+)
+from protocols.tasks.stored.descendants import Descendants
+from protocols.tasks.stored.reading import paged_out_children
+from protocols.tasks.workflows.fork_plan import unrepeatable
+
+ANY_CHILD_APART = "any ended child apart"
+EXAMINED_LIMIT = 16_384
+"""A child with more to examine below it counts as not repeatable, so a fork has to confirm it."""
+
+
+def set_apart(
+    store: TaskStore, partition: Partition, caller: Task, step: KeptStep, child: Task, most: int
+) -> None:
+    """Separate a child whose call has just ended, if its family could reach `most` tasks.
+
+    Each of the caller's steps may tie an equal share of `most` to it.
+    """
+    if not _is_over(store, child, most / len(steps_of(caller))):
+        return
+    if store.version.allows(ANY_CHILD_APART):
+        can_leave = not child.is_unasked and store.is_at_rest(child)
+    else:
+        is_own = child.envelope.parent == caller.id and len(store.askers[child.id]) == 1
+        can_leave = child.state == DONE and is_own and _is_closed(store, partition, child)
+    if can_leave:
+        _separate(store, partition, caller, step, child)
+
+
+def split_off(store: TaskStore, partition: Partition, child: Task, most: int) -> int:
+    """Separate an ended child from up to `most` steps, and return from how many."""
+    if store.version.forbids(ANY_CHILD_APART) or child.is_unasked or not store.is_named(child.id):
+        return 0
+    count = 0
+    askers = list(islice(store.askers[child.id], most)) if store.is_at_rest(child) else []
+    for caller_id, place in askers:
+        caller = store.tasks.get(caller_id)
+        step = None if caller is None else steps_of(caller).by_place.get(place)
+        if caller is not None and step is not None and step.state != OPEN:
+            _separate(store, partition, caller, step, child)
+            count += 1
+    return count
+
+
+def _separate(
+    store: TaskStore, partition: Partition, caller: Task, step: KeptStep, child: Task
+) -> None:
+    is_repeatable, version = True, child.envelope.version
+    if child.steps is not None:
+        below = Descendants(partition, store.tasks, (step,))
+        is_repeatable = below.read_on(EXAMINED_LIMIT) and not any(unrepeatable([step], below.tasks))
+    own = replace(step, is_own=True, child_version=version, is_repeatable=is_repeatable)
+    steps_of(caller).change(own)
+    store.touch(caller)
+    if child.envelope.parent == caller.id:
+        child.account = replace(child.account, called_at=step.place)
+    else:
+        child.account = replace(child.account, is_shared=True)
+    if store.unask(child.id, (caller.id, step.place)) and child.id in store.askers:
+        store.reshelve((child,), 0)  # This drops the askers that are not steps.
+
+
+def _is_over(store: TaskStore, top: Task, share: float) -> bool:
+    """Return whether a task, its steps and the tasks that are tied to it reach a share."""
+    left = [top]
+    while left:
+        task = left.pop()
+        share -= weight_of(task)
+        if share <= 0:
+            return True
+        steps = () if task.steps is None else task.steps.by_place.values()
+        children = [store.tasks.get(step.child) for step in steps if keeps_child(task, step)]
+        left += filter(None, children)
+    return False
+
+
+def _is_closed(store: TaskStore, partition: Partition, top: Task) -> bool:
+    """Return whether a task and all its descendants have ended for good, and none has a key."""
+    tasks, seen = [top], {top.id}
+    for task in tasks:
+        is_shared = (task.key or task.envelope.stands_for) and task.bounds.turn is None
+        if is_shared or not _is_final(task):
+            return False
+        if task.steps is not None and _has_unseen_child(partition, task):
+            return False
+        children = [child for child in store.children.get(task.id, ()) if child not in seen]
+        seen.update(children)
+        tasks += filter(None, map(store.tasks.get, children))
+    return True
+
+
+def _is_final(task: Task) -> bool:
+    """Return whether a task has ended, and cannot be redriven by itself."""
+    has_failed = task.state == DEAD or (task.state == FAILED and task.envelope.is_workflow)
+    return task.state in SETTLED and not (has_failed or has_undo_left(task))
+
+
+def _has_unseen_child(partition: Partition, task: Task) -> bool:
+    """Return whether a child is paged out that is not known to be closed."""
+    apart = children_apart(task)
+    return any(child not in apart for child in paged_out_children(partition, task.id))
