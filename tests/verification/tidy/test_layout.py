@@ -9,7 +9,7 @@ from pathlib import PurePosixPath
 import pytest
 
 from tests.support.paths import ROOT
-from tests.support.tree import modules, texts
+from tests.support.tree import PACKAGES, modules, texts
 
 FOLDER_LIMIT = 30
 KINDS = {"unit", "behaviour", "system", "compatibility", "verification", "benchmarks"}
@@ -49,7 +49,7 @@ def may_import(user, rig):
     return rig.is_relative_to(home)
 
 
-@pytest.mark.parametrize("top", ["mesh", "simulations", "tests"])
+@pytest.mark.parametrize("top", [*PACKAGES, "tests"])
 def test_no_folder_has_thirty_modules(top):
     sizes = Counter(name.rpartition("/")[0] for name, _ in modules(top))
     assert {folder: size for folder, size in sizes.items() if size >= FOLDER_LIMIT} == {}
