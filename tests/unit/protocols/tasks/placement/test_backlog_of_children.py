@@ -7,6 +7,7 @@ from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import Terms
 from protocols.tasks.paging import pager
 from protocols.tasks.paging.loading import Loader
+from protocols.tasks.placement.gate import Gate
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.handlers import workflow
@@ -46,13 +47,18 @@ def test_more_workflows_than_fit_into_memory_wait_for_a_busy_skill(fault):
     assert [made.starts(task) for task in flows + children] == [2] * 20 + [1] * 20
 
 
-def test_the_child_of_a_running_workflow_does_not_overtake_those_on_disk():
+def test_the_child_of_a_running_workflow_does_not_overtake_those_on_disk(monkeypatch):
     made = mesh(partitions=3)
     _, children = one_child_each(made, 12)
     children += call(made, {}, {}, suspends=False)[1]
     children += one_child_each(made, 8)[1]
     assert [is_paged_out(made, children[at]) for at in (11, 12, 14)] == [True, False, True]
-    assert drain(made, children) == list(range(22))
+    # Assignments of different partitions leave as these commit, so watch who gets the slot.
+    placed, may_run = [], Gate.may_run
+    monkeypatch.setattr(Gate, "may_run", lambda *a: placed.append(a[1].id) or may_run(*a))
+    sent = [children[at] for at in drain(made, children)]
+    assert [task for task in placed if task in children] == children
+    assert sorted(sent, key=made.partition_of) == sorted(children, key=made.partition_of)
 
 
 def test_priorities_and_children_before_new_work_are_the_same_as_in_memory():
