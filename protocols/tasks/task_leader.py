@@ -254,7 +254,6 @@ class Custodian:
             open_steps,
             withdrawals,
             replies,
-            leaders,
             self.claims,
             local,
             self.gatekeeper,

@@ -53,7 +53,6 @@ from protocols.tasks.parameters import NEVER, PAGE_BYTES, WANTED_LIMIT, TaskPara
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Request
 from protocols.tasks.records import KeptStep, StepsRecorded
-from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.state.commit_outbox import CustodianOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.resident_tasks import TaskStore
@@ -103,7 +102,6 @@ class StepRequests(Part):
         open_steps: OpenSteps,
         withdrawals: Withdrawals,
         replies: StepReplies,
-        leaders: Leaders,
         claims: KeyClaims,
         local: LocalStore,
         gatekeeper: Gatekeeper,
@@ -119,7 +117,6 @@ class StepRequests(Part):
         self._open_steps = open_steps
         self._withdrawals = withdrawals
         self._replies = replies
-        self._leaders = leaders
         self._claims = claims
         self._local = local
         self._gatekeeper = gatekeeper
