@@ -5,6 +5,7 @@ from unittest.mock import Mock
 
 import pytest
 
+from protocols.machine import Now
 from protocols.tasks.commands import ReadParts
 from protocols.tasks.messages import PartsTold, PartsWanted
 from protocols.tasks.worker import streams
@@ -36,7 +37,7 @@ def test_redirects_are_limited_and_forgotten_if_they_lead_nowhere(peer, outbox):
     read(peer, 1, "a")
     for task in "bbcd":
         tell(peer, 1, task)
-    peer.wake(streams.WAIT_NS)
+    peer.wake(Now(streams.WAIT_NS, 0))
     read(peer, 2, "a")
     assert asked(outbox) == "abca"
 
