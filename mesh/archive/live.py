@@ -7,7 +7,7 @@ from typing import Any
 from mesh.archive.positions import Page, page_of
 from mesh.client import Client, Refused
 from mesh.local.requests.partition_status import unheard
-from protocols.tasks.state.task import UNDECIDED
+from protocols.tasks.state.task import UNFINISHED
 
 ELECTION_S, AGAIN_S = 10.0, 0.25
 """How long a leader is waited for, and how often it is asked meanwhile."""
@@ -41,7 +41,7 @@ class LiveRuns:
 
     def unfinished(self) -> Iterator[dict[str, Any]]:
         """Yield the runs that have not ended."""
-        asked: dict[str, Any] = {"states": UNDECIDED, "limit": LISTED_AT_ONCE, "everywhere": True}
+        asked: dict[str, Any] = {"states": UNFINISHED, "limit": LISTED_AT_ONCE, "everywhere": True}
         while True:
             told = self._client.ask("tasks", asked)
             if told["unavailable"]:

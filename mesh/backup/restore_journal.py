@@ -15,8 +15,8 @@ from protocols.blobs.records import HeldBlob, ShelvedBlob
 from protocols.blobs.uploads import PUT, holder_of
 from protocols.gossip.records import StatementKept
 from protocols.identity import peer_of_text
-from protocols.tasks.records import KeptTask, TasksCopiedRecorded, TasksKept
-from protocols.tasks.rows.snapshots import records_of_kept
+from protocols.tasks.records import SnapshotsRecorded, TasksFrozen, TaskSnapshot
+from protocols.tasks.rows.snapshots import records_of_snapshots
 from protocols.trust import STATEMENTS_LIMIT
 from protocols.voting.blocks import EXCLUSIVE_PREFIX, GENESIS, STATE_EVERY
 from protocols.voting.ledger import State
@@ -42,15 +42,15 @@ class LocalStores:
     """
 
     def __init__(self, backup: Backup) -> None:
-        self.tasks: dict[str, KeptTask] = {}
+        self.tasks: dict[str, TaskSnapshot] = {}
         self._others: dict[bytes, msgspec.Struct] = {}
         untrusted = backup.manifest.untrusted
         for peer in sorted(backup.manifest.peers, key=untrusted.__contains__):
-            own: dict[str, KeptTask] = {}
+            own: dict[str, TaskSnapshot] = {}
             for record in backup.records(TASKS, peer):
-                if isinstance(record, TasksKept):
+                if isinstance(record, SnapshotsRecorded):
                     own |= {task.accepted.task: task for task in record.tasks}
-                elif peer not in untrusted and not isinstance(record, TasksCopiedRecorded):
+                elif peer not in untrusted and not isinstance(record, TasksFrozen):
                     self._others[encode(record)] = record
             self.tasks |= {
                 name: replace(task, accepted_by=task.accepted_by or peer_of_text(peer))
@@ -58,7 +58,7 @@ class LocalStores:
                 if name not in self.tasks and not self._has_run_of(task, own)
             }
 
-    def _has_run_of(self, task: KeptTask, store: dict[str, KeptTask]) -> bool:
+    def _has_run_of(self, task: TaskSnapshot, store: dict[str, TaskSnapshot]) -> bool:
         """Return whether another peer had this run too, because its client had failed over."""
         for _ in range(min(task.envelope.depth, len(store))):
             task = store.get(task.envelope.parent, task)
@@ -67,8 +67,8 @@ class LocalStores:
     def records(self) -> Iterator[msgspec.Struct]:
         """Yield the tasks as frozen. The peer then imports those that their partitions lack."""
         yield from self._others.values()
-        yield from records_of_kept(self.tasks.values())
-        yield TasksCopiedRecorded(tuple(self.tasks))
+        yield from records_of_snapshots(self.tasks.values())
+        yield TasksFrozen(tuple(self.tasks))
 
 
 def read_ledger(backup: Backup) -> State:

@@ -4,7 +4,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import Any
 
-from protocols.tasks.records import KeptTask
+from protocols.tasks.records import TaskSnapshot
 from protocols.tasks.rows import tables
 from protocols.tasks.rows.actor_rows import ACTORS
 from protocols.tasks.rows.tables import Row
@@ -21,7 +21,7 @@ class Survey:
         busy_peers: The old peers that were running attempts.
     """
 
-    def __init__(self, local: Iterable[KeptTask]) -> None:
+    def __init__(self, local: Iterable[TaskSnapshot]) -> None:
         self._local = {task.accepted.task: task for task in local}
         """The tasks of local stores that no partition has, by id."""
         self.named_peers: dict[bytes, None] = {}
@@ -55,7 +55,7 @@ class Survey:
         self._local.pop(task.accepted.task, None)
         self._count(task)
 
-    def _count(self, task: KeptTask) -> None:
+    def _count(self, task: TaskSnapshot) -> None:
         envelope = task.envelope
         if envelope.skill == SCHEDULE:
             self._schedules += task.end is None
@@ -64,7 +64,7 @@ class Survey:
             if task.end is None:
                 self._count_unfinished(task)
 
-    def _count_unfinished(self, task: KeptTask) -> None:
+    def _count_unfinished(self, task: TaskSnapshot) -> None:
         skill, accepted = task.envelope.skill, task.accepted
         self._unfinished[skill] += 1
         if task.envelope.to:

@@ -16,10 +16,10 @@ from protocols.tasks.records import (
     AttemptsEnded,
     AttemptsRecorded,
     EndsRecorded,
-    KeptTask,
     QuestionsToldRecorded,
+    SnapshotsRecorded,
     StepsRecorded,
-    TasksKept,
+    TaskSnapshot,
     TasksRecorded,
     TasksRedrivenRecorded,
 )
@@ -38,7 +38,7 @@ KEEP_ALL = TaskParameters(
 class Copy(msgspec.Struct, frozen=True):
     """A task as one shard or journal has it, and its open questions that people were told of."""
 
-    task: KeptTask
+    task: TaskSnapshot
     told: tuple[str, ...] = ()
 
     @property
@@ -61,10 +61,10 @@ def restore(records: Sequence[msgspec.Struct], peer: bytes, reader: Reader, now:
             good, bad = (middle, bad) if _restored(records[:middle], now) else (good, middle)
         del records[good]
         reader.skipped += 1
-    tasks: list[KeptTask] = []
+    tasks: list[TaskSnapshot] = []
     told: dict[str, list[str]] = {}
     for record in machine.snapshot():
-        if isinstance(record, TasksKept):
+        if isinstance(record, SnapshotsRecorded):
             tasks += [msgspec.structs.replace(task, accepted_by=peer) for task in record.tasks]
         elif isinstance(record, QuestionsToldRecorded):
             for question in record.questions:
@@ -120,8 +120,10 @@ def _about(record: msgspec.Struct, is_wanted: Callable[[str], bool]) -> list[msg
                 for envelope, accepted in record.groups
             ]
             return [replace(record, groups=tuple(groups))]
-        case TasksKept():
-            return [TasksKept(tuple(it for it in record.tasks if is_wanted(it.accepted.task)))]
+        case SnapshotsRecorded():
+            return [
+                SnapshotsRecorded(tuple(it for it in record.tasks if is_wanted(it.accepted.task)))
+            ]
         case AttemptsRecorded():
             places = [at for at, key in enumerate(record.attempts) if is_wanted(key.task)]
             attempts = tuple(record.attempts[at] for at in places)

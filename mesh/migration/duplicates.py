@@ -19,7 +19,7 @@ from mesh.migration.copies import Copies, Copy
 from mesh.migration.pausing import pause
 from mesh.migration.shards import SET_ASIDE, Source
 from protocols.tasks.messages import CALL, OPEN
-from protocols.tasks.records import KeptStep, KeptTask
+from protocols.tasks.records import StepSnapshot, TaskSnapshot
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.tasks.state.task import DONE
 from protocols.wire import encode
@@ -79,7 +79,7 @@ def _keepers(sources: Sequence[Source]) -> dict[str, Source]:
     return keepers
 
 
-def _rank(task: KeptTask) -> tuple[int, ...]:
+def _rank(task: TaskSnapshot) -> tuple[int, ...]:
     end = task.end
     # The twin of a schedule has ended because the name was taken, which is no reason to win.
     has_fired = task.account is not None and task.account.fired_wall_ns > 0
@@ -138,7 +138,7 @@ def _rename(copy: Copy, names: dict[str, str], waiting: dict[Asker, str]) -> Cop
     return Copy(replace(task, accepted=accepted, fingerprint=b"", end=end, status=status))
 
 
-def _rename_in(step: KeptStep, names: dict[str, str]) -> KeptStep:
+def _rename_in(step: StepSnapshot, names: dict[str, str]) -> StepSnapshot:
     if step.kind != CALL:
         return step
     child, source = (names.get(task, task) for task in (step.child, step.source))

@@ -107,7 +107,7 @@ custody_decoder: msgspec.msgpack.Decoder[ShardRecord] = msgspec.msgpack.Decoder(
 )  # fmt: skip
 task_decoder: msgspec.msgpack.Decoder[msgspec.Struct] = msgspec.msgpack.Decoder(
     records.TasksRecorded | records.AttemptsRecorded | records.AttemptsEnded | records.EndsRecorded
-    | records.TasksKept | records.TasksRedrivenRecorded | records.StepsRecorded
+    | records.SnapshotsRecorded | records.TasksRedrivenRecorded | records.StepsRecorded
     | records.QuestionsToldRecorded | records.AccountsRecorded | TasksCopiedRecorded
 )  # fmt: skip
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from mesh.migration.copies import Copies, Copy
 from protocols.tasks.messages import NIL, OPEN
-from protocols.tasks.records import End, KeptTask
+from protocols.tasks.records import End, TaskSnapshot
 from protocols.tasks.state.task import CANCELLED, DEAD, LOST
 
 
@@ -52,12 +52,12 @@ def pause(copies: Copies, ids: Collection[str], kind: str, why: str, wall_ns: in
     return sorted(paused - below)
 
 
-def _askers(task: KeptTask) -> set[str]:
+def _askers(task: TaskSnapshot) -> set[str]:
     """Return the tasks that want this one. The empty id stands for a client."""
     return {asker for asker, _ in task.askers} or {task.envelope.parent}
 
 
-def _ended(task: KeptTask, end: End, wall_ns: int) -> KeptTask:
+def _ended(task: TaskSnapshot, end: End, wall_ns: int) -> TaskSnapshot:
     history = tuple(
         attempt if attempt.status else replace(attempt, status=LOST, ended_wall_ns=wall_ns)
         for attempt in task.history

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Mapping
 from mesh.migration.copies import Copies, Copy
 from protocols.partitions.storage.store import Change
 from protocols.tasks.ids import partition_of, partition_of_name
-from protocols.tasks.records import KeptTask
+from protocols.tasks.records import TaskSnapshot
 from protocols.tasks.rows.tables import forwarding_row, register_row, rows_of
 
 
@@ -53,7 +53,7 @@ def runs_of(copies: Copies) -> Iterator[list[Copy]]:
             yield run
 
 
-def _named_by(task: KeptTask) -> Iterator[str]:
+def _named_by(task: TaskSnapshot) -> Iterator[str]:
     yield task.envelope.parent
     yield from (asker for asker, _ in task.askers)
     yield from (step.child or step.source for step in task.steps)

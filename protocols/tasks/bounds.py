@@ -359,7 +359,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
             all.
         schedule: The rest of a schedule's state.
         is_shared: Several runs have called it by its key, even if its askers do not show that.
-        redriven_by: Who redrove it last, in the format of `records.KeptStep.by`.
+        redriven_by: Who redrove it last, in the format of `records.StepSnapshot.by`.
         called_at: The place of its parent's step, if it is stored apart (`separate_children.py`).
         is_orphan: Its parent was erased, and it has stayed because another run shares it.
         subscription: The number of the subscription that waits for this delivery to end, or 0.

@@ -198,7 +198,7 @@ class JobParked(msgspec.Struct, frozen=True):
 
 
 class JobsWaiting(msgspec.Struct, frozen=True):
-    """The agents have not started these attempts. Each is (custodian, task, attempt)."""
+    """The agents have not started these attempts. Each is (leader, task, attempt)."""
 
     jobs: tuple[tuple[bytes, str, int], ...]
 
@@ -238,7 +238,7 @@ class ReadParts(msgspec.Struct, frozen=True):
 
 
 class OfferSeen(msgspec.Struct, frozen=True):
-    """From the blackboard: what a custodian offers; the fields of `OfferPosted`."""
+    """From the blackboard: what a leader offers; the fields of `OfferPosted`."""
 
     custodian: bytes
     tag: str

@@ -166,7 +166,7 @@ class CacheHit(msgspec.Struct, frozen=True, tag="tasks.cache-hit"):
 
 
 class QuestionOpened(msgspec.Struct, frozen=True, tag="tasks.question-opened"):
-    """A task of this custodian has asked people a question."""
+    """A task of this leader has asked people a question."""
 
     id: str
     task: str
@@ -301,7 +301,7 @@ class StepView(msgspec.Struct, frozen=True):
     attempts: int = 0
     error_kind: str = ""
     by: str = ""
-    """Who answered a question: see `records.KeptStep`."""
+    """Who answered a question: see `records.StepSnapshot`."""
     is_withdrawn: bool = False
     """The workflow stopped waiting for it, and does not see how it ended."""
     question: str = ""
@@ -327,7 +327,7 @@ class ScheduleView(msgspec.Struct, frozen=True):
 
 
 class TaskView(msgspec.Struct, frozen=True):
-    """All that its custodian knows of a task."""
+    """All that its leader knows of a task."""
 
     task: str
     state: str
@@ -722,7 +722,7 @@ class RunJobs(msgspec.Struct, frozen=True, tag="tasks.run-jobs"):
 
 
 class StopJobs(msgspec.Struct, frozen=True, tag="tasks.stop-jobs"):
-    """A `Perform`: stop these attempts: (custodian, task, attempt), and why.
+    """A `Perform`: stop these attempts: (leader, task, attempt), and why.
 
     `reason` is ``cancelled`` or ``timeout``; the worker side answers with `JobsEnded`.
     """
@@ -742,6 +742,6 @@ class ReturnJobs(msgspec.Struct, frozen=True, tag="tasks.return-jobs"):
 
 
 class ResumeJobs(msgspec.Struct, frozen=True, tag="tasks.resume-jobs"):
-    """A `Perform`: these parked attempts have a slot again: (custodian, task, attempt)."""
+    """A `Perform`: these parked attempts have a slot again: (leader, task, attempt)."""
 
     jobs: tuple[tuple[bytes, str, int], ...]

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.signals import PartitionLed
-from protocols.tasks.lifecycle.result_watchers import Followers
+from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.paging.dormant import DormantTasks
 from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.resumption import Resumption
@@ -27,9 +27,9 @@ from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.rows import LeftStaged, Rows, RowsOf
 from protocols.tasks.rows.tables import LETTER, STEP, TASKS, Row, StoredTask
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 
 
 class _Loading:
@@ -148,22 +148,22 @@ class _Loading:
 
 
 class Failover(Part):
-    """Loads and unloads the partitions of one custodian."""
+    """Loads and unloads the partitions of one leader."""
 
     def __init__(
         self,
         parameters: TaskParameters,
         leaders: Leaders,
-        store: TaskStore,
+        store: ResidentTasks,
         questions: Questions,
         partitions: LedPartitions,
         pools: Pools,
         gate: Gate,
-        followers: Followers,
+        watchers: ResultWatchers,
         resumption: Resumption,
         unloading: Unloading,
         loader: Loader,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
         parts: Parts,
         on_loaded: Callable[[int, Now], None],
         rows: RowsOf,
@@ -173,7 +173,7 @@ class Failover(Part):
         self._partitions = partitions
         self._pools = pools
         self._gate = gate
-        self._followers = followers
+        self._watchers = watchers
         self._resumption = resumption
         self._unloading = unloading
         self._loader = loader
@@ -298,11 +298,11 @@ class Failover(Part):
         untold = self._outbox.lose(number)
         paged_out = [
             task
-            for task in self._followers.followed
+            for task in self._watchers.followed
             if task not in store.tasks
             and self._leaders.partition_of(task) not in self._leaders.terms
         ]
         moved = dict.fromkeys((*tasks, *paged_out))
-        self._followers.moved([task for task in moved if task not in store.frozen])
+        self._watchers.moved([task for task in moved if task not in store.frozen])
         # `is_watched` cannot narrow these down, because an ended task loses it in paging.
         return untold

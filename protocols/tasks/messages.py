@@ -73,7 +73,7 @@ class WorkflowProgress(msgspec.Struct, frozen=True, array_like=True):
     Attributes:
         seen: one more than the number of ends, from the start of the history, that the handler had
             dealt with when it was last suspended; 0 where it never was.
-        parts: how many parts of its stream the custodian has stored.
+        parts: how many parts of its stream the leader has stored.
         is_redriven: a redrive has reset some steps, so the order of the history has changed.
         memory: a snapshot of its actor's memory, if the attempt may defer its memory steps.
         mesh_version: see `Envelope.mesh_version`.
@@ -98,7 +98,7 @@ class WorkflowReport(msgspec.Struct, frozen=True, array_like=True):
         is_compensating: the attempt was there to run the undo steps.
         version: the version that it continues as, with `ANEW`; empty for the same.
         first_part: the number of the first of `parts`.
-        parts: the parts of its stream that the custodian does not have, as an encoded list.
+        parts: the parts of its stream that the leader does not have, as an encoded list.
         recording_us: how long the attempt did nothing but wait for its steps to be recorded.
         deferred: the encoded memory steps that are to be committed with the outcome.
     """
@@ -122,7 +122,7 @@ class Job(msgspec.Struct, frozen=True, array_like=True):
     """One attempt at one task, as a worker's peer gets it.
 
     Durations are what remains, in milliseconds, because clocks differ; 0 means none.
-    The fencing token is (term, custodian, attempt); the custodian is the link's peer.
+    The fencing token is (term, leader, attempt); the leader is the link's peer.
     """
 
     task: TaskId
@@ -150,7 +150,7 @@ class Job(msgspec.Struct, frozen=True, array_like=True):
     budget: Amounts | None = None
     """The tightest limits of the budgets that it draws from."""
     workflow: WorkflowProgress | None = None
-    """None for a plain task, and from a custodian that cannot withdraw steps or compensate."""
+    """None for a plain task, and from a leader that cannot withdraw steps or compensate."""
     scheduled_ms: CountField = 0
     """The time that a schedule fired it for, since 1970."""
     event: TopicEvent | None = None
@@ -258,7 +258,7 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Results(Message, frozen=True, array_like=True, tag="tasks.results"):
-    """Ended attempts, from a worker's peer to their custodian; repeated until acknowledged."""
+    """Ended attempts, from a worker's peer to their leader; repeated until acknowledged."""
 
     batch: CountField
     outcomes: Annotated[tuple[Outcome, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
@@ -271,7 +271,7 @@ class ResultsAck(Message, frozen=True, array_like=True, tag="tasks.results-ack")
 
 
 class Beat(Message, frozen=True, array_like=True, tag="tasks.beat"):
-    """Heartbeat from running work: every attempt that this peer still holds for the custodian.
+    """Heartbeat from running work: every attempt that this peer still holds for the leader.
 
     `parked` are those that wait for a child and have given their slot back. `waiting` are the first
     of `running` that have not started, because all places are busy.
@@ -305,7 +305,7 @@ class Extended(Message, frozen=True, array_like=True, tag="tasks.extended"):
 
 
 class CancelJobs(Message, frozen=True, array_like=True, tag="tasks.cancel"):
-    """The custodian wants these attempts stopped."""
+    """The leader wants these attempts stopped."""
 
     jobs: Annotated[tuple[JobKey, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
 
@@ -376,7 +376,7 @@ class Redirect(Message, frozen=True, array_like=True, tag="tasks.redirect"):
 
 
 class TaskFound(Message, frozen=True, array_like=True, tag="tasks.found"):
-    """The custodian's encoded `TaskView`."""
+    """The leader's encoded `TaskView`."""
 
     request: CountField
     view: Annotated[bytes, msgspec.Meta(max_length=INPUT_LIMIT + 64 * 1024)]
@@ -622,7 +622,7 @@ class QuestionsWanted(Message, frozen=True, array_like=True, tag="tasks.question
 
 
 class QuestionView(msgspec.Struct, frozen=True, array_like=True):
-    """A question as its custodian shows it. Wall-clock nanoseconds; 0 for none."""
+    """A question as its leader shows it. Wall-clock nanoseconds; 0 for none."""
 
     id: QuestionId
     task: TaskId
@@ -638,14 +638,14 @@ class QuestionView(msgspec.Struct, frozen=True, array_like=True):
     state: Annotated[str, msgspec.Meta(max_length=16)] = OPEN
     answer: msgspec.Raw = NIL
     by: TextField = ""
-    """Who answered: see `records.KeptStep`."""
+    """Who answered: see `records.StepSnapshot`."""
     signature: Annotated[bytes, msgspec.Meta(max_length=2048)] = b""
     principal: NameField = ""
     actor: tuple[NameField, KeyField] | None = None
 
 
 class QuestionsFound(Message, frozen=True, array_like=True, tag="tasks.questions-found"):
-    """The questions of one custodian, the oldest first; `left` more are open there."""
+    """The questions of one leader, the oldest first; `left` more are open there."""
 
     request: CountField
     questions: Annotated[tuple[QuestionView, ...], msgspec.Meta(max_length=QUESTIONS_LIMIT)]
@@ -980,7 +980,7 @@ class TasksErased(Message, frozen=True, array_like=True, tag="tasks.erased-tasks
 
 
 class StepDetail(msgspec.Struct, frozen=True, array_like=True):
-    """A step with its times, who answered it (see `records.KeptStep`), and a call's input."""
+    """A step with its times, who answered it (see `records.StepSnapshot`), and a call's input."""
 
     step: StepTold
     begun_wall_ns: CountField

@@ -158,11 +158,11 @@ LEASE_MARGIN_NS = 2 * SECOND_NS
 """An attempt is stopped this long before its lease ends by the wall clock. Log time may be one
 second ahead of a correct clock, and the other second allows for clock skew."""
 LEASES_LIMIT = 512
-"""The most exclusive keys that one custodian holds or requests at once. Further keys wait."""
+"""The most exclusive keys that one leader holds or requests at once. Further keys wait."""
 SUSPENDED_TTL_MS = 60_000
 """How long the lease of a suspended workflow lasts. No handler runs under a lease this long."""
 SUSPENDED_LIMIT = 2048
-"""How many keys of suspended workflows one custodian may hold in addition to `LEASES_LIMIT`."""
+"""How many keys of suspended workflows one leader may hold in addition to `LEASES_LIMIT`."""
 LAPSING_LIMIT = 1024
 """How many attempts with an unknown end are remembered, so that their keys can be released as soon
 as their end is reported."""

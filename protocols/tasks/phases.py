@@ -15,7 +15,7 @@ from protocols.tasks.events import Drained
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.dispatcher import Dispatcher
 from protocols.tasks.lifecycle.outcomes import Outcomes
-from protocols.tasks.lifecycle.result_watchers import Followers
+from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.lifecycle.stray_results import StrayResults
 from protocols.tasks.lifecycle.task_timers import TaskTimers
 from protocols.tasks.lifecycle.worker_liveness import WorkerLiveness
@@ -33,10 +33,10 @@ from protocols.tasks.placement.backlog import Backlog
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.requests.submissions import ClientSubmissions
-from protocols.tasks.routing.result_watches import CLIENTS, Following
+from protocols.tasks.routing.result_watches import CLIENTS, ResultWatches
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.task import Task
 from protocols.tasks.state.timers import Timers
 from protocols.tasks.topics.deliveries import Deliveries
@@ -71,7 +71,7 @@ class Phases:
     open_steps: OpenSteps
     replies: StepReplies
     outcomes: Outcomes
-    followers: Followers
+    watchers: ResultWatchers
     dispatcher: Dispatcher
     exclusion: Exclusion
     promotion: Promotion
@@ -81,12 +81,12 @@ class Phases:
     backlog: Backlog
     attempts: Attempts
     liveness: WorkerLiveness
-    commit_outbox: CustodianOutbox
+    commit_outbox: CommitOutbox
     # The side of clients and workers.
     me: bytes
     catalogue: Catalogue
     cache: Cache
-    following: Following
+    watches: ResultWatches
     submissions: ClientSubmissions
     imports: Imports
     worker: Worker
@@ -100,17 +100,17 @@ class Phases:
 
     def finish_input(self, now: Now) -> tuple[Effect, ...]:
         """Run all phases, and return the effects that may leave."""
-        mono, following = now.monotonic_ns, self.following
+        mono, watches = now.monotonic_ns, self.watches
         self.cache.has_touched = False
 
         # 1. Submit what this peer's clients are still waiting to have accepted.
-        if following.lost:
-            lost, following.lost = following.lost, []
+        if watches.lost:
+            lost, watches.lost = watches.lost, []
             self.submissions.submit_again(lost, now)
         self.submissions.send_due(now)
 
         # 2. Bring back the tasks whose turn or time has come.
-        if released := self.interrupted.end_step(mono):
+        if released := self.interrupted.finish_input(mono):
             self.gate.recheck(released)
         is_paging = self.pager.is_due(now)
         if is_paging:
@@ -132,7 +132,7 @@ class Phases:
             frozen = self.promotion.move(now)
 
         # 5. Send what is meant for other partitions.
-        self.claims.end_step(mono)
+        self.claims.finish_input(mono)
         if self.channels.deadline() <= mono:
             self.channels.send(mono)
 
@@ -145,22 +145,22 @@ class Phases:
         # 7. Keep track of the attempts and tasks that have left.
         if self.liveness.due == NEVER:
             self.liveness.due = self.attempts.sweep_at(mono)
-        self.imports.end_step(mono)
+        self.imports.finish_input(mono)
         if left := self.unloading.left:
-            following.add(CLIENTS, [task.id for task in left], self.me, mono)
+            watches.add(CLIENTS, [task.id for task in left], self.me, mono)
             left.clear()
 
         # 8. Release the leader's effects that wait for no commit, and let the worker start jobs.
-        return self.finish_worker_input(now, self.commit_outbox.end_step(mono))
+        return self.finish_worker_input(now, self.commit_outbox.finish_input(mono))
 
     def finish_worker_input(
         self, now: Now, released: tuple[Effect, ...] = ()
     ) -> tuple[Effect, ...]:
         """Run the last phase, which is the only one for an input that concerns only the worker."""
         self.finished_at = mono = now.monotonic_ns
-        self.worker.end_step(now)
+        self.worker.finish_input(now)
         self.board_claims.look(mono)
-        self.following.end_step(mono)
+        self.watches.finish_input(mono)
         own = self.outbox.take()
         if self.worker.is_draining and not self.has_told_drained:
             released += self._tell_drained()
@@ -177,8 +177,8 @@ class Phases:
         if self.claims.news:
             news, self.claims.news = self.claims.news, set()
             self.step_requests.keys_changed(news, now)
-        self.strays.end_step()
-        self.shared.end_step(now)
+        self.strays.finish_input()
+        self.shared.finish_input(now)
         self.consequences.follow(now)
         if self.deliveries.is_due:
             self.deliveries.follow(now)
@@ -189,13 +189,13 @@ class Phases:
 
         # 3d. Report the steps and tasks that have ended.
         self.open_steps.looked(now)
-        self.replies.end_step()
+        self.replies.finish_input()
         if self.outcomes.unreported:
             self._tell_ended()
 
         # 3e. Assign queued tasks to slots, and ask for the leases of exclusive ones.
         self.dispatcher.dispatch(now)
-        self.exclusion.end_step(now)
+        self.exclusion.finish_input(now)
 
     def _admit(self, now: Now) -> None:
         """Enforce limits until nothing changes: a task's end can bring others to the gate."""
@@ -206,12 +206,12 @@ class Phases:
                 self.deliveries.follow(now)
             if not self.gate.touched:
                 break
-        self.gatekeeper.end_step(now)
+        self.gatekeeper.finish_input(now)
 
     def _tell_ended(self) -> None:
         for partition in sorted(self.outcomes.unreported):
             mark = self.commit_outbox.mark()
-            self.followers.ended(self.outcomes.flush(partition))
+            self.watchers.ended(self.outcomes.flush(partition))
             self.commit_outbox.rests_on(mark, partition)
 
     def _tell_drained(self) -> tuple[Effect, ...]:

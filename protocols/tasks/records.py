@@ -1,4 +1,4 @@
-"""The records of a custodian's journal, which is its local store. A worker writes nothing.
+"""The records of a leader's journal, which is its local store. A worker writes nothing.
 
 The rows of a partition reuse several of these structs. All times are wall-clock nanoseconds,
 because monotonic time means nothing after a restart.
@@ -86,9 +86,9 @@ class End(msgspec.Struct, frozen=True, array_like=True):
     is_unasked: bool = False
     """It was stopped because it had no asker left. A new asker gets a new task under its id."""
     by: str = ""
-    """Who cancelled it, in the format of `KeptStep.by`."""
+    """Who cancelled it, in the format of `StepSnapshot.by`."""
     signature: bytes = b""
-    """An encoded `messages.Cancelled` and that peer's signature, as `KeptStep` has it."""
+    """An encoded `messages.Cancelled` and that peer's signature, as `StepSnapshot` has it."""
 
 
 class EndsRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.settled"):
@@ -124,7 +124,7 @@ class TasksRedrivenRecorded(msgspec.Struct, frozen=True, array_like=True, tag="t
     tasks: tuple[Redriven, ...]
 
 
-class KeptStep(msgspec.Struct, frozen=True, array_like=True):
+class StepSnapshot(msgspec.Struct, frozen=True, array_like=True):
     """One stored step; see `messages.StepTold`. Only open ones have `body` and `due_wall_ns`."""
 
     place: str
@@ -203,7 +203,7 @@ class StepsRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.ste
 
     wall_ns: int
     task: str
-    steps: tuple[KeptStep, ...]
+    steps: tuple[StepSnapshot, ...]
     is_anew: bool = False
     state: msgspec.Raw = NIL
     status: WorkflowStatus | None = None
@@ -236,7 +236,7 @@ class LabelsRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.la
     labels: tuple[str, ...]
 
 
-class KeptAttempt(msgspec.Struct, frozen=True, array_like=True):
+class AttemptSnapshot(msgspec.Struct, frozen=True, array_like=True):
     """One attempt in a snapshot."""
 
     number: CountField
@@ -249,7 +249,7 @@ class KeptAttempt(msgspec.Struct, frozen=True, array_like=True):
     token: int = 0
 
 
-class KeptTask(msgspec.Struct, frozen=True, array_like=True):
+class TaskSnapshot(msgspec.Struct, frozen=True, array_like=True):
     """One task in a snapshot; `end` is None while it is undecided."""
 
     envelope: Envelope
@@ -259,13 +259,13 @@ class KeptTask(msgspec.Struct, frozen=True, array_like=True):
     failures: int
     losses: int
     refusals: int
-    history: tuple[KeptAttempt, ...]
+    history: tuple[AttemptSnapshot, ...]
     settled_wall_ns: int
     end: End | None
     suspicions: tuple[bytes, ...] = ()
     attempts_before: int = 0
     redriven_wall_ns: int = 0
-    steps: tuple[KeptStep, ...] = ()
+    steps: tuple[StepSnapshot, ...] = ()
     """The steps in history order, then messages. A call's value is its child's unless `is_own`."""
     state: msgspec.Raw = NIL
     """The state from its last continue-as-new."""
@@ -280,20 +280,20 @@ class KeptTask(msgspec.Struct, frozen=True, array_like=True):
     """The peer at which its run was submitted; empty for the one whose journal this is."""
 
 
-class TasksKept(msgspec.Struct, frozen=True, array_like=True, tag="tasks.kept"):
+class SnapshotsRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.kept"):
     """A part of a snapshot."""
 
-    tasks: tuple[KeptTask, ...]
+    tasks: tuple[TaskSnapshot, ...]
 
 
 class Frozen(msgspec.Struct, frozen=True, array_like=True):
     """A task on its way into its partition, and its questions of which people were notified."""
 
-    task: KeptTask
+    task: TaskSnapshot
     told: tuple[str, ...] = ()
 
 
-class TasksCopiedRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.copied"):
+class TasksFrozen(msgspec.Struct, frozen=True, array_like=True, tag="tasks.copied"):
     """These tasks are frozen as they are, to be imported into their partition.
 
     With `is_certain` the partition has them, and they are deleted from the local store.
@@ -310,8 +310,8 @@ class TasksErasedRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tas
 
 
 RECORDS = (
-    TasksRecorded, AttemptsRecorded, AttemptsEnded, EndsRecorded, SpecRecorded, TasksKept,
+    TasksRecorded, AttemptsRecorded, AttemptsEnded, EndsRecorded, SpecRecorded, SnapshotsRecorded,
     LabelsRecorded,
-    TasksRedrivenRecorded, StepsRecorded, QuestionsToldRecorded, TasksCopiedRecorded,
+    TasksRedrivenRecorded, StepsRecorded, QuestionsToldRecorded, TasksFrozen,
     AccountsRecorded, TasksErasedRecorded,
 )  # fmt: skip

@@ -24,8 +24,8 @@ from protocols.tasks.actors.channels import Channels
 from protocols.tasks.actors.cleaning import Cleaning
 from protocols.tasks.actors.mailboxes import Mailboxes
 from protocols.tasks.actors.turn_steps import TurnSteps
-from protocols.tasks.handlers.forwarded_submissions import Forwarded
-from protocols.tasks.handlers.lookup_handlers import Answering
+from protocols.tasks.handlers.forwarded_submissions import ForwardedSubmissions
+from protocols.tasks.handlers.lookup_handlers import LookupHandlers
 from protocols.tasks.handlers.partition_handlers import PartitionHandlers
 from protocols.tasks.handlers.register_rows import RegisterRows
 from protocols.tasks.handlers.survey_handlers import SurveyHandlers
@@ -36,7 +36,7 @@ from protocols.tasks.lifecycle.dispatcher import Dispatcher
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.reclaiming import Reclaiming
-from protocols.tasks.lifecycle.result_watchers import Followers
+from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.stray_results import StrayResults
 from protocols.tasks.lifecycle.submission import Submissions
@@ -59,7 +59,7 @@ from protocols.tasks.operations.list_questions import AllQuestions
 from protocols.tasks.operations.queries import Queries
 from protocols.tasks.operations.redrive import Redrives
 from protocols.tasks.operations.run_requests import RunRequests
-from protocols.tasks.operations.signals_and_answers import Answers
+from protocols.tasks.operations.signals_and_answers import SignalsAndAnswers
 from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.paging.recovery import Recovery
@@ -77,7 +77,7 @@ from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.registers import Registers
-from protocols.tasks.routing.result_watches import Following
+from protocols.tasks.routing.result_watches import ResultWatches
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.rows import StandbyHas
 from protocols.tasks.schedules.control import ScheduleControl
@@ -86,9 +86,9 @@ from protocols.tasks.search.lists import Lists
 from protocols.tasks.search.text_indexer import Indexer
 from protocols.tasks.skill_specs import Compile
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.timers import Timers
 from protocols.tasks.tokens.expiry import TokenExpiry
 from protocols.tasks.tokens.requests import TokenRegistration
@@ -108,7 +108,7 @@ from protocols.trust import Trust
 from protocols.versions import ActiveVersion
 
 
-class Custodian:
+class TaskLeader:
     """The tasks of the partitions that this peer leads, and those of its local store."""
 
     def __init__(
@@ -119,12 +119,12 @@ class Custodian:
         parameters: TaskParameters,
         catalogue: Catalogue,
         leaders: Leaders,
-        following: Following,
+        watches: ResultWatches,
         cache: Cache,
         compile_schema: Compile,
         rng: random.Random,
         may_submit: Callable[[str], bool],
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
         standby_has: StandbyHas,
         version: ActiveVersion,
     ) -> None:
@@ -133,18 +133,18 @@ class Custodian:
         self.outbox = outbox
         drawn = rng.getrandbits(64)
         shelves = Shelves(parameters)
-        self.store = store = TaskStore(parameters, outbox.changed, version, shelves)
+        self.store = store = ResidentTasks(parameters, outbox.changed, version, shelves)
         self.questions = Questions(store, outbox)
         self.partitions = partitions = LedPartitions(leaders, store, self.questions, outbox)
         self.backlog = Backlog(parameters, store, partitions)
-        self.followers = Followers(partitions, outbox)
+        self.watchers = ResultWatchers(partitions, outbox)
         self.promotion = promotion = Promotion(
             leaders, store, partitions, self.questions, outbox, standby_has
         )
         self.interrupted = InterruptedCalls(me, leaders, store, promotion)
         self.local = local = LocalTasks(
             me, leaders, store, shelves, self.questions, partitions, promotion, self.interrupted,
-            self.followers, outbox,
+            self.watchers, outbox,
         )  # fmt: skip
         self.timers = timers = Timers()
         self.breakers = breakers = Breakers()
@@ -156,7 +156,7 @@ class Custodian:
         )
         direct = DirectTasks(parameters, catalogue, store, pools, self.backlog, outcomes)
         self.versions = Versions(catalogue, pools, gate, outbox, version)
-        self.strays = StrayResults(following, store.adoptions, outbox)
+        self.strays = StrayResults(watches, store.adoptions, outbox)
         self.attempts = Attempts(
             parameters, store, partitions, pools, breakers, exclusion, gate, outcomes,
             WorkflowOutcomes(store, outcomes, self.versions, outbox), catalogue, timers, leaders,
@@ -169,11 +169,11 @@ class Custodian:
             timers, catalogue, outbox, may_submit, version,
         )  # fmt: skip
         self.fork_groups = fork_groups = ForkGroups(store, partitions, outcomes, version)
-        self.replies = replies = StepReplies(self.followers, outbox)
+        self.replies = replies = StepReplies(self.watchers, outbox)
         self.open_steps = open_steps = OpenSteps(
             parameters, store, outcomes, self.attempts, self.questions, replies, local, outbox
         )
-        self.stopping = Stopping(parameters, store, self.attempts, self.followers)
+        self.stopping = Stopping(parameters, store, self.attempts, self.watchers)
         self.task_timers = TaskTimers(
             parameters, store, timers, pools, outcomes, self.attempts, self.stopping, outbox
         )
@@ -236,15 +236,15 @@ class Custodian:
         self.run_requests = RunRequests(
             store, partitions, catalogue, self.versions, open_steps, forks, self.deliveries, outbox
         )
-        self.shared = SharedChildren(store, outcomes, self.stopping, following)
+        self.shared = SharedChildren(store, outcomes, self.stopping, watches)
         self.claims = KeyClaims(leaders, ids, store, partitions, self.shared, rng, outbox)
         self.admission = LocalAdmission(
             me, leaders, store, partitions, self.submissions, local, promotion, may_submit,
             standby_has,
         )  # fmt: skip
-        self.forwarded = Forwarded(
+        self.forwarded = ForwardedSubmissions(
             catalogue, leaders, store, partitions, self.admission, self.claims, self.submissions,
-            self.followers, outbox,
+            self.watchers, outbox,
         )  # fmt: skip
         self.step_requests = StepRequests(
             parameters,
@@ -288,12 +288,12 @@ class Custodian:
             me, store, partitions, self.lists, breakers, catalogue, pools.decisions
         )
         self.all_questions = AllQuestions(self.questions, partitions)
-        self.answers = Answers(keyring, trust, store, open_steps, compile_schema, outbox)
+        self.answers = SignalsAndAnswers(keyring, trust, store, open_steps, compile_schema, outbox)
         cancels = Cancels(
             keyring, self.attempts, self.stopping, local, self.mailboxes, self.queries,
             outbox,
         )  # fmt: skip
-        self.answering = Answering(
+        self.lookup_handlers = LookupHandlers(
             leaders, store, partitions, self.actor_calls, self.schedules, self.loader, self.pager,
             self.queries, self.answers, self.run_requests, self.erasure, cancels, outbox,
         )  # fmt: skip
@@ -323,7 +323,7 @@ class Custodian:
             self.redrives, forks, self.indexer, self.mailboxes, self.cleaning, self.versions,
             self.topics, self.deliveries, self.retention, self.token_expiry, exclusion,
             self.stopping, promotion, self.interrupted, self.consequences, self.gatekeeper,
-            self.settlements, self.followers, replies, self.questions, partitions, self.backlog,
+            self.settlements, self.watchers, replies, self.questions, partitions, self.backlog,
             self.dispatcher, self.claims, self.channels, store.adoptions, outbox,
         )  # fmt: skip
         """The parts that are notified, in this order."""

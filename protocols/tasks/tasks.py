@@ -1,6 +1,6 @@
-"""The tasks machine: a peer's custodian and worker, as one `protocols.machine.Machine`.
+"""The tasks machine: a peer's leader and worker, as one `protocols.machine.Machine`.
 
-The custodian has the tasks of the partitions that the peer leads and of its local store, and the
+The leader has the tasks of the partitions that the peer leads and of its local store, and the
 worker runs attempts. They know nothing of each other: a peer that runs its own tasks sends messages
 to itself, as it would to any other peer. See docs/protocols/tasks.md.
 """
@@ -56,13 +56,13 @@ from protocols.tasks.requests.scatter_gather import Surveys
 from protocols.tasks.requests.submissions import ClientSubmissions
 from protocols.tasks.rosters import ListWorkers, WorkersListed
 from protocols.tasks.routing.leaders import Leaders
-from protocols.tasks.routing.result_watches import CLIENTS, Following
+from protocols.tasks.routing.result_watches import CLIENTS, ResultWatches
 from protocols.tasks.rows.rows import RowsOf, StandbyHas
 from protocols.tasks.skill_specs import Compile, SkillSpec, fault_of
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.task import UNDECIDED
-from protocols.tasks.task_leader import Custodian
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.task import UNFINISHED
+from protocols.tasks.task_leader import TaskLeader
 from protocols.tasks.worker.board_claims import BoardClaims
 from protocols.tasks.worker.jobs import HeldJob, Occupancy
 from protocols.tasks.worker.step_client import STOPPED, StepClient
@@ -74,7 +74,7 @@ from protocols.versions import NEWEST_VERSION, ActiveVersion
 FOR_THE_WORKER = frozenset(
     (messages.Assign, messages.ResultsAck, messages.StepsTold, commands.KeepStep)
 )
-"""These occur for every task or step and concern only the worker, so they skip the custodian."""
+"""These occur for every task or step and concern only the worker, so they skip the leader."""
 
 
 class Tasks:
@@ -111,61 +111,59 @@ class Tasks:
         self._outbox = outbox = TaskOutbox(boot)
         self._catalogue = catalogue = Catalogue(me, parameters, compile_schema, outbox, trust)
         self._leaders = leaders = Leaders(me, boot, catalogue)
-        self._following = following = Following(parameters, catalogue, leaders, outbox)
-        self._step_client = StepClient(boot, parameters, outbox, following, version)
+        self._watches = watches = ResultWatches(parameters, catalogue, leaders, outbox)
+        self._step_client = StepClient(boot, parameters, outbox, watches, version)
         self._worker = Worker(me, boot, parameters, outbox, self._step_client)
         self._cache = Cache(me, boot, catalogue, outbox)
-        self._custodian = custodian = Custodian(
-            keyring, trust, boot, parameters, catalogue, leaders, following, self._cache,
-            compile_schema, rng, self._may_submit, CustodianOutbox(boot, outbox.forsaken),
+        self._leader = leader = TaskLeader(
+            keyring, trust, boot, parameters, catalogue, leaders, watches, self._cache,
+            compile_schema, rng, self._may_submit, CommitOutbox(boot, outbox.forsaken),
             standby_has, version,
         )  # fmt: skip
-        self._store = store = custodian.store
-        self._ended_runs = EndedRuns(
-            catalogue, leaders, custodian.partitions, outbox, custodian.outbox
-        )
+        self._store = store = leader.store
+        self._ended_runs = EndedRuns(catalogue, leaders, leader.partitions, outbox, leader.outbox)
         self._parts = Parts()
         self._failover = Failover(
-            parameters, leaders, store, custodian.questions, custodian.partitions, custodian.pools,
-            custodian.gate, custodian.followers,
-            custodian.resumption, custodian.unloading, custodian.loader,
-            custodian.outbox, self._parts, self._on_loaded, rows,
+            parameters, leaders, store, leader.questions, leader.partitions, leader.pools,
+            leader.gate, leader.watchers,
+            leader.resumption, leader.unloading, leader.loader,
+            leader.outbox, self._parts, self._on_loaded, rows,
         )  # fmt: skip
         self._imports = Imports(
-            leaders, store, custodian.partitions, custodian.promotion, custodian.followers,
-            custodian.interrupted, custodian.outbox, custodian.loader.imported,
+            leaders, store, leader.partitions, leader.promotion, leader.watchers,
+            leader.interrupted, leader.outbox, leader.loader.imported,
         )  # fmt: skip
         self._submissions = ClientSubmissions(
-            me, parameters, catalogue, leaders, store, custodian.submissions, following, outbox,
-            self._may_submit, custodian.admission,
+            me, parameters, catalogue, leaders, store, leader.submissions, watches, outbox,
+            self._may_submit, leader.admission,
         )  # fmt: skip
         self._lookups = Lookups(
-            keyring, parameters, catalogue, leaders, store, custodian.local, outbox, version
+            keyring, parameters, catalogue, leaders, store, leader.local, outbox, version
         )
         self._requests = LeaderRequests(parameters, leaders, outbox)
         self._surveys = Surveys(me, parameters, catalogue, leaders, self._lookups, outbox, version)
-        self._streams = Streams(me, catalogue, self._worker, store, custodian.partitions, outbox)
+        self._streams = Streams(me, catalogue, self._worker, store, leader.partitions, outbox)
         self._board_claims = BoardClaims(me, parameters, catalogue, self._worker, outbox, rng)
         self._parts.register(
-            catalogue, self._worker, self._failover, *custodian.parts, self._board_claims,
-            self._step_client, self._cache, self._streams, leaders, following, self._lookups,
+            catalogue, self._worker, self._failover, *leader.parts, self._board_claims,
+            self._step_client, self._cache, self._streams, leaders, watches, self._lookups,
             self._requests, self._surveys, self._submissions, self._imports,
         )  # fmt: skip
         self._phases = Phases(
-            interrupted=custodian.interrupted, pager=custodian.pager, timers=custodian.timers,
-            task_timers=custodian.task_timers, claims=custodian.claims,
-            step_requests=custodian.step_requests, strays=custodian.strays, shared=custodian.shared,
-            consequences=custodian.consequences, deliveries=custodian.deliveries,
-            gate=custodian.gate, gatekeeper=custodian.gatekeeper, settlements=custodian.settlements,
-            open_steps=custodian.open_steps, replies=custodian.replies, outcomes=custodian.outcomes,
-            followers=custodian.followers, dispatcher=custodian.dispatcher,
-            exclusion=custodian.exclusion, promotion=custodian.promotion,
-            unloading=custodian.unloading, channels=custodian.channels,
-            partitions=custodian.partitions, backlog=custodian.backlog, attempts=custodian.attempts,
-            liveness=custodian.liveness, commit_outbox=custodian.outbox, me=me, catalogue=catalogue,
-            cache=self._cache, following=following, submissions=self._submissions,
+            interrupted=leader.interrupted, pager=leader.pager, timers=leader.timers,
+            task_timers=leader.task_timers, claims=leader.claims,
+            step_requests=leader.step_requests, strays=leader.strays, shared=leader.shared,
+            consequences=leader.consequences, deliveries=leader.deliveries,
+            gate=leader.gate, gatekeeper=leader.gatekeeper, settlements=leader.settlements,
+            open_steps=leader.open_steps, replies=leader.replies, outcomes=leader.outcomes,
+            watchers=leader.watchers, dispatcher=leader.dispatcher,
+            exclusion=leader.exclusion, promotion=leader.promotion,
+            unloading=leader.unloading, channels=leader.channels,
+            partitions=leader.partitions, backlog=leader.backlog, attempts=leader.attempts,
+            liveness=leader.liveness, commit_outbox=leader.outbox, me=me, catalogue=catalogue,
+            cache=self._cache, watches=watches, submissions=self._submissions,
             imports=self._imports, worker=self._worker, board_claims=self._board_claims,
-            outbox=outbox, count_local_tasks=custodian.local.count_open,
+            outbox=outbox, count_local_tasks=leader.local.count_open,
         )  # fmt: skip
 
     # The machine.
@@ -198,7 +196,7 @@ class Tasks:
         kind = type(message)
         asked = self._ASKED.get(kind)
         if asked is not None:
-            asked(self._custodian, link, message, now)
+            asked(self._leader, link, message, now)
         else:
             handler = self._MESSAGES.get(kind)
             if handler is None:
@@ -224,14 +222,14 @@ class Tasks:
             yield SpecRecorded(spec)
         if self._catalogue.labels_seen:
             yield LabelsRecorded(tuple(self._catalogue.labels_seen))
-        yield from self._custodian.local.snapshot()
+        yield from self._leader.local.snapshot()
 
     def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
         """Rebuild the local store and specs. Attempts that were in flight remain so."""
-        custodian = self._custodian
-        recovery = custodian.begin_recovery(now)
+        leader = self._leader
+        recovery = leader.begin_recovery(now)
         replay = JournalReplay(
-            self._store, custodian.questions, custodian.versions, custodian.outcomes, recovery, now
+            self._store, leader.questions, leader.versions, leader.outcomes, recovery, now
         )
         for record in records:
             if isinstance(record, SpecRecorded):
@@ -240,7 +238,7 @@ class Tasks:
                 self._catalogue.keep_labels(record.labels)
             else:
                 replay.apply(record)
-        custodian.interrupted.hold()
+        leader.interrupted.hold()
         recovery.finish()
         self._leaders.changed(now.monotonic_ns)
         self._leaders_changed(now)
@@ -257,7 +255,7 @@ class Tasks:
 
     def view(self, task: str) -> TaskView | None:
         """Return the view of a task that this peer has, or None."""
-        return self._custodian.queries.view(task)
+        return self._leader.queries.view(task)
 
     def away(self) -> list[bytes]:
         """Return the absent peers that may come back with tasks or replicas."""
@@ -265,20 +263,20 @@ class Tasks:
 
     def named_peer(self, task: str) -> bytes:
         """Return the peer that a task of this peer was submitted for with ``to``, or b""."""
-        found = self._custodian.queries.read(task)
+        found = self._leader.queries.read(task)
         return b"" if found is None else found.envelope.to
 
     def untold(self) -> tuple[str, ...]:
         """Return the ids of open questions that nobody was notified of, oldest first."""
-        return self._custodian.all_questions.untold()
+        return self._leader.all_questions.untold()
 
     def question(self, question: str) -> messages.QuestionView | None:
         """Return a question in the short form used in lists, or None if it is not here."""
-        return self._custodian.all_questions.view(question)
+        return self._leader.all_questions.view(question)
 
     def input(self, task: str) -> msgspec.Raw | None:
         """Return the input of a task that this peer has, or None if it is not known."""
-        found = self._custodian.queries.read(task)
+        found = self._leader.queries.read(task)
         return msgspec.Raw(found.input) if found is not None and found.input else None
 
     def hint(self, number: int) -> str:
@@ -299,7 +297,7 @@ class Tasks:
 
     def breakers(self, skill: str = "") -> list[BreakerView]:
         """Return the non-idle breakers of a skill (of all if ""), as of the last step."""
-        return views_of(self._custodian.breakers, skill, self._phases.finished_at)
+        return views_of(self._leader.breakers, skill, self._phases.finished_at)
 
     def output_schema(self, skill: str, version: str) -> bytes:
         """The JSON Schema of a skill's results, as text; ``{}`` where it is not known."""
@@ -311,7 +309,7 @@ class Tasks:
 
     def subscribers(self, topic: str) -> list[str]:
         """Return the hosted skills that are known to subscribe to a topic."""
-        declared = self._custodian.topics.declared.values()
+        declared = self._leader.topics.declared.values()
         return [skill for skill, terms in declared if terms.topic == topic]
 
     def input_schema(self, skill: str, version: str) -> bytes | None:
@@ -351,27 +349,27 @@ class Tasks:
         if not self._leaders.terms or not self._store.open_tasks:
             return self._store.open_tasks
         tasks = self._store.tasks.values()
-        return sum([task.partition == ANY_PARTITION and task.state in UNDECIDED for task in tasks])
+        return sum([task.partition == ANY_PARTITION and task.state in UNFINISHED for task in tasks])
 
     @property
     def kept_undecided(self) -> int:
         """How many tasks have not ended, in the local store and the partitions led here."""
-        return self._store.open_tasks + self._custodian.lists.paged_out_undecided()
+        return self._store.open_tasks + self._leader.lists.paged_out_undecided()
 
     @property
     def queued(self) -> int:
         """How many of those are due, and wait in a queue here, in memory or on disk."""
-        return self._custodian.lists.queued()
+        return self._leader.lists.queued()
 
     @property
     def declared_subscriptions(self) -> tuple[tuple[str, str], ...]:
         """The topic and the name of each subscription that a hosted skill is known to declare."""
-        return tuple(self._custodian.topics.declared)
+        return tuple(self._leader.topics.declared)
 
     @property
     def importing(self) -> int:
         """How many tasks are on their way from the local store into their partitions."""
-        return self._custodian.local.count_moving()
+        return self._leader.local.count_moving()
 
     @property
     def occupancy(self) -> tuple[Occupancy, ...]:
@@ -398,16 +396,16 @@ class Tasks:
         self._submissions.submit(command, now)
 
     def _on_freeze(self, command: commands.FreezeLocalStore, now: Now) -> None:
-        self._custodian.unloading.leave(self._custodian.promotion.freeze_open_runs())
+        self._leader.unloading.leave(self._leader.promotion.freeze_open_runs())
 
     def _on_await(self, command: commands.AwaitTasks, now: Now) -> None:
-        self._following.add(command.custodian, command.tasks, b"", now.monotonic_ns)
+        self._watches.add(command.custodian, command.tasks, b"", now.monotonic_ns)
 
     def _on_attach(self, command: commands.AttachTasks, now: Now) -> None:
         mono = now.monotonic_ns
         here = [task for task in command.tasks if self._lookups.is_known_here(task, mono)]
-        self._following.attach(command, mono)
-        self._following.moved(here, self._me)
+        self._watches.attach(command, mono)
+        self._watches.moved(here, self._me)
 
     def _on_keep(self, command: commands.KeepStep, now: Now) -> None:
         job = self._asking(command.task, command.attempt)
@@ -425,29 +423,29 @@ class Tasks:
         return job
 
     def _on_slots_held(self, command: SlotsWon, now: Now) -> None:
-        self._custodian.pools.touch(self._custodian.pools.held(command, now.monotonic_ns))
+        self._leader.pools.touch(self._leader.pools.held(command, now.monotonic_ns))
 
     def _on_slots_gone(self, command: SlotsLost, now: Now) -> None:
-        self._custodian.pools.gone(command)
+        self._leader.pools.gone(command)
 
     def _on_slots_recalled(self, command: SlotsRecalled, now: Now) -> None:
-        pool = self._custodian.pools.recalled(command, now.monotonic_ns)
+        pool = self._leader.pools.recalled(command, now.monotonic_ns)
         if pool is not None:
-            self._custodian.pools.touch(pool)
+            self._leader.pools.touch(pool)
 
     def _on_member_load(self, command: LoadChanged, now: Now) -> None:
         self._catalogue.loaded(command)
-        self._custodian.pools.loaded(command.peer)
+        self._leader.pools.loaded(command.peer)
 
     def _on_member_suspected(self, command: MemberSuspected, now: Now) -> None:
-        self._custodian.attempts.suspect(command.peer, now)
+        self._leader.attempts.suspect(command.peer, now)
 
     def _on_claim_seen(self, command: commands.ClaimSeen, now: Now) -> None:
         self._board_claims.claimed(command)
         if command.custodian == self._me:
-            pool = self._custodian.pools.claimed(command, now.monotonic_ns)
+            pool = self._leader.pools.claimed(command, now.monotonic_ns)
             if pool is not None:
-                self._custodian.pools.touch(pool)
+                self._leader.pools.touch(pool)
 
     def _on_assign(self, link: bytes, message: messages.Assign, now: Now) -> None:
         self._worker.assign(link, message, now)
@@ -457,7 +455,7 @@ class Tasks:
         self._catalogue.host(command)
         self._worker.host(command, now)
         self._parts.specs_changed(now)
-        self._custodian.pools.touch_spread()
+        self._leader.pools.touch_spread()
 
     def _on_waiting_skills(self, command: commands.WaitingSkillsSeen, now: Now) -> None:
         if self._catalogue.set_waiting(command.specs):
@@ -500,7 +498,7 @@ class Tasks:
 
     def _on_drains_known(self, command: DrainsKnown, now: Now) -> None:
         self._leaders.drained(command.boots)
-        self._following.leaders_changed(b"", ANY_PARTITION, now)
+        self._watches.leaders_changed(b"", ANY_PARTITION, now)
 
     def _on_described(self, link: bytes, message: messages.SkillDescribed, now: Now) -> None:
         if self._catalogue.described(link, message):
@@ -520,13 +518,13 @@ class Tasks:
 
     def _on_routed(self, command: PartitionRouted, now: Now) -> None:
         self._leaders.routed(command, now.monotonic_ns)
-        self._custodian.deliveries.hosts_changed(now)
-        self._custodian.pager.look_again()
+        self._leader.deliveries.hosts_changed(now)
+        self._leader.pager.look_again()
         self._leaders_changed(now, partition=command.partition)
 
     def _on_space_reported(self, command: SpaceReported, now: Now) -> None:
         self._leaders.space_reported(command)
-        self._custodian.pager.look_again()
+        self._leader.pager.look_again()
 
     def _on_led(self, command: PartitionLed, now: Now) -> None:
         self._failover.take_over(command, now)
@@ -534,18 +532,18 @@ class Tasks:
 
     def _on_lost(self, command: PartitionLost, now: Now) -> None:
         untold = self._failover.step_down(command.partition, now)
-        self._following.add(CLIENTS, untold, self._me, now.monotonic_ns)
+        self._watches.add(CLIENTS, untold, self._me, now.monotonic_ns)
         self._leaders_changed(now, partition=command.partition)
         self._failover.load_postponed(now)
 
     def _on_committed(self, command: RowsCommitted, now: Now) -> None:
-        self._custodian.outbox.committed(
+        self._leader.outbox.committed(
             command.partition, command.number, command.copies, now.monotonic_ns
         )
         self._leaders.confirmed(self._me, command.partition, now.monotonic_ns)
-        self._custodian.promotion.committed(command.partition)
-        self._custodian.settlements.committed(command.partition)
-        if (led := self._custodian.partitions.by_number.get(command.partition)) is not None:
+        self._leader.promotion.committed(command.partition)
+        self._leader.settlements.committed(command.partition)
+        if (led := self._leader.partitions.by_number.get(command.partition)) is not None:
             led.rows.release()
         self._failover.load_postponed(now)
 
@@ -581,10 +579,10 @@ class Tasks:
         commands.OfferGone: lambda self, command, now: self._board_claims.gone(command),
         commands.ClaimSeen: _on_claim_seen,
         SlotsGranted: lambda self, command, now: self._worker.lent(command),
-        commands.LeaseTold: lambda self, command, now: self._custodian.attempts.lease_told(
+        commands.LeaseTold: lambda self, command, now: self._leader.attempts.lease_told(
             command, now
         ),
-        commands.SwapRegister: lambda self, command, now: self._custodian.gatekeeper.swap(
+        commands.SwapRegister: lambda self, command, now: self._leader.gatekeeper.swap(
             command, now
         ),
         commands.AddPart: lambda self, command, now: self._streams.add(command, now.monotonic_ns),
@@ -621,11 +619,11 @@ class Tasks:
             ),
             lambda self, command, now: self._surveys.want(command, now),
         ),
-        commands.QuestionsTold: lambda self, command, now: self._custodian.all_questions.told(
+        commands.QuestionsTold: lambda self, command, now: self._leader.all_questions.told(
             command.questions, now
         ),
         commands.Drain: lambda self, command, now: self._worker.drain(now),
-        commands.EmptyLocalStore: lambda self, command, now: self._custodian.promotion.want_all(),
+        commands.EmptyLocalStore: lambda self, command, now: self._leader.promotion.want_all(),
         commands.FreezeLocalStore: _on_freeze,
         commands.StopStartingJobs: lambda self, command, now: self._worker.stop_starting(now),
         PartitionRouted: _on_routed,
@@ -634,7 +632,7 @@ class Tasks:
         RowsCommitted: _on_committed,
         SpaceReported: _on_space_reported,
     }  # fmt: skip
-    _ASKED: ClassVar[dict[type[msgspec.Struct], Callable[[Custodian, bytes, Any, Now], None]]] = {
+    _ASKED: ClassVar[dict[type[msgspec.Struct], Callable[[TaskLeader, bytes, Any, Now], None]]] = {
         messages.Results: lambda of, link, message, now: of.attempts.results(link, message, now),
         messages.Rejected: lambda of, link, message, now: of.attempts.rejected(link, message, now),
         messages.Beat: lambda of, link, message, now: of.liveness.beat(link, message, now),
@@ -646,7 +644,7 @@ class Tasks:
         messages.HistoryWanted: lambda of, link, message, now: of.step_requests.history(
             link, message, now
         ),
-        messages.FollowTasks: lambda of, link, message, now: of.followers.asked(link, message),
+        messages.FollowTasks: lambda of, link, message, now: of.watchers.asked(link, message),
         messages.SubmitBatch: lambda of, link, message, now: of.forwarded.submit(
             link, message, now
         ),
@@ -674,7 +672,7 @@ class Tasks:
             link, message, now.monotonic_ns
         ),
     }
-    """The handlers of messages for the custodian."""
+    """The handlers of messages for the leader."""
     _MESSAGES: ClassVar[dict[type[msgspec.Struct], Callable[["Tasks", bytes, Any, Now], None]]] = {
         messages.Assign: _on_assign,
         messages.ResultsAck: lambda self, link, message, now: self._worker.acknowledged(
@@ -696,13 +694,13 @@ class Tasks:
         messages.SkillDescribed: _on_described,
         **dict.fromkeys(
             get_args(AboutOne),
-            lambda self, link, message, now: self._custodian.answering.about_one(
+            lambda self, link, message, now: self._leader.lookup_handlers.about_one(
                 link, message, now
             ),
         ),
         **dict.fromkeys(
             get_args(AboutAll),
-            lambda self, link, message, now: self._custodian.survey_handlers.about_all(
+            lambda self, link, message, now: self._leader.survey_handlers.about_all(
                 link, message, now
             ),
         ),
@@ -743,7 +741,7 @@ class Tasks:
         messages.StepsTold: lambda self, link, message, now: self._step_client.told(
             link, message, now.monotonic_ns
         ),
-        messages.TasksEnded: lambda self, link, message, now: self._following.told(
+        messages.TasksEnded: lambda self, link, message, now: self._watches.told(
             link, message, now.monotonic_ns
         ),
         messages.CacheWanted: lambda self, link, message, now: self._cache.wanted(

@@ -16,7 +16,7 @@ from protocols.machine import SECOND_NS
 from protocols.tasks.commands import LookUpTask
 from protocols.tasks.events import ChildrenAccepted, TaskLookedUp, TasksAccepted, TasksSettled
 from protocols.tasks.ids import keyed_id
-from protocols.tasks.state.task import SETTLED
+from protocols.tasks.state.task import FINISHED
 from simulations.world.observations import Asked
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import Violation, World
@@ -93,7 +93,7 @@ class Queries:
         may_differ = world.promises.may_repeat(task) or world.workflows.may_have_gone_on(
             world, task
         )
-        if state != end and (is_told_before or state in SETTLED) and not may_differ:
+        if state != end and (is_told_before or state in FINISHED) and not may_differ:
             raise Violation(f"shown-as-told: {task} was {end}, and {where.name} shows {state}")
 
     def _has_given_up_key(self, world: World, task: str) -> bool:

@@ -12,7 +12,7 @@ from mesh.agent.workflow.workflow_run import Undo, WorkflowRun
 from protocols.tasks.lifecycle import redrive_plan
 from protocols.tasks.messages import DONE, OPEN
 from protocols.tasks.placement import exclusive
-from protocols.tasks.records import KeptStep
+from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state import mailbox
 from protocols.tasks.state.steps import Steps
 from protocols.tasks.state.task import Task
@@ -57,7 +57,7 @@ def _undos_changed(change: Callable[[list[Undo]], list[Undo]]) -> Patch:
 def _all_failures_retried() -> Patch:
     to_retry = redrive_plan.steps_to_retry
 
-    def eager(task: Task, steps: Steps) -> list[KeptStep]:
+    def eager(task: Task, steps: Steps) -> list[StepSnapshot]:
         causes = to_retry(task, steps)
         failed = (step for step in steps.by_place.values() if step.state not in (DONE, OPEN))
         return [*causes, *(step for step in failed if step not in causes and not step.is_withdrawn)]

@@ -11,10 +11,10 @@ from protocols.tasks.local_store.promotion import Promotion
 from protocols.tasks.messages import NOT_HERE, UNKNOWN
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.paging.recovery import Recovery
-from protocols.tasks.records import KeptTask
+from protocols.tasks.records import TaskSnapshot
 from protocols.tasks.requests import submissions
 from protocols.tasks.routing.leaders import Leaders
-from protocols.tasks.routing.result_watches import Following
+from protocols.tasks.routing.result_watches import ResultWatches
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.state import commit_outbox
 from protocols.tasks.state.task import Task
@@ -24,7 +24,7 @@ from simulations.mutants.patches import Mutant, Patch, nothing
 def _loads_without(**missing: Any) -> Patch:
     restore = Recovery.restore
 
-    def forgetful(self: Recovery, kept: KeptTask, partition: int, *more: Any) -> Task:
+    def forgetful(self: Recovery, kept: TaskSnapshot, partition: int, *more: Any) -> Task:
         is_row = partition != LOCAL
         return restore(
             self, msgspec.structs.replace(kept, **missing) if is_row else kept, partition, *more
@@ -48,13 +48,13 @@ def _awaited_keys_stay_local() -> Patch:
 
 
 def _takes_loss_for_commit() -> Patch:
-    lose = commit_outbox.CustodianOutbox.lose
+    lose = commit_outbox.CommitOutbox.lose
 
-    def release(self: commit_outbox.CustodianOutbox, partition: int) -> list[str]:
+    def release(self: commit_outbox.CommitOutbox, partition: int) -> list[str]:
         self.committed(partition, self.last(partition), 3, 0)
         return lose(self, partition)
 
-    return patch.object(commit_outbox.CustodianOutbox, "lose", release)
+    return patch.object(commit_outbox.CommitOutbox, "lose", release)
 
 
 _FAILOVERS = ("one-partition", "custody-brief")
@@ -107,7 +107,7 @@ REPLICATION_MUTANTS = (
     ),
     Mutant(
         "a call that is lost with its leader is not submitted again",
-        lambda: patch.object(Following, "keep_spec", nothing),
+        lambda: patch.object(ResultWatches, "keep_spec", nothing),
         ("one-partition", "failover"),
     ),
 )

@@ -11,10 +11,10 @@ from protocols.tasks.lifecycle.outcomes import Change, Outcomes
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.local_store.replay import JournalReplay
 from protocols.tasks.messages import NIL, SPENT
-from protocols.tasks.operations.signals_and_answers import Answers
+from protocols.tasks.operations.signals_and_answers import SignalsAndAnswers
 from protocols.tasks.outbox import TaskOutbox
-from protocols.tasks.records import KeptStep
-from protocols.tasks.state.resident_tasks import CLIENT, Asker, TaskStore
+from protocols.tasks.records import StepSnapshot
+from protocols.tasks.state.resident_tasks import CLIENT, Asker, ResidentTasks
 from protocols.tasks.state.task import Task
 from protocols.tasks.workflows import open_steps
 from protocols.tasks.workflows.consequences import Consequences
@@ -83,15 +83,15 @@ def _first_asker_stops_all() -> Patch:
 
 
 def _redriven_for_nobody() -> Patch:
-    ask = TaskStore.ask
+    ask = ResidentTasks.ask
 
-    def deaf(self: TaskStore, task: str, asker: Asker) -> bool:
+    def deaf(self: ResidentTasks, task: str, asker: Asker) -> bool:
         return asker != CLIENT and ask(self, task, asker)
 
-    return patch.object(TaskStore, "ask", deaf)
+    return patch.object(ResidentTasks, "ask", deaf)
 
 
-def _kept_letter(letter: KeptStep, task: Task) -> KeptStep:
+def _kept_letter(letter: StepSnapshot, task: Task) -> StepSnapshot:
     return letter
 
 
@@ -132,7 +132,11 @@ RUN_MUTANTS = (
         "a shared child stops with the first who asked", _first_asker_stops_all, ("runs", "tree")
     ),
     Mutant("a redriven child stops with its parents", _redriven_for_nobody, ("tree",)),
-    Mutant("the last answer counts", lambda: patch.object(Answers, "_check_open", nothing), _FLOWS),
+    Mutant(
+        "the last answer counts",
+        lambda: patch.object(SignalsAndAnswers, "_check_open", nothing),
+        _FLOWS,
+    ),
     Mutant(
         "a message is received again and again",
         lambda: patch.object(open_steps, "taken_of", _kept_letter),

@@ -19,7 +19,7 @@ from protocols.tasks.commands import TaskSpec
 from protocols.tasks.events import Settled
 from protocols.tasks.ids import Ids, keyed_id
 from protocols.tasks.lifecycle.addressing import address_of, turn_id
-from protocols.tasks.records import KeptTask
+from protocols.tasks.records import TaskSnapshot
 from protocols.tasks.skill_specs import KnownSkill
 from simulations.world.observations import AgentsTold, WriteBegan
 from simulations.world.replica_disks import logged_heads
@@ -115,7 +115,7 @@ class ActorFacts:
                 if (actor := KnownSkill(spec, compile_schema).actor) is not None:
                     self._actors[spec.name, spec.version] = self._actors[spec.name, ""] = actor
 
-    def _stored(self, world: "World", head: KeptTask) -> None:
+    def _stored(self, world: "World", head: TaskSnapshot) -> None:
         envelope, bounds = head.envelope, head.envelope.bounds or UNBOUND
         if head.awaited and (bounds.chain or (head.account or UNUSED).turn.holds_key):
             for stand_in in self._called.pop(head.accepted.task, ()):

@@ -17,7 +17,7 @@ from protocols.partitions.storage.layout import (
 from protocols.partitions.storage.store import ChangeRows, Write
 from protocols.raft.configuration import Configuration
 from protocols.raft.storage import Entry
-from protocols.tasks.records import KeptTask
+from protocols.tasks.records import TaskSnapshot
 from protocols.tasks.rows import tables
 from simulations.world.peer import SimulatedPeer
 from simulations.world.store import StoreImage
@@ -76,7 +76,7 @@ def committed_keys(peers: Iterable[SimulatedPeer]) -> bytes:
     )
 
 
-def committed_heads(peers: Iterable[SimulatedPeer], task: str) -> list[KeptTask]:
+def committed_heads(peers: Iterable[SimulatedPeer], task: str) -> list[TaskSnapshot]:
     """Return a task without its steps, as each replica at these peers has applied it."""
     key = tables.prefix_of(task) + tables.HEAD
     heads = (_value_in(each.rows, key) for peer in peers for each in replicas_in(image_of(peer)))
@@ -89,7 +89,7 @@ def _value_in(rows: Mapping[bytes, bytes], key: bytes) -> bytes:
     return b"".join([rows[each] for each in keys])
 
 
-def logged_heads(write: Write) -> Iterator[KeptTask]:
+def logged_heads(write: Write) -> Iterator[TaskSnapshot]:
     """Yield the tasks, without their steps, in the log entries that a write stores.
 
     A head that takes several rows, because it holds a large result, is left out.

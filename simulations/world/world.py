@@ -40,7 +40,7 @@ from protocols.signals import ZONE_LABEL, host_of
 from protocols.statements import Revocation
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.events import ChildrenSettled, TasksSettled, TaskView
-from protocols.tasks.state.task import DEAD, DONE, SETTLED
+from protocols.tasks.state.task import DEAD, DONE, FINISHED
 from protocols.voting.electorate import Root, make_bundle
 from protocols.wire import Message, seal, tag_of
 from simulations.world.actor_facts import ActorFacts
@@ -268,14 +268,14 @@ class World:
             if peer.core is not None and (view := peer.core.tasks.view(task)) is not None:
                 yield peer, view
 
-    def shows_end(self, task: str, ends: Container[str] = SETTLED) -> bool:
+    def shows_end(self, task: str, ends: Container[str] = FINISHED) -> bool:
         """Return whether a peer shows that a task has ended. A failover may leave that untold."""
         return any(view.state in ends for _, view in self.views(task))
 
     def shows_reuse(self, task: str) -> bool:
         """Return whether a peer shows a task that goes on under the key of a stopped child."""
         is_shared = task in self.promises.shared
-        return is_shared and any(view.state not in SETTLED for _, view in self.views(task))
+        return is_shared and any(view.state not in FINISHED for _, view in self.views(task))
 
     def may_have_expired(self) -> bool:
         """Return whether the wall clocks have moved so far that ended tasks may be forgotten."""

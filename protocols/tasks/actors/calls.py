@@ -35,9 +35,9 @@ from protocols.tasks.routing.result_watches import LOST_TRACK, failure
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.rows.tombstones import ERASED_KEY
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import FAILED, SETTLED, UNDECIDED, WAITING, Task
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import FAILED, FINISHED, UNFINISHED, WAITING, Task
 from protocols.wire import CountField, NameField, TextField
 
 CALLERS_LIMIT = 1024
@@ -154,14 +154,14 @@ class CallBudgets(Protocol):
 
 
 class ActorCalls:
-    """Both ends of the calls of actors, for one custodian."""
+    """Both ends of the calls of actors, for one leader."""
 
     budgets: CallBudgets
     """An upcall: the budgets in turn use these calls to reach the run that pays."""
 
     def __init__(
         self,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         pools: Pools,
         gate: Gate,
@@ -170,7 +170,7 @@ class ActorCalls:
         submissions: Submissions,
         channels: Channels,
         mailboxes: Mailboxes,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._store = store
         self._partitions = partitions
@@ -249,7 +249,7 @@ class ActorCalls:
 
     def look(self, task: Task, now: Now) -> None:
         """Tell the other end of a call if this one has ended, or has long been waiting."""
-        if task.state not in SETTLED:
+        if task.state not in FINISHED:
             if task.turn.is_forwarded:
                 self._check_when_due(task, now)
         elif task.turn.is_forwarded:
@@ -312,7 +312,7 @@ class ActorCalls:
             self._check(partition, task, message)
         elif isinstance(message, Charge):
             self._charge(partition, task, message)
-        elif task is not None and task.state in UNDECIDED:
+        elif task is not None and task.state in UNFINISHED:
             if isinstance(message, Charged):
                 self._charged(task, message)
             elif message.sender in task.turn.callers:
@@ -365,7 +365,7 @@ class ActorCalls:
     def _charge(self, partition: int, stand_in: Task | None, message: Charge) -> None:
         refusal = OUT_OF_REACH
         if stand_in is not None and stand_in.envelope.stands_for == message.sender:
-            if stand_in.state in UNDECIDED:
+            if stand_in.state in UNFINISHED:
                 return  # A redrive has resumed it, and its `Start` makes the turn ask again.
             refusal = self.budgets.charge(stand_in, message.total)
         self._post(partition, Charged(message.sender, message.task, message.total, refusal))
@@ -401,7 +401,7 @@ class ActorCalls:
             self._gate.note_turn(task, wanted=message.total)
             if task.state == WAITING:
                 self._outcomes.due(task)
-        elif isinstance(message, Ended) and message.end.state in SETTLED:
+        elif isinstance(message, Ended) and message.end.state in FINISHED:
             self._gate.note_turn(task, is_forwarded=False, tries=message.end.attempts)
             if message.end.error_kind != LOST_TRACK:  # Otherwise its reservation counts as spent.
                 self.budgets.settle_call(task, message.spent)

@@ -28,7 +28,7 @@ from protocols.tasks.rows import tables
 from protocols.tasks.rows.index import number_key
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.rows import PartitionRows
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.wire import encode
 
 OUTGOING, INCOMING = b"O/", b"I/"
@@ -52,11 +52,9 @@ class _Sending(Request):
 
 
 class Channels(Part):
-    """The channels from and to the partitions of one custodian."""
+    """The channels from and to the partitions of one leader."""
 
-    def __init__(
-        self, leaders: Leaders, partitions: LedPartitions, outbox: CustodianOutbox
-    ) -> None:
+    def __init__(self, leaders: Leaders, partitions: LedPartitions, outbox: CommitOutbox) -> None:
         self._leaders = leaders
         self._partitions = partitions
         self._outbox = outbox

@@ -5,16 +5,16 @@ from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.parts import Part
 from protocols.tasks.rows.actor_rows import GARBAGE, ActorRows
 from protocols.tasks.rows.led_partitions import LedPartitions
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 
 ACTORS_PER_STEP = 64
 ROWS_PER_STEP, BYTES_PER_STEP = 1024, 4 * 1024 * 1024
 
 
 class Cleaning(Part):
-    """Cleans up after the actors of one custodian. Each portion waits for the last one's commit."""
+    """Cleans up after the actors of one leader. Each portion waits for the last one's commit."""
 
-    def __init__(self, partitions: LedPartitions, outbox: CustodianOutbox) -> None:
+    def __init__(self, partitions: LedPartitions, outbox: CommitOutbox) -> None:
         self._partitions = partitions
         self._outbox = outbox
         self._due = NEVER

@@ -32,19 +32,19 @@ from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
-from protocols.tasks.records import KeptStep
+from protocols.tasks.records import StepSnapshot
 from protocols.tasks.rows.actor_rows import Actor
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import Steps
 from protocols.tasks.state.task import (
     CANCELLED,
     DEAD,
     EXPIRED,
     FAILED,
-    SETTLED,
-    UNDECIDED,
+    FINISHED,
+    UNFINISHED,
     WAITING,
     Task,
     steps_of,
@@ -65,7 +65,7 @@ JOINED_LIMIT, JOINED_BYTES = 256, 4 * 1024 * 1024
 
 
 class Mailboxes(Part):
-    """The turns of one custodian's actors."""
+    """The turns of one leader's actors."""
 
     report_wait: Callable[[Task, tuple[Address, ...]], None]
     """An upcall to `ActorCalls`, which tells a turn that its caller may be deadlocked."""
@@ -73,7 +73,7 @@ class Mailboxes(Part):
     def __init__(
         self,
         catalogue: Catalogue,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         pools: Pools,
         gate: Gate,
@@ -81,7 +81,7 @@ class Mailboxes(Part):
         outcomes: Outcomes,
         attempts: Attempts,
         cleaning: Cleaning,
-        end_open_step: Callable[[Task, KeptStep, Now], None],
+        end_open_step: Callable[[Task, StepSnapshot, Now], None],
     ) -> None:
         self._store = store
         self._partitions = partitions
@@ -155,7 +155,7 @@ class Mailboxes(Part):
         for task_id in filter(None, (actor.holder, actor.interrupter)):
             older = self._load(task_id, task, now)
             # Nobody would send the event of a delivery again.
-            if older is not None and older.state in UNDECIDED and older.bounds.event is None:
+            if older is not None and older.state in UNFINISHED and older.bounds.event is None:
                 self._attempts.stop(older, CANCELLED, "Interrupted", text, now)
         actor.interrupter = task.id
 
@@ -192,7 +192,7 @@ class Mailboxes(Part):
 
     def look(self, task: Task, now: Now) -> None:
         """Follow a turn that has changed, has been loaded, or whose timer has ended."""
-        if task.state in SETTLED and task.turn.has_arrived:
+        if task.state in FINISHED and task.turn.has_arrived:
             self._leave(task, now)
         elif task.turn.joined and task.state in (CANCELLED, EXPIRED):
             self._leave_reader(task, now)
@@ -200,7 +200,7 @@ class Mailboxes(Part):
             self._release_for_retry(task, now)
         elif chain_below(task) and not task.turn.ticket:
             self._watch_holder(task, now)
-        elif task.state in UNDECIDED and (until := task.turn.until_wall_ns):
+        elif task.state in UNFINISHED and (until := task.turn.until_wall_ns):
             if now.wall_ns < until:
                 self.look_again(task, min(until - now.wall_ns, CLOCK_LOOK_NS), now)
                 return
@@ -211,7 +211,7 @@ class Mailboxes(Part):
         steps, until = steps_of(task), task.turn.until_wall_ns
         awaited = [steps.by_place.get(place) for place in steps.awaited[:AWAITED_LIMIT]]
         children = [step.child for step in awaited if step is not None and step.child]
-        if not children or task.state in SETTLED:
+        if not children or task.state in FINISHED:
             if until:
                 self._gate.note_turn(task, until_wall_ns=0)
             return
@@ -324,7 +324,7 @@ class Mailboxes(Part):
     def _grant(self, task: Task, actor: Actor, now: Now) -> None:
         actor.holder = task.id
         self._gate.note_turn(task, holds_key=True)
-        if task.state in SETTLED:
+        if task.state in FINISHED:
             return  # It has just ended, and passes the key on when it is looked at.
         has_changed = task.turn.left not in (None, (actor.memory, actor.revision))
         overtaken = task.turn.overtaken + has_changed
@@ -368,7 +368,7 @@ class Mailboxes(Part):
 
     def _leave_reader(self, call: Task, now: Now) -> None:
         reader = self._load(call.turn.joined, call, now)
-        if reader is not None and reader.state in UNDECIDED and call.id in reader.turn.steered:
+        if reader is not None and reader.state in UNFINISHED and call.id in reader.turn.steered:
             others = [each for each in reader.turn.steered if each != call.id]
             self._gate.note_turn(reader, steered=tuple(others))
             if reader.turn.abandoned is not None:
@@ -385,7 +385,7 @@ class Mailboxes(Part):
             left and size < JOINED_BYTES and self._partitions.page_in(left[0], task.partition, now)
         ):
             call = self._store.tasks.get(left.pop(0))
-            if call is not None and call.state in UNDECIDED and call.turn.joined == task.id:
+            if call is not None and call.state in UNFINISHED and call.turn.joined == task.id:
                 size += call.size + len(end.value)
                 self._outcomes.end_like(call, end, now)
                 self._pools.touch(call.pool)
@@ -459,7 +459,7 @@ def acquired(task: Task) -> msgspec.Raw:
     return msgspec.Raw(encode(task.turn.overtaken))
 
 
-def _acquires(task: Task) -> list[KeptStep]:
+def _acquires(task: Task) -> list[StepSnapshot]:
     """Return the open steps in which a turn waits to get its key back."""
     steps = task.steps
     if steps is None:
@@ -500,5 +500,5 @@ def _may_join(call: Task, holder: Task) -> bool:
     is_alike = (mine.skill, mine.principal) == (theirs.skill, theirs.principal)
     if mine.version != theirs.version:
         return False  # Its input and its result may have other types.
-    is_new = call.state in UNDECIDED and not call.attempts
+    is_new = call.state in UNFINISHED and not call.attempts
     return is_alike and is_new and turn_in(call).busy == "steer"

@@ -16,11 +16,11 @@ from protocols.tasks.actors.mailboxes import Mailboxes, acquired, turn_in
 from protocols.tasks.actors.memory import INVALID, READS, Memory
 from protocols.tasks.messages import ACQUIRE, DONE, MEMORY, OPEN, RELEASE, Operations, Step
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.records import KeptStep
+from protocols.tasks.records import StepSnapshot
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.skills.sensitive_schemas import SENSITIVE_VALUE
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import body_of, busy
 from protocols.tasks.state.task import FAILED, Task, steps_of
 from protocols.wire import encode
@@ -32,17 +32,17 @@ FINGERPRINT_BYTES = 512
 
 
 class TurnSteps:
-    """Carries out the steps of one custodian's turns."""
+    """Carries out the steps of one leader's turns."""
 
     def __init__(
-        self, store: TaskStore, partitions: LedPartitions, gate: Gate, mailboxes: Mailboxes
+        self, store: ResidentTasks, partitions: LedPartitions, gate: Gate, mailboxes: Mailboxes
     ) -> None:
         self._partitions = partitions
         self._gate = gate
         self._store = store
         self._mailboxes = mailboxes
 
-    def carry_out(self, task: Task, step: Step, operations: Operations, now: Now) -> KeptStep:
+    def carry_out(self, task: Task, step: Step, operations: Operations, now: Now) -> StepSnapshot:
         """Carry out a new step, and return the record that the caller must store with it.
 
         Raises:
@@ -51,7 +51,7 @@ class TurnSteps:
         turn, mailboxes = task.bounds.turn, self._mailboxes
         if turn is None or not task.envelope.is_workflow or (turn.is_query and step.kind != MEMORY):
             raise Refused("InvalidStep", f"only the handler of an actor has {step.kind} steps")
-        kept = KeptStep(
+        kept = StepSnapshot(
             step.place, step.kind, step.label, DONE, begun_wall_ns=now.wall_ns,
             ended_wall_ns=now.wall_ns, fingerprint=step.fingerprint,
         )  # fmt: skip

@@ -13,7 +13,7 @@ from protocols.tasks.rows import index, tables
 from protocols.tasks.rows.kinds import Kind
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state.people import PEOPLE
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.tasks.state.task import ACCEPTED, RUNNING
 from protocols.wire import CountField, NameField
@@ -46,7 +46,7 @@ class BacklogCounted(msgspec.Struct, frozen=True, array_like=True):
 
 
 def count_backlog(
-    store: TaskStore, partition: Partition, request: CountBacklog, now: Now
+    store: ResidentTasks, partition: Partition, request: CountBacklog, now: Now
 ) -> BacklogCounted:
     """Answer a `CountBacklog`."""
     queued: dict[str, list[int]] = {}

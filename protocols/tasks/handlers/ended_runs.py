@@ -19,7 +19,7 @@ from protocols.tasks.events import EndedRun, EndsRead
 from protocols.tasks.messages import DONE, NIL, DetailsPage, EndsTold, EndsWanted
 from protocols.tasks.operations.ended_steps import EndedSteps
 from protocols.tasks.outbox import TaskOutbox
-from protocols.tasks.records import KeptTask
+from protocols.tasks.records import TaskSnapshot
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows import tables
 from protocols.tasks.rows.feeds import FIRST
@@ -27,7 +27,7 @@ from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.skills.sensitive_schemas import ALL_MARKED, marked_schemas, question_schemas
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.people import PEOPLE
 from protocols.wire import encode
 
@@ -48,7 +48,7 @@ class EndedRuns:
         leaders: Leaders,
         partitions: LedPartitions,
         outbox: TaskOutbox,
-        commit_outbox: CustodianOutbox,
+        commit_outbox: CommitOutbox,
     ) -> None:
         self._catalogue = catalogue
         self._leaders = leaders
@@ -103,7 +103,7 @@ class EndedRuns:
         )
 
 
-def _as_it_ended(partition: Partition, task: str, feed: int) -> tuple[KeptTask, bool] | None:
+def _as_it_ended(partition: Partition, task: str, feed: int) -> tuple[TaskSnapshot, bool] | None:
     """Return a task without its steps, as it was at the end that a feed has numbered.
 
     Also return whether that is its newest end. If not, a redrive has changed its steps since.
@@ -133,7 +133,7 @@ def _with_steps(run: EndedRun, details: DetailsPage | None) -> EndedRun:
     return msgspec.structs.replace(run, steps=steps) if fits else run
 
 
-def _run_of(number: int, kept: KeptTask, of_input: bytes, of_result: bytes) -> EndedRun:
+def _run_of(number: int, kept: TaskSnapshot, of_input: bytes, of_result: bytes) -> EndedRun:
     envelope, end, given = kept.envelope, kept.end, kept.accepted.input
     assert end is not None, "a feed has only ended tasks"
     if envelope.skill == PEOPLE and given != NIL:

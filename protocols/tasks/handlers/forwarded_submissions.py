@@ -8,7 +8,7 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.commands import SubmitTasks, TaskSpec
 from protocols.tasks.ids import is_unkeyed_id, keyed_id
 from protocols.tasks.lifecycle.addressing import disagreement
-from protocols.tasks.lifecycle.result_watchers import Followers
+from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.lifecycle.submission import InputRefused, Submissions
 from protocols.tasks.local_store.admission import LocalAdmission
 from protocols.tasks.messages import (
@@ -24,8 +24,8 @@ from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.tombstones import ERASED_KEY
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import Task
 from protocols.tasks.workflows.key_claims import KeyClaims
 from protocols.wire import TEXT_LIMIT
@@ -33,20 +33,20 @@ from protocols.wire import TEXT_LIMIT
 _decoder = msgspec.msgpack.Decoder(tuple[TaskSpec, ...])
 
 
-class Forwarded:
+class ForwardedSubmissions:
     """Accepts forwarded submissions. One that comes again finds its tasks, and changes nothing."""
 
     def __init__(
         self,
         catalogue: Catalogue,
         leaders: Leaders,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         admission: LocalAdmission,
         claims: KeyClaims,
         submissions: Submissions,
-        followers: Followers,
-        outbox: CustodianOutbox,
+        watchers: ResultWatchers,
+        outbox: CommitOutbox,
     ) -> None:
         self._catalogue = catalogue
         self._leaders = leaders
@@ -55,7 +55,7 @@ class Forwarded:
         self._admission = admission
         self._claims = claims
         self._submissions = submissions
-        self._followers = followers
+        self._watchers = watchers
         self._outbox = outbox
 
     def submit(self, link: bytes, message: SubmitBatch, now: Now) -> None:
@@ -160,7 +160,7 @@ class Forwarded:
             replace(command, is_awaited=is_fast), groups, partition, link, now
         )
         for task in ids if message.is_followed else ():
-            self._followers.add(link, task)
+            self._watchers.add(link, task)
             self._outbox.may_postpone = True
         return SubmitAnswer(message.request, self._admission.copies(ids, partition))
 

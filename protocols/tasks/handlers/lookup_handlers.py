@@ -15,38 +15,38 @@ from protocols.tasks.operations.cancel import Cancels
 from protocols.tasks.operations.erase import Erasure
 from protocols.tasks.operations.queries import Queries
 from protocols.tasks.operations.run_requests import RunRequests
-from protocols.tasks.operations.signals_and_answers import Answers
+from protocols.tasks.operations.signals_and_answers import SignalsAndAnswers
 from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.schedules.control import ScheduleControl
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import is_schedule
 from protocols.tasks.state.task import Task
 from protocols.tasks.stored.mail import stored_mailbox
 from protocols.tasks.stored.reading import peek
 
 
-class Answering:
-    """Answers for one custodian."""
+class LookupHandlers:
+    """Answers for one leader."""
 
     def __init__(
         self,
         leaders: Leaders,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         actor_calls: ActorCalls,
         schedules: ScheduleControl,
         loader: Loader,
         pager: Pager,
         queries: Queries,
-        answers: Answers,
+        answers: SignalsAndAnswers,
         run_requests: RunRequests,
         erasure: Erasure,
         cancels: Cancels,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._store = store
         self._partitions = partitions

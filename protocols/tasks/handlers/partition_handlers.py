@@ -31,8 +31,8 @@ from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.tokens import requests as tokens
 from protocols.tasks.tokens.requests import TokenRegistration
 from protocols.tasks.topics import requests as topics
@@ -68,13 +68,13 @@ class PartitionHandlers:
         self,
         me: bytes,
         catalogue: Catalogue,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         gate: Gate,
         cleaning: Cleaning,
         topic_requests: TopicRequests,
         token_registration: TokenRegistration,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._me = me
         self._catalogue = catalogue

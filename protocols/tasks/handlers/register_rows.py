@@ -24,7 +24,7 @@ from protocols.tasks.parts import TimedPart
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.registers import RECEIPT_NS, decoded, partition_of_register
 from protocols.tasks.rows.led_partitions import LedPartitions
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.wire import encode
 
 CLOCK, RECEIPTS = "clock", "receipts/"
@@ -39,9 +39,7 @@ class RegisterRows(TimedPart):
         due: When `wake` should be called next.
     """
 
-    def __init__(
-        self, leaders: Leaders, partitions: LedPartitions, outbox: CustodianOutbox
-    ) -> None:
+    def __init__(self, leaders: Leaders, partitions: LedPartitions, outbox: CommitOutbox) -> None:
         self._leaders = leaders
         self._partitions = partitions
         self._outbox = outbox

@@ -10,7 +10,7 @@ from protocols.tasks.operations.queries import Queries
 from protocols.tasks.operations.redrive import Redrives
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.led_partitions import LedPartitions
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.task import Task
 
@@ -28,7 +28,7 @@ class SurveyHandlers:
         queries: Queries,
         all_questions: AllQuestions,
         redrives: Redrives,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._leaders = leaders
         self._local = local

@@ -58,14 +58,14 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool, Slots
 from protocols.tasks.placement.versions import needed_version
-from protocols.tasks.records import KeptTask
+from protocols.tasks.records import TaskSnapshot
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import scheduled_wall_ns
 from protocols.tasks.state.steps import is_undo
 from protocols.tasks.state.task import (
@@ -73,11 +73,11 @@ from protocols.tasks.state.task import (
     CRASHED,
     DONE,
     FAILED,
+    FINISHED,
     LOST,
     OK,
     OUTCOME_STATUSES,
     RUNNING,
-    SETTLED,
     Attempt,
     Pending,
     Task,
@@ -112,7 +112,7 @@ class Attempts:
     def __init__(
         self,
         parameters: TaskParameters,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         pools: Pools,
         breakers: Breakers,
@@ -125,7 +125,7 @@ class Attempts:
         leaders: Leaders,
         local: LocalStore,
         strays: StrayResults,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._parameters = parameters
         self._timers = timers
@@ -243,7 +243,7 @@ class Attempts:
             if self._catalogue.is_here(peer):
                 self._adopt_given_up(peer)
 
-    def adopt_superfluous(self, copies: Iterable[KeptTask], partition: int) -> None:
+    def adopt_superfluous(self, copies: Iterable[TaskSnapshot], partition: int) -> None:
         """Adopt the attempts of imported copies of tasks that have ended here, to stop them.
 
         Their workers answer with a heartbeat, and `beat` cancels the attempts. A task that has
@@ -374,7 +374,7 @@ class Attempts:
             if attempt.token and has_stopped:
                 attempt.is_over = True
                 self._exclusion.heard_end(task, attempt.number)
-            if task.state in SETTLED:
+            if task.state in FINISHED:
                 self._stopped(task, attempt if has_stopped else None)
                 continue
             if attempt is task.current:
@@ -413,14 +413,14 @@ class Attempts:
     def _would_know(self, task: Task, attempt: int) -> bool:
         """Return whether only this peer, and no other leader, can have sent the attempt."""
         is_ours = task.partition == LOCAL or attempt <= task.attempts
-        return task.is_fresh and task.state not in SETTLED and is_ours
+        return task.is_fresh and task.state not in FINISHED and is_ours
 
     def rejected(self, link: bytes, message: Rejected, now: Now) -> None:
         """Handle attempts that a worker rejected, and give up the slots that it does not honour."""
         for key in message.jobs:
             self._lingering.end(link, key.task, key.attempt)
             task = self._store.tasks.get(key.task)
-            if task is not None and task.state in SETTLED:
+            if task is not None and task.state in FINISHED:
                 self._stopped(task, task.attempt(key.attempt, link))
             attempt = task.current if task is not None else None
             if task is None or attempt is None:
@@ -593,7 +593,7 @@ class Attempts:
     # Heartbeats and progress.
 
     def beat(self, link: bytes, message: Beat, now: Now) -> None:
-        """Handle a heartbeat, which lists all attempts that a worker holds for this custodian.
+        """Handle a heartbeat, which lists all attempts that a worker holds for this leader.
 
         Attempts at tasks that have ended are cancelled, because one that was given up while its
         peer was silent may not even have started yet.
@@ -613,7 +613,7 @@ class Attempts:
                     continue
                 attempt = task.current
                 if attempt is None:
-                    if task.state in SETTLED:
+                    if task.state in FINISHED:
                         unwanted.setdefault(task.partition, []).append(key)
                 elif attempt.number == key.attempt and attempt.peer == link:
                     attempt.seen = now.monotonic_ns
@@ -713,7 +713,7 @@ class Attempts:
             del self._suspected[peer]
         silence = self._parameters.beat_ns * self._parameters.silent_beats
         for task, warning in self._lingering.sweep(now.monotonic_ns, silence):
-            if task.state not in SETTLED and (task.ending is not None or must_compensate(task)):
+            if task.state not in FINISHED and (task.ending is not None or must_compensate(task)):
                 self._outcomes.warn(task, (warning,), now)
 
     def _sweep_peer(self, peer: bytes, tasks: Iterable[Task], now: Now) -> None:

@@ -8,7 +8,7 @@ from protocols.tasks.placement.backlog import Backlog
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import DEAD, Task
 
 
@@ -29,7 +29,7 @@ class DirectTasks(Part):
         self,
         parameters: TaskParameters,
         catalogue: Catalogue,
-        store: TaskStore,
+        store: ResidentTasks,
         pools: Pools,
         backlog: Backlog,
         outcomes: Outcomes,

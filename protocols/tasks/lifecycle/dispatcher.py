@@ -12,8 +12,8 @@ from protocols.tasks.parts import Part
 from protocols.tasks.placement.breakers import OPEN, Breakers
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.timers import Timers
 
 
@@ -22,7 +22,7 @@ class Dispatcher(Part):
 
     def __init__(
         self,
-        store: TaskStore,
+        store: ResidentTasks,
         timers: Timers,
         breakers: Breakers,
         pools: Pools,
@@ -32,7 +32,7 @@ class Dispatcher(Part):
         reclaiming: Reclaiming,
         stopping: Stopping,
         task_timers: TaskTimers,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._store = store
         self._timers = timers

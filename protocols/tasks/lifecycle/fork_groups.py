@@ -27,12 +27,12 @@ from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.redrive_plan import has_undo_left, may_have_undone
 from protocols.tasks.messages import CALL, DONE, NIL, OPEN, UNDO
 from protocols.tasks.parts import Part
-from protocols.tasks.records import KeptStep
+from protocols.tasks.records import StepSnapshot
 from protocols.tasks.rows import tables
 from protocols.tasks.rows.led_partitions import LedPartitions
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import Steps, is_undo
-from protocols.tasks.state.task import UNDECIDED, Task, steps_of
+from protocols.tasks.state.task import UNFINISHED, Task, steps_of
 from protocols.tasks.stored.reading import peek
 from protocols.versions import ActiveVersion
 from protocols.wire import encode
@@ -78,11 +78,11 @@ _members_decoder = msgspec.msgpack.Decoder(list[Member])
 
 
 class ForkGroups(Part):
-    """The groups in the partitions of one custodian."""
+    """The groups in the partitions of one leader."""
 
     def __init__(
         self,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         outcomes: Outcomes,
         version: ActiveVersion,
@@ -96,7 +96,9 @@ class ForkGroups(Part):
 
     # Forking.
 
-    def plan(self, original: Task, fork: str, inherited: list[KeptStep], now: Now) -> Group | None:
+    def plan(
+        self, original: Task, fork: str, inherited: list[StepSnapshot], now: Now
+    ) -> Group | None:
         """Return the original's group with a fork as its last member, or None if it needs none.
 
         Raises:
@@ -117,7 +119,7 @@ class ForkGroups(Part):
         # A run that has succeeded never changes, so each of its forks can have a group of its own.
         group = None if original.state == DONE else self._read(original)
         if group is None:
-            holds = original.state in (*UNDECIDED, DONE) and original.ending is None
+            holds = original.state in (*UNFINISHED, DONE) and original.ending is None
             first = Member(original.id, holds, claimed=b"".join(keyed if undoer else ()))
             group = Group(f"{fork}/{now.wall_ns}", [first], 0)
         group.members.append(Member(fork, True, group.number, b"".join(_marked(inherited))))
@@ -145,7 +147,7 @@ class ForkGroups(Part):
         if announced is not None and steps.by_place:
             # It may be the last to stop even before its first attempt.
             steps.put(
-                KeptStep(UNDO, announced.kind, announced.label, OPEN, begun_wall_ns=now.wall_ns)
+                StepSnapshot(UNDO, announced.kind, announced.label, OPEN, begun_wall_ns=now.wall_ns)
             )
         self._outcomes.update(fork, now, fork_group=(group.name, len(group.members) - 1))
         if original.state != DONE:
@@ -203,7 +205,7 @@ class ForkGroups(Part):
         if task.ending is None and (group := self._read(task)) is not None:
             self._change(task, group, holds=True, claimed=b"")
 
-    def undoer_of(self, task: Task, steps: Iterable[KeptStep]) -> str:
+    def undoer_of(self, task: Task, steps: Iterable[StepSnapshot]) -> str:
         """Return the id of another run that has claimed one of these steps of a run, or ""."""
         if (group := self._read(task)) is None or not any(each.claimed for each in group.members):
             return ""
@@ -279,7 +281,7 @@ def _relatives(group: Group, marks: set[bytes]) -> Iterator[tuple[Member, set[by
 def _may_undo(task: Task) -> bool:
     """Return whether any undo step of a run that has stopped may have run, or may still run."""
     steps = steps_of(task)
-    if task.state in UNDECIDED or has_undo_left(task):
+    if task.state in UNFINISHED or has_undo_left(task):
         return True
     return may_have_undone(task, steps) or any(map(is_undo, steps.by_place))
 
@@ -289,7 +291,7 @@ def _mark(place: str, is_done: bool) -> bytes:
     return blake2b(encode((place, is_done)), digest_size=MARK_BYTES).digest()
 
 
-def _marked(steps: Iterable[KeptStep]) -> dict[bytes, str]:
+def _marked(steps: Iterable[StepSnapshot]) -> dict[bytes, str]:
     return {_mark(step.place, step.state == DONE): step.place for step in steps}
 
 

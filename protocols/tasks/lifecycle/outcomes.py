@@ -52,14 +52,14 @@ from protocols.tasks.records import (
     End,
     Ending,
     EndsRecorded,
-    KeptStep,
+    StepSnapshot,
     StepsRecorded,
 )
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.mailbox import UNREAD, unread_in_words
 from protocols.tasks.state.people import PEOPLE, PLACE
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import Steps, is_undo
 from protocols.tasks.state.strays import attach_strays
 from protocols.tasks.state.task import (
@@ -142,13 +142,13 @@ class Outcomes:
     def __init__(
         self,
         parameters: TaskParameters,
-        store: TaskStore,
+        store: ResidentTasks,
         exclusion: Exclusion,
         gate: Gate,
         catalogue: Catalogue,
         breakers: Breakers,
         timers: Timers,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
         rng: random.Random,
     ) -> None:
         self._parameters = parameters
@@ -336,7 +336,7 @@ class Outcomes:
         task.error_kind, task.error_message = end.error_kind, end.error_message
         self._done_without_attempt(task, end.value.copy(), end.confidence, now)
 
-    def answered(self, task: Task, step: KeptStep, now: Now) -> None:
+    def answered(self, task: Task, step: StepSnapshot, now: Now) -> None:
         """End a task that people have answered, or whose question has timed out."""
         if step.state != DONE:
             self.end(task, FAILED, step.error_kind, step.error_message, now, None)
@@ -767,7 +767,7 @@ class _Death(NamedTuple):
 
 
 class Suspicions:
-    """Decides from the process deaths that this custodian has seen which tasks are poison."""
+    """Decides from the process deaths that this leader has seen which tasks are poison."""
 
     def __init__(self, parameters: TaskParameters) -> None:
         self._parameters = parameters

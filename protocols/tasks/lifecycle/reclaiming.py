@@ -16,8 +16,8 @@ from protocols.tasks.messages import BATCH_LIMIT, Beat, JobKey, ReclaimJobs
 from protocols.tasks.placement.exclusive import relies_on_key
 from protocols.tasks.placement.scheduler import RECLAIMED_NS, Pool
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import REFUSED, Attempt, Task
 
 BLIND_MOVES = 8
@@ -27,7 +27,7 @@ BLIND_MOVES = 8
 class Reclaiming:
     """Asks workers to return attempts. `Attempts.rejected` handles their answers."""
 
-    def __init__(self, store: TaskStore, catalogue: Catalogue, outbox: CustodianOutbox) -> None:
+    def __init__(self, store: ResidentTasks, catalogue: Catalogue, outbox: CommitOutbox) -> None:
         self._store = store
         self._catalogue = catalogue
         self._outbox = outbox

@@ -27,10 +27,10 @@ from protocols.tasks.messages import (
     RedriveWanted,
 )
 from protocols.tasks.placement.versions import follows_deployments, latest_of
-from protocols.tasks.records import KeptStep, Redriven, WorkflowStatus
+from protocols.tasks.records import Redriven, StepSnapshot, WorkflowStatus
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.people import PEOPLE
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import PARTLY_ERASED, Steps, is_fresh, is_stray, is_undo
 from protocols.tasks.state.task import (
     CANCELLED,
@@ -38,7 +38,7 @@ from protocols.tasks.state.task import (
     DEAD,
     FAILED,
     LOST,
-    UNDECIDED,
+    UNFINISHED,
     Attempt,
     Task,
     steps_of,
@@ -72,12 +72,12 @@ class Plan:
 
     def __init__(
         self,
-        store: TaskStore,
+        store: ResidentTasks,
         catalogue: Catalogue,
         request: RedriveWanted,
         wall_ns: int,
         page_in: Callable[[Task, str], bool],
-        undoer_of: Callable[[Task, Iterable[KeptStep]], str],
+        undoer_of: Callable[[Task, Iterable[StepSnapshot]], str],
     ) -> None:
         """`page_in` loads a child. `undoer_of` is that of `ForkGroups`."""
         self._undoer_of = undoer_of
@@ -196,7 +196,7 @@ class Plan:
         added[task] = Redriven(task.id, deadline, tuple(dropped), tuple(resumed), len(path) > 1)
 
     def _is_resumed(
-        self, step: KeptStep, added: dict[Task, Redriven], path: tuple[Task, ...]
+        self, step: StepSnapshot, added: dict[Task, Redriven], path: tuple[Task, ...]
     ) -> bool:
         """Return whether a step resumes where it was. Otherwise it runs again from the start."""
         if step.kind == BEGIN:
@@ -211,7 +211,7 @@ class Plan:
             return False
         name = f"its call of {step.label} (task {child_id})"
         shared = "" if child is None else child.envelope.stands_for
-        if child is not None and shared and child.state not in (*UNDECIDED, DONE):
+        if child is not None and shared and child.state not in (*UNFINISHED, DONE):
             if shared not in self._gone:
                 added[child] = Redriven(child.id, 0, (), (), is_child=True)
                 if shared not in self._resumed:
@@ -234,9 +234,9 @@ class Plan:
 
     def _goes_on(self, child: Task, added: dict[Task, Redriven], path: tuple[Task, ...]) -> bool:
         """Return whether a child goes on under its id, and plan its redrive if that is needed."""
-        if child.state in UNDECIDED and child.ending is not None:
+        if child.state in UNFINISHED and child.ending is not None:
             raise Objection("it is still running its undo steps: try again when it has ended")
-        if child.state in (*UNDECIDED, DONE) or child in added or child in self.entries:
+        if child.state in (*UNFINISHED, DONE) or child in added or child in self.entries:
             return True
         # Calling the key again would only find the same failure, so that child is redriven.
         must_go_on = child.envelope.is_workflow or (child.key and not child.is_unasked)
@@ -251,7 +251,7 @@ class Plan:
         return child.state == CANCELLED and child.input != NIL and bool(hosts)
 
 
-def _has_taken_over_key(child: Task, step: KeptStep, caller: Task) -> bool:
+def _has_taken_over_key(child: Task, step: StepSnapshot, caller: Task) -> bool:
     """Return whether a step's child has given way to another task with the same key and id."""
     is_newer = child.accepted_wall > step.begun_wall_ns > 0
     return bool(child.key) and (is_newer or child.partition != caller.partition)
@@ -266,7 +266,7 @@ def _check_whole(task: Task) -> None:
 
 def has_undo_left(task: Task) -> bool:
     """Whether a workflow has ended without finishing the undo steps that it began."""
-    steps, ending = task.steps, None if task.state in UNDECIDED else task.ending
+    steps, ending = task.steps, None if task.state in UNFINISHED else task.ending
     if steps is None or ending is None or steps.status.undo_failures == ():
         return False
     has_begun = any(map(is_undo, steps.by_place)) or may_have_undone(task, steps)
@@ -281,7 +281,7 @@ def may_have_undone(task: Task, steps: Steps) -> bool:
     return any(each.number > ending.attempt and each.status in CUT_SHORT for each in task.history)
 
 
-def steps_to_retry(task: Task, steps: Steps) -> list[KeptStep]:
+def steps_to_retry(task: Task, steps: Steps) -> list[StepSnapshot]:
     """The steps whose failure ended a run, and those that its end stopped.
 
     Raises:

@@ -25,8 +25,8 @@ from protocols.tasks.messages import (
 from protocols.tasks.parameters import MESSAGE_BYTES
 from protocols.tasks.parts import Part
 from protocols.tasks.rows.led_partitions import LedPartitions
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.task import SETTLED, Task
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.task import FINISHED, Task
 from protocols.tasks.stored.reading import peek
 
 FOLLOWERS_LIMIT = 262_144
@@ -36,10 +36,10 @@ ANSWER_BYTES = 8 * 1024 * 1024
 END_BYTES = 128
 
 
-class Followers(Part):
-    """The followers of this custodian's tasks."""
+class ResultWatchers(Part):
+    """The followers of this leader's tasks."""
 
-    def __init__(self, partitions: LedPartitions, outbox: CustodianOutbox) -> None:
+    def __init__(self, partitions: LedPartitions, outbox: CommitOutbox) -> None:
         self._partitions = partitions
         self._outbox = outbox
         self._peers: dict[str, tuple[bytes, ...]] = {}
@@ -79,7 +79,7 @@ class Followers(Part):
                 ends.append(TaskEnd(task_id, OPEN))
             elif isinstance(found, int):
                 moved.append((task_id, found))
-            elif found.state not in SETTLED:
+            elif found.state not in FINISHED:
                 self.add(peer, task_id)
                 ends.append(TaskEnd(task_id, OPEN))
             elif size and size + len(found.value) > ANSWER_BYTES:
@@ -101,7 +101,7 @@ class Followers(Part):
         found = self._partitions.paged_out(task_id, partition)
         if found is None:
             return self._partitions.look_for(task_id, partition)
-        peeked = peek(found[0], task_id) if found[1].state in SETTLED else None
+        peeked = peek(found[0], task_id) if found[1].state in FINISHED else None
         return PENDING if peeked is None else peeked.task
 
     def ended(self, settled: Sequence[Settled]) -> None:

@@ -15,19 +15,19 @@ from protocols.machine import Now
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import must_compensate
-from protocols.tasks.lifecycle.result_watchers import Followers
+from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.messages import DONE
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Part
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import is_fresh, is_undo
 from protocols.tasks.state.task import (
     CANCELLED,
     DEAD,
     EXPIRED,
     FAILED,
-    SETTLED,
-    UNDECIDED,
+    FINISHED,
+    UNFINISHED,
     Task,
     steps_of,
 )
@@ -42,19 +42,19 @@ UNCLAIMED = "the next attempt of its parent did not ask for it"
 
 
 class Stopping(Part):
-    """Stops the tasks of one custodian that have no asker left."""
+    """Stops the tasks of one leader that have no asker left."""
 
     def __init__(
         self,
         parameters: TaskParameters,
-        store: TaskStore,
+        store: ResidentTasks,
         attempts: Attempts,
-        followers: Followers,
+        watchers: ResultWatchers,
     ) -> None:
         self._parameters = parameters
         self._store = store
         self._attempts = attempts
-        self._followers = followers
+        self._watchers = watchers
         self.queue: deque[tuple[str, str]] = deque()
         """Tasks to be stopped, and why."""
         self._looked_at = 0
@@ -78,7 +78,7 @@ class Stopping(Part):
                 if child is None or child_id in seen:
                     continue
                 seen[child_id] = None
-                if child.state in UNDECIDED:
+                if child.state in UNFINISHED:
                     self.leave(parent, child, why)
                 elif all(asker == parent for asker, _ in self._store.askers.get(child_id, ())):
                     above.append(child_id)
@@ -86,7 +86,7 @@ class Stopping(Part):
     def leave(self, parent: str, child: Task, why: str) -> None:
         """Withdraw a parent's interest in a child. Its recorded steps still refer to the child."""
         above = self._store.tasks.get(parent)
-        is_over = above is not None and above.state in SETTLED
+        is_over = above is not None and above.state in FINISHED
         still_open = () if above is None or above.steps is None else above.steps.open
         for asker in tuple(self._store.askers.get(child.id, ())):
             if asker[0] == parent and not (is_over and asker[1] and asker[1] not in still_open):
@@ -99,7 +99,7 @@ class Stopping(Part):
         self._looked_at = now.monotonic_ns
         child_id, why = self.queue.popleft()
         child = self._store.tasks.get(child_id)
-        if child is None or child.state not in UNDECIDED or child_id in self._store.askers:
+        if child is None or child.state not in UNFINISHED or child_id in self._store.askers:
             return
         self._attempts.stop(child, CANCELLED, "Cancelled", why, now, is_unasked=True)
 
@@ -122,7 +122,7 @@ class Stopping(Part):
             return
         for child_id in tuple(self._store.children.get(task.id, ())):
             child = self._store.tasks.get(child_id)
-            if child is None or child.state in SETTLED or (child.key and must_compensate(child)):
+            if child is None or child.state in FINISHED or (child.key and must_compensate(child)):
                 continue
             askers = self._store.askers.get(child_id, ())
             known = () if steps is None else steps.by_place
@@ -138,7 +138,7 @@ class Stopping(Part):
                 # A restart or failover forgets requests. What is left is when the steps began, and
                 # that a worker follows the children it awaits.
                 begun = max(steps.by_place[place].begun_wall_ns for place in places)
-                is_followed = self._followers.has(attempt.peer, child_id)
+                is_followed = self._watchers.has(attempt.peer, child_id)
                 is_claimed = begun >= attempt.started_wall or is_followed
             if not is_claimed:
                 before = steps.size
@@ -163,19 +163,19 @@ class Stopping(Part):
                 continue
             if places := self._left_to_unwind(task):
                 self._store.unwinding[task] = places
-            elif task.state not in (*UNDECIDED, DONE):
+            elif task.state not in (*UNFINISHED, DONE):
                 self.stop_below(task.id, WHY[task.state])
 
     def _left_to_unwind(self, task: Task) -> list[str]:
         """Return the open calls of an ended or ending task that the last leader did not get to."""
-        if task.partition == LOCAL or (task.state in UNDECIDED and task.ending is None):
+        if task.partition == LOCAL or (task.state in UNFINISHED and task.ending is None):
             return []
         store, steps, places = self._store, steps_of(task), []
         for place in reversed(steps.open):
             child = store.tasks.get(steps.by_place[place].child)
             if child is not None and (task.id, place) in store.askers.get(child.id, ()):
                 is_told = is_undo(place) or child.ending or child.bounds.turn
-                if task.state in SETTLED or not is_told:
+                if task.state in FINISHED or not is_told:
                     places.append(place)
         return places
 
@@ -184,11 +184,11 @@ class Stopping(Part):
         if self.queue:
             return
         for task in self._store.tasks.values():
-            is_stopped = task.state not in (*UNDECIDED, DONE) and task not in self._store.unwinding
+            is_stopped = task.state not in (*UNFINISHED, DONE) and task not in self._store.unwinding
             if task.steps is not None and is_stopped:
                 for child_id in self._store.children.get(task.id, ()):
                     child = self._store.tasks.get(child_id)
-                    if child is not None and child.state in UNDECIDED and child.ending is None:
+                    if child is not None and child.state in UNFINISHED and child.ending is None:
                         others = self._store.askers.get(child_id, ())
                         is_wanted = any(asker != task.id for asker, _ in others)
                         is_held = child in self._store.dormant and child.current is None

@@ -8,9 +8,9 @@ tasks, and acknowledges their results when it learns that they have ended or are
 from collections.abc import Sequence
 
 from protocols.tasks.messages import BATCH_LIMIT, Results, ResultsAck
-from protocols.tasks.routing.result_watches import CUSTODIAN, Following
+from protocols.tasks.routing.result_watches import CUSTODIAN, ResultWatches
 from protocols.tasks.state.adoption_window import AdoptionWindow
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 
 STRAYS_LIMIT = 4 * BATCH_LIMIT
 """The results that wait at once. Further batches are ignored, and their workers repeat them."""
@@ -20,9 +20,9 @@ class StrayResults:
     """The batches of results that wait for their tasks to end at other leaders."""
 
     def __init__(
-        self, following: Following, adoptions: AdoptionWindow, outbox: CustodianOutbox
+        self, watches: ResultWatches, adoptions: AdoptionWindow, outbox: CommitOutbox
     ) -> None:
-        self._following = following
+        self._watches = watches
         self._adoptions = adoptions
         self._outbox = outbox
         self._batches: dict[tuple[bytes, int], tuple[set[str], set[int]]] = {}
@@ -35,13 +35,13 @@ class StrayResults:
         if sum([len(each) for each, _ in self._batches.values()]) + len(tasks) <= STRAYS_LIMIT:
             partitions = self._adoptions.partitions_of(each.task for each in results.outcomes)
             self._batches[worker, results.batch] = (set(tasks), partitions)
-            self._following.add(CUSTODIAN, tasks, b"", now)
+            self._watches.add(CUSTODIAN, tasks, b"", now)
 
-    def end_step(self) -> None:
+    def finish_input(self) -> None:
         """Apply the ends that have arrived. This has to run before they are cleared."""
-        if not (self._batches and self._following.for_custodian):
+        if not (self._batches and self._watches.for_custodian):
             return
-        ended = {end.task for end in self._following.for_custodian}
+        ended = {end.task for end in self._watches.for_custodian}
         for (worker, batch), (tasks, partitions) in tuple(self._batches.items()):
             tasks.difference_update(tasks & ended)
             if not tasks:

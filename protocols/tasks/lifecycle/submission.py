@@ -67,14 +67,14 @@ from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skill_specs import KnownSkill, fault_of
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import Acceptance, LocalStore
 from protocols.tasks.state.mailbox import unread_in_words
 from protocols.tasks.state.people import KNOWN, PEOPLE, VERSION, question_of
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import SCHEDULE, SCHEDULING, schedule_of
 from protocols.tasks.state.steps import Steps
-from protocols.tasks.state.task import SETTLED, Task
+from protocols.tasks.state.task import FINISHED, Task
 from protocols.tasks.state.timers import Timers
 from protocols.trace_context import is_sampled
 from protocols.versions import ActiveVersion
@@ -133,7 +133,7 @@ class Submissions:
         parameters: TaskParameters,
         ids: Ids,
         leaders: Leaders,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         pools: Pools,
         gate: Gate,
@@ -141,7 +141,7 @@ class Submissions:
         local: LocalStore,
         timers: Timers,
         catalogue: Catalogue,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
         may_submit: Callable[[str], bool],
         version: ActiveVersion,
     ) -> None:
@@ -344,7 +344,7 @@ class Submissions:
 
     def _joined(self, task: Task, spec: TaskSpec) -> Accepted | None:
         """Join a submission to an existing task, and return the entry to record, if any."""
-        if task.state in SETTLED:
+        if task.state in FINISHED:
             self._outcomes.tell_again(task)
             return None
         self._gate.recheck(self._local.resubmitted(task))
@@ -398,7 +398,7 @@ class Checks:
     def __init__(
         self,
         parameters: TaskParameters,
-        store: TaskStore,
+        store: ResidentTasks,
         catalogue: Catalogue,
         may_submit: Callable[[str], bool],
         version: ActiveVersion,
@@ -736,7 +736,7 @@ def _least(one: int, other: int) -> int:
     return min(one, other) or one or other
 
 
-def replace(store: TaskStore, task: Task) -> None:
+def replace(store: ResidentTasks, task: Task) -> None:
     """Accept a task under the id of one that was stopped for lack of askers.
 
     Attempt numbers continue from the old task, because workers remember the earlier ones. The new

@@ -10,8 +10,8 @@ from protocols.tasks.parameters import LATE_NS, TaskParameters
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.exclusive import waits_for
 from protocols.tasks.placement.pools import Pools
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import EXPIRED, RUNNING, WAITING, Task
 from protocols.tasks.state.timers import CLAIM, RETRY, Timers
 from protocols.tasks.state.waiting import awaits
@@ -23,13 +23,13 @@ class TaskTimers(Part):
     def __init__(
         self,
         parameters: TaskParameters,
-        store: TaskStore,
+        store: ResidentTasks,
         timers: Timers,
         pools: Pools,
         outcomes: Outcomes,
         attempts: Attempts,
         stopping: Stopping,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._parameters = parameters
         self._store = store
@@ -70,7 +70,7 @@ class TaskTimers(Part):
                 self._attempts.stop(task, EXPIRED, "Expired", why, now)
 
 
-def _meanwhile(task: Task, outbox: CustodianOutbox) -> str:
+def _meanwhile(task: Task, outbox: CommitOutbox) -> str:
     """Describe what an undecided task is doing, for the message of its expiry."""
     if task.waits_for:
         return f"while it waited for {task.waits_for}"

@@ -30,8 +30,8 @@ from protocols.tasks.messages import (
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.records import StepsRecorded
 from protocols.tasks.skill_specs import fault_of
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import is_undo
 from protocols.tasks.state.task import CRASHED, LOST, OK, Attempt, Task, steps_of
 
@@ -46,10 +46,10 @@ _parts = msgspec.msgpack.Decoder(tuple[msgspec.Raw, ...])
 
 
 class WorkflowOutcomes:
-    """Takes the outcomes of attempts at one custodian's workflows."""
+    """Takes the outcomes of attempts at one leader's workflows."""
 
     def __init__(
-        self, store: TaskStore, outcomes: Outcomes, versions: Versions, outbox: CustodianOutbox
+        self, store: ResidentTasks, outcomes: Outcomes, versions: Versions, outbox: CommitOutbox
     ) -> None:
         self._store = store
         self._outcomes = outcomes

@@ -58,9 +58,9 @@ from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.routing.registers import Registers
 from protocols.tasks.state.people import PEOPLE, Put
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import busy
-from protocols.tasks.state.task import DONE, FAILED, LEFT, REFUSED, UNDECIDED, Task
+from protocols.tasks.state.task import DONE, FAILED, LEFT, REFUSED, UNFINISHED, Task
 from protocols.versions import ActiveVersion
 from protocols.wire import encode
 
@@ -110,11 +110,11 @@ class _Spender(msgspec.Struct):
 
 
 class Budgets:
-    """The accounts of one custodian's tasks."""
+    """The accounts of one leader's tasks."""
 
     def __init__(
         self,
-        store: TaskStore,
+        store: ResidentTasks,
         gate: Gate,
         registers: Registers,
         uncommitted: UncommittedSettlements,
@@ -328,7 +328,7 @@ class Budgets:
             question = self._store.tasks.get(asking)
             if question is None or question.is_unasked:
                 self._ask(task, key, text, now)
-            if question is None or question.is_unasked or question.state in UNDECIDED:
+            if question is None or question.is_unasked or question.state in UNFINISHED:
                 task.waits_for = f"an answer to: {text}"
                 if not budget.principal:
                     self._gate.backlog.set_aside(task)
@@ -406,7 +406,7 @@ class Budgets:
         total = minus(plus(self.used_by(turn), need), only(SECONDS, used_ms - want.used_ms))
         if minus(total, turn.turn.granted) == NOTHING:
             return None
-        if turn.state not in UNDECIDED:
+        if turn.state not in UNFINISHED:
             text = (
                 f"the run that paid for the turn {turn.id} no longer waits for it, so its budget "
                 "is closed; use a principal's budget for work that outlives its caller"
@@ -715,7 +715,7 @@ def _tab_of(task: Task) -> Tab:
 def _is_open(task: Task, tab: Tab) -> bool:
     if task.current is not None:
         return task.current.number == tab.attempt
-    return task.state in UNDECIDED and task.attempts < tab.attempt
+    return task.state in UNFINISHED and task.attempts < tab.attempt
 
 
 def _is_timed(task: Task) -> bool:

@@ -30,7 +30,7 @@ from protocols.tasks.placement.versions import Versions
 from protocols.tasks.routing.registers import Registers
 from protocols.tasks.schedules.firing import ScheduleFiring
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.tasks.state.steps import request_of
 from protocols.tasks.state.task import ACCEPTED, FAILED, WAITING, Task
@@ -43,7 +43,7 @@ COUNTS_LIMIT = 65_536
 
 
 class Gatekeeper(Part):
-    """Enforces the bounds of one custodian's tasks.
+    """Enforces the bounds of one leader's tasks.
 
     Attributes:
         due: When `follow` should be called even if no task was touched.
@@ -51,7 +51,7 @@ class Gatekeeper(Part):
 
     def __init__(
         self,
-        store: TaskStore,
+        store: ResidentTasks,
         local: LocalStore,
         pools: Pools,
         gate: Gate,
@@ -130,7 +130,7 @@ class Gatekeeper(Part):
                 self._versions.follow_host(task, now)
                 gate.open(task)
 
-    def end_step(self, now: Now) -> None:
+    def finish_input(self, now: Now) -> None:
         """Write the changed accounts, and send the swaps that are due."""
         mono = now.monotonic_ns
         self._gate.write()

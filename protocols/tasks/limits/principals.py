@@ -22,7 +22,7 @@ from protocols.tasks.bounds import (
     shortage_of,
 )
 from protocols.tasks.routing.registers import Register, decoded
-from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.state.task import UNFINISHED, Task
 from protocols.wire import encode
 
 PATIENCE_MS = 60_000
@@ -69,7 +69,7 @@ class Settlement(NamedTuple):
 
 
 class Principal(Register):
-    """One custodian's pending changes to a principal's budget.
+    """One leader's pending changes to a principal's budget.
 
     Attributes:
         raised: How many times people have raised the budget, according to the answers seen here.
@@ -105,7 +105,7 @@ class Principal(Register):
         for draw in self.draws:
             if len(self._drawn) == DRAWS_LIMIT:
                 break
-            if draw.task.state not in UNDECIDED:
+            if draw.task.state not in UNFINISHED:
                 draw.need = NOTHING
             if (draw.budget, draw.need, draw.is_new) in waiting:
                 continue

@@ -1,7 +1,7 @@
 """Rate limits across the mesh: a sliding window of turns, which are booked in a register.
 
 A turn is the permission to use an amount at a certain time. It is booked at the earliest time at
-which it fits, after all turns that were booked before it. A custodian books only a small share of a
+which it fits, after all turns that were booked before it. A leader books only a small share of a
 window at a time and serves its submitters round-robin, so one backlog does not block everyone else.
 It applies priorities as the queue does.
 A turn that is not used in time is given back and booked again.
@@ -35,12 +35,12 @@ SLOWEST_MS = 8_000
 """If a swap or getting a slot regularly takes longer, up to this much time is allowed for it."""
 SHARES = 16
 BOOKED_LIMIT = 256
-"""A custodian books about 1/`SHARES` of a window ahead, and at most this many turns."""
+"""A leader books about 1/`SHARES` of a window ahead, and at most this many turns."""
 ENTRIES_LIMIT = 64
 """The maximum number of entries in a window. Beyond it, the two closest merge into the later
 one."""
 NAMES_LIMIT = 1024
-"""With this many registers in use at a custodian, handlers cannot name a new rate limit."""
+"""With this many registers in use at a leader, handlers cannot name a new rate limit."""
 
 Entries = Annotated[list[tuple[Amount, Amount]], msgspec.Meta(max_length=ENTRIES_LIMIT)]
 """Pairs of the partition's time and an amount, earliest first."""
@@ -215,7 +215,7 @@ class _Line(Register):
 
 
 class Rates:
-    """The turns that the tasks of one custodian wait for."""
+    """The turns that the tasks of one leader wait for."""
 
     def __init__(self, gate: Gate, registers: Registers) -> None:
         self._gate = gate

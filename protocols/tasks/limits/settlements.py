@@ -12,7 +12,7 @@ from collections import deque
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.limits.principals import Settlement
 from protocols.tasks.parts import Part
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 
 
 class UncommittedSettlements(Part):
@@ -22,7 +22,7 @@ class UncommittedSettlements(Part):
         ready: The settlements whose commits have been reported. The consumer clears this list.
     """
 
-    def __init__(self, outbox: CustodianOutbox) -> None:
+    def __init__(self, outbox: CommitOutbox) -> None:
         self._outbox = outbox
         self.ready: list[Settlement] = []
         self._new: list[tuple[int, Settlement]] = []

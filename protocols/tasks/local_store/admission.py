@@ -25,7 +25,7 @@ from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.rows import StandbyHas
 from protocols.tasks.rows.tombstones import keys_of_recorded
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import Task
 
 
@@ -41,7 +41,7 @@ class LocalAdmission:
         self,
         me: bytes,
         leaders: Leaders,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         submissions: Submissions,
         local: LocalStore,

@@ -13,13 +13,13 @@ import msgspec
 
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.lifecycle.result_watchers import Followers
+from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.local_store.interrupted import InterruptedCalls
 from protocols.tasks.local_store.promotion import BATCH_BYTES, BATCH_TASKS, Promotion
 from protocols.tasks.messages import IMPORT_CHUNK_BYTES, ImportChunk, ImportProgress
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import Part
-from protocols.tasks.records import Frozen, TasksCopiedRecorded
+from protocols.tasks.records import Frozen, TasksFrozen
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.resender import (
     Pace,
@@ -27,9 +27,9 @@ from protocols.tasks.routing.resender import (
     Resender,
 )
 from protocols.tasks.rows.led_partitions import LedPartitions
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import SETTLED
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import FINISHED
 from protocols.wire import encode
 
 PACE = Pace(SECOND_NS, SECOND_NS)
@@ -61,17 +61,17 @@ class _Incoming(msgspec.Struct):
 
 
 class Imports(Part):
-    """The transfers of one custodian, in both directions."""
+    """The transfers of one leader, in both directions."""
 
     def __init__(
         self,
         leaders: Leaders,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         promotion: Promotion,
-        followers: Followers,
+        watchers: ResultWatchers,
         interrupted: InterruptedCalls,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
         restore: Callable[[int, list[Frozen], list[Frozen], Now], None],
     ) -> None:
         """`restore` makes tasks of a partition from frozen ones, and also takes those left out."""
@@ -79,7 +79,7 @@ class Imports(Part):
         self._store = store
         self._partitions = partitions
         self._promotion = promotion
-        self._followers = followers
+        self._watchers = watchers
         self._interrupted = interrupted
         self._outbox = outbox
         self._restore = restore
@@ -98,7 +98,7 @@ class Imports(Part):
         """Look again, because frozen tasks may have a leader now."""
         self.look_again()
 
-    def end_step(self, now: int) -> None:
+    def finish_input(self, now: int) -> None:
         """Start transfers, and send the chunks that are due."""
         if self._promotion.has_new_transfers:
             self._promotion.has_new_transfers, self._due = False, 0
@@ -153,8 +153,8 @@ class Imports(Part):
         del self._promotion.importing[message.partition]
         for task in transfer.tasks:
             del self._store.frozen[task]
-        self._outbox.persist(TasksCopiedRecorded(transfer.tasks, is_certain=True))
-        self._followers.moved(transfer.tasks)
+        self._outbox.persist(TasksFrozen(transfer.tasks, is_certain=True))
+        self._watchers.moved(transfer.tasks)
         self._store.adoptions.restart((message.partition,), now)
 
     # Receiving.
@@ -205,7 +205,7 @@ class Imports(Part):
             has_it = there is not None and (
                 there.partition != LOCAL or each.task.accepted.is_awaited
             )
-            if there is not None and there.state in SETTLED and each.task.end is None:
+            if there is not None and there.state in FINISHED and each.task.end is None:
                 self._promotion.want((there,))  # An end that may have been seen is not undone.
                 has_it = True
             is_foreign = self._leaders.partition_of(task) != partition or led.forward(task)
@@ -217,7 +217,7 @@ class Imports(Part):
         return new, [each for each in tasks if each.task.accepted.task in known]
 
     def deadline(self) -> int:
-        """Return when `end_step` is wanted."""
+        """Return when `finish_input` is wanted."""
         return min(self._due, self._resender.due)
 
 

@@ -32,8 +32,8 @@ from protocols.tasks.local_store.promotion import Promotion, group_of
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.routing.leaders import Leaders
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import CANCELLED, UNDECIDED, Task
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import CANCELLED, UNFINISHED, Task
 
 HOLD_NS = 5 * SECOND_NS
 """How long the calls wait after the start, and after each import that takes over one of them."""
@@ -56,7 +56,9 @@ class InterruptedCalls(TimedPart):
         due: When their wait ends.
     """
 
-    def __init__(self, me: bytes, leaders: Leaders, store: TaskStore, promotion: Promotion) -> None:
+    def __init__(
+        self, me: bytes, leaders: Leaders, store: ResidentTasks, promotion: Promotion
+    ) -> None:
         self._me = me
         self._leaders = leaders
         self._store = store
@@ -79,7 +81,7 @@ class InterruptedCalls(TimedPart):
                 continue
             if task.state == CANCELLED:
                 self._unchecked.add(task.id)  # That cancel may never have been confirmed.
-            elif task.state in UNDECIDED:
+            elif task.state in UNFINISHED:
                 self._promotion.interrupted[task] = None
                 self._waiting.setdefault(task.id[-HINT_LENGTH:], []).append(task)
 
@@ -124,7 +126,7 @@ class InterruptedCalls(TimedPart):
             return []
         return self._release(list(group_of(task, self._store)), is_checked=True)
 
-    def end_step(self, now: int) -> list[Task]:
+    def finish_input(self, now: int) -> list[Task]:
         """Release or move the calls whose turn has come, and return the released ones."""
         released: list[Task] = []
         if self.due == NEVER:
@@ -158,7 +160,7 @@ class InterruptedCalls(TimedPart):
 
     def _move(self, tasks: list[Task]) -> None:
         for task in tasks:
-            if task in self._promotion.interrupted and task.state in UNDECIDED:
+            if task in self._promotion.interrupted and task.state in UNFINISHED:
                 self._promotion.put_off(task)
             self._moving.append(task)
 

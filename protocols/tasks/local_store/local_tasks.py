@@ -12,7 +12,7 @@ import msgspec
 
 from protocols.machine import Now
 from protocols.tasks.ids import LOCAL, drawn_hint, hint_beside, hint_for, was_drawn_for_local_store
-from protocols.tasks.lifecycle.result_watchers import Followers
+from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.local_store.interrupted import WAITS_FOR, InterruptedCalls
 from protocols.tasks.local_store.promotion import Promotion, group_of
 from protocols.tasks.local_store.shelves import Shelves
@@ -23,22 +23,22 @@ from protocols.tasks.records import (
     AccountsRecorded,
     AttemptsRecorded,
     Envelope,
-    KeptTask,
     QuestionsToldRecorded,
     Redriven,
-    TasksCopiedRecorded,
     TasksErasedRecorded,
+    TasksFrozen,
+    TaskSnapshot,
     TasksRecorded,
     TasksRedrivenRecorded,
 )
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.led_partitions import LedPartitions
-from protocols.tasks.rows.snapshots import kept_of, records_of_kept
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.rows.snapshots import records_of_snapshots, snapshot_of
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import Acceptance
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import DEAD, DONE, UNDECIDED, Task
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import DEAD, DONE, UNFINISHED, Task
 
 
 class LocalTasks(Part):
@@ -48,14 +48,14 @@ class LocalTasks(Part):
         self,
         me: bytes,
         leaders: Leaders,
-        store: TaskStore,
+        store: ResidentTasks,
         shelves: Shelves,
         questions: Questions,
         partitions: LedPartitions,
         promotion: Promotion,
         interrupted: InterruptedCalls,
-        followers: Followers,
-        outbox: CustodianOutbox,
+        watchers: ResultWatchers,
+        outbox: CommitOutbox,
     ) -> None:
         self._me = me
         self._leaders = leaders
@@ -65,7 +65,7 @@ class LocalTasks(Part):
         self._partitions = partitions
         self._promotion = promotion
         self._interrupted = interrupted
-        self._followers = followers
+        self._watchers = watchers
         self._outbox = outbox
 
     # What has happened.
@@ -104,7 +104,7 @@ class LocalTasks(Part):
             self._promotion.want_later(task)  # Somebody may redrive it.
         elif task.state == DONE and task.partition == LOCAL:
             for child in map(self._store.tasks.get, self._store.children.get(task.id, ())):
-                if child is not None and child.state in UNDECIDED:
+                if child is not None and child.state in UNFINISHED:
                     self._promotion.want_later(child)
 
     def accounts_changed(self, tasks: Iterable[Task]) -> None:
@@ -128,10 +128,10 @@ class LocalTasks(Part):
         self._shelves.weigh_again(tasks, self._store.tasks)
         for task in tasks:
             began_here = was_drawn_for_local_store(task.id) or drawn_hint(task.key)
-            is_wanted = task.state in UNDECIDED or began_here
+            is_wanted = task.state in UNFINISHED or began_here
             if task.state == DEAD or (is_wanted and not task.is_awaited):
                 self._promotion.want_later(task)
-            elif task.state in UNDECIDED:
+            elif task.state in UNFINISHED:
                 self._promotion.awaited((task.id,), now.monotonic_ns)
 
     # What a part needs.
@@ -155,24 +155,26 @@ class LocalTasks(Part):
         """Return what a call waits for if a restart has interrupted it."""
         return WAITS_FOR if task in self._promotion.interrupted else ""
 
-    def give_way(self, ids: list[str], leave: Callable[[Iterable[Task]], None]) -> list[KeptTask]:
+    def give_way(
+        self, ids: list[str], leave: Callable[[Iterable[Task]], None]
+    ) -> list[TaskSnapshot]:
         """Delete the calls that have these twins, with all that is connected to them."""
-        calls: list[KeptTask] = []
+        calls: list[TaskSnapshot] = []
         for task in map(self._store.tasks.get, ids):
             if task is not None and task.partition == LOCAL:
                 group = group_of(task, self._store)
                 dropped = tuple([each.id for each in group])
-                calls.append(kept_of(task, self._store))
+                calls.append(snapshot_of(task, self._store))
                 leave(group)
-                self._outbox.persist(TasksCopiedRecorded(dropped, is_certain=True))
-                self._followers.moved(dropped)
+                self._outbox.persist(TasksFrozen(dropped, is_certain=True))
+                self._watchers.moved(dropped)
         return calls
 
     def may_be_outdated(self, task: Task, now: int) -> bool:
         """Return whether another leader may have recorded an ended or interrupted call since."""
         if task.partition != LOCAL or not task.is_awaited:
             return False
-        if task.state in UNDECIDED and task not in self._promotion.interrupted:
+        if task.state in UNFINISHED and task not in self._promotion.interrupted:
             return False
         return self._leaders.of(self._leaders.partition_of(task.id), now) not in (b"", self._me)
 
@@ -192,7 +194,7 @@ class LocalTasks(Part):
         """Return how many local tasks have not ended."""
         if not self._leaders.terms or not self._store.open_tasks:
             return self._store.open_tasks
-        return sum([task.state in UNDECIDED for task in self._tasks()])
+        return sum([task.state in UNFINISHED for task in self._tasks()])
 
     def count_moving(self) -> int:
         """Return how many tasks are on their way into their partitions."""
@@ -205,14 +207,14 @@ class LocalTasks(Part):
         if any(told):
             yield QuestionsToldRecorded(tuple(chain.from_iterable(told)))
         if frozen:
-            yield from records_of_kept(each.task for each in frozen)
-            yield TasksCopiedRecorded(tuple(each.task.accepted.task for each in frozen))
-        yield from records_of_kept(kept_of(task, self._store) for task in local)
+            yield from records_of_snapshots(each.task for each in frozen)
+            yield TasksFrozen(tuple(each.task.accepted.task for each in frozen))
+        yield from records_of_snapshots(snapshot_of(task, self._store) for task in local)
 
     def leadership_started(self, partition: int, now: Now) -> None:
         """Load the paged-out twins of open calls. Ended calls give way when they are wanted."""
         for task in self._tasks() if self._partitions.by_number[partition].index.exists else ():
-            if task.state in UNDECIDED and self._leaders.partition_of(task.id) == partition:
+            if task.state in UNFINISHED and self._leaders.partition_of(task.id) == partition:
                 self._partitions.page_in(task.id, partition, now)
 
     def wake(self, now: Now) -> None:

@@ -28,16 +28,16 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.ids import HINT_LENGTH, LOCAL, was_drawn_for_local_store
 from protocols.tasks.parameters import LATE_NS, NEVER
 from protocols.tasks.parts import Part
-from protocols.tasks.records import Frozen, TasksCopiedRecorded
+from protocols.tasks.records import Frozen, TasksFrozen
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.rows import StandbyHas
-from protocols.tasks.rows.snapshots import kept_bytes, kept_of
+from protocols.tasks.rows.snapshots import kept_bytes, snapshot_of
 from protocols.tasks.rows.tombstones import keys_of_recorded
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import RUNNING, UNDECIDED, Task
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import RUNNING, UNFINISHED, Task
 
 LONG_NS = 100 * MILLISECOND_NS
 """An awaited attempt that has been out for this long is replicated."""
@@ -61,15 +61,15 @@ class _Uncommitted(NamedTuple):
 
 
 class Promotion(Part):
-    """Moves the local tasks of one custodian into their partitions."""
+    """Moves the local tasks of one leader into their partitions."""
 
     def __init__(
         self,
         leaders: Leaders,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         questions: Questions,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
         standby_has: StandbyHas,
     ) -> None:
         self._partitions = partitions
@@ -154,7 +154,7 @@ class Promotion(Part):
         is_led = partition in self._leaders.terms
         if not is_led or self.is_held_back(task) or self._outbox.is_full_for(partition):
             return False
-        if task in self.interrupted and task.state in UNDECIDED:
+        if task in self.interrupted and task.state in UNFINISHED:
             return False  # Once it is recorded, its twin could not replace it.
         return self._partitions.paged_out(task.id, LOCAL) is None  # It would give way to its twin.
 
@@ -222,7 +222,7 @@ class Promotion(Part):
 
     def _move_if_open(self, ids: list[str], was_paused: bool, now: int) -> None:
         for task in map(self._store.tasks.get, ids):
-            if task is None or task.partition != LOCAL or task.state not in UNDECIDED:
+            if task is None or task.partition != LOCAL or task.state not in UNFINISHED:
                 continue
             if not self._gains_nothing(task):
                 self.put_off(task)
@@ -319,7 +319,7 @@ class Promotion(Part):
         store = self._store
         chosen: dict[Task, None] = {}
         for task in store.tasks.values():
-            if task.partition == LOCAL and task.state in UNDECIDED and task not in chosen:
+            if task.partition == LOCAL and task.state in UNFINISHED and task not in chosen:
                 chosen |= group_of(task, store)
         if chosen:
             store.frozen |= self._freeze(chosen)
@@ -327,9 +327,11 @@ class Promotion(Part):
         return list(chosen)
 
     def _freeze(self, tasks: Iterable[Task]) -> dict[str, Frozen]:
-        frozen = {t.id: Frozen(kept_of(t, self._store), self._questions.told_at(t)) for t in tasks}
+        frozen = {
+            t.id: Frozen(snapshot_of(t, self._store), self._questions.told_at(t)) for t in tasks
+        }
         # After a power cut, tasks that their partition has must not run in the local store as well.
-        self._outbox.persist(TasksCopiedRecorded(tuple(frozen)), sync=True)
+        self._outbox.persist(TasksFrozen(tuple(frozen)), sync=True)
         return frozen
 
     def _gives_way(self, group: Iterable[Task], partition: int, now: Now) -> bool:
@@ -356,7 +358,7 @@ class Promotion(Part):
         for moved in [each for each in self._uncommitted if each.partition == partition]:
             if self._outbox.is_committed(partition, moved.number):
                 self._uncommitted.remove(moved)
-                self._outbox.persist(TasksCopiedRecorded(tuple(moved.tasks), is_certain=True))
+                self._outbox.persist(TasksFrozen(tuple(moved.tasks), is_certain=True))
 
     def leadership_ended(self, partition: int) -> None:
         """Have the next leader import what this one may or may not have committed."""
@@ -390,7 +392,7 @@ class Promotion(Part):
                     assert child.partition == task.partition, "one-partition: a child is elsewhere"
 
 
-def group_of(first: Task, store: TaskStore) -> dict[Task, None]:
+def group_of(first: Task, store: ResidentTasks) -> dict[Task, None]:
     """Return a local task and all local tasks that are connected to it, however indirectly."""
     group, left = {first: None}, [first]
     while left:
@@ -402,21 +404,21 @@ def group_of(first: Task, store: TaskStore) -> dict[Task, None]:
     return group
 
 
-def connected(task: Task, store: TaskStore) -> Iterator[Task]:
+def connected(task: Task, store: ResidentTasks) -> Iterator[Task]:
     """Yield the tasks that a task's steps name or whose steps name it, and those that it awaits."""
-    is_open = task.state in UNDECIDED
+    is_open = task.state in UNFINISHED
     for asker, place in store.askers.get(task.id, ()):
         above = store.tasks.get(asker)
-        if above is not None and (place or (is_open and above.state in UNDECIDED)):
+        if above is not None and (place or (is_open and above.state in UNFINISHED)):
             yield above
     parent = store.tasks.get(task.envelope.parent)
-    if parent is not None and is_open and parent.state in UNDECIDED:
+    if parent is not None and is_open and parent.state in UNFINISHED:
         yield parent
     for child_id in store.children.get(task.id, ()):
         child = store.tasks.get(child_id)
         if child is None:
             continue
-        if (is_open and child.state in UNDECIDED) or any(
+        if (is_open and child.state in UNFINISHED) or any(
             asker == task.id and place for asker, place in store.askers.get(child_id, ())
         ):
             yield child

@@ -22,20 +22,20 @@ from protocols.tasks.records import (
     Envelope,
     Frozen,
     QuestionsToldRecorded,
+    SnapshotsRecorded,
     StepsRecorded,
-    TasksCopiedRecorded,
     TasksErasedRecorded,
-    TasksKept,
+    TasksFrozen,
     TasksRecorded,
     TasksRedrivenRecorded,
 )
-from protocols.tasks.rows.snapshots import kept_of, own
+from protocols.tasks.rows.snapshots import own, snapshot_of
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import MAIL, Steps, call_of
 from protocols.tasks.state.task import (
+    FINISHED,
     OWN_STATUSES,
-    SETTLED,
     Task,
     steps_of,
 )
@@ -46,7 +46,7 @@ class JournalReplay:
 
     def __init__(
         self,
-        store: TaskStore,
+        store: ResidentTasks,
         questions: Questions,
         versions: Versions,
         outcomes: Outcomes,
@@ -85,7 +85,7 @@ class JournalReplay:
             case EndsRecorded():
                 for end in record.ends:
                     task = self._recovery.undecided(end.task)
-                    if task is not None and end.state in SETTLED:
+                    if task is not None and end.state in FINISHED:
                         if end.is_unasked:
                             self._unname(task)
                         self._outcomes.restore_end(task, end, record.wall_ns, self._now)
@@ -93,7 +93,7 @@ class JournalReplay:
             case TasksRedrivenRecorded():
                 for one in record.tasks:
                     task = self._store.tasks.get(one.task)
-                    if task is not None and task.state in SETTLED and task.state != DONE:
+                    if task is not None and task.state in FINISHED and task.state != DONE:
                         self._store.reopen(task, one, Now(self._now.monotonic_ns, record.wall_ns))
             case StepsRecorded():
                 task = self._recovery.undecided(record.task)
@@ -106,16 +106,18 @@ class JournalReplay:
                     task = self._store.tasks.get(task_id)
                     if task is not None:
                         task.account = account
-            case TasksKept():
+            case SnapshotsRecorded():
                 for kept in record.tasks:
                     self._recovery.restore(kept, LOCAL)
             case QuestionsToldRecorded():
                 self._questions.restore(record.questions)
-            case TasksCopiedRecorded():
+            case TasksFrozen():
                 self._freeze(record)
             case TasksErasedRecorded():
                 erased = filter(None, map(self._store.tasks.get, record.tasks))
-                self._store.erase([t for t in erased if t.state in SETTLED], self._now.monotonic_ns)
+                self._store.erase(
+                    [t for t in erased if t.state in FINISHED], self._now.monotonic_ns
+                )
 
     def _accept(self, envelope: Envelope, entry: Accepted, wall: int) -> None:
         """Restore an acceptance: of a new task, of a reused id, or for one more asker."""
@@ -124,7 +126,7 @@ class JournalReplay:
         if there is None or there.is_unasked:
             print_ = fingerprint(envelope.skill, entry.input) if entry.key else b""
             self._recovery.add(envelope, entry, wall, print_, LOCAL)
-        elif there.state not in SETTLED:
+        elif there.state not in FINISHED:
             self._store.ask(entry.task, asker)
         parent = self._recovery.undecided(envelope.parent) if entry.place else None
         if parent is not None:
@@ -135,7 +137,7 @@ class JournalReplay:
             )
             parent.advance((entry.place,))
 
-    def _freeze(self, record: TasksCopiedRecorded) -> None:
+    def _freeze(self, record: TasksFrozen) -> None:
         """Restore that tasks were frozen for import, or have arrived in their partition."""
         store, questions = self._store, self._questions
         known = [task for task in map(store.tasks.get, record.tasks) if task is not None]
@@ -147,7 +149,7 @@ class JournalReplay:
                 if task.steps is not None:
                     self._recovery.mend(task, task.steps, task.steps.by_place)
             store.frozen |= {
-                t.id: Frozen(kept_of(t, store), questions.told_before(t)) for t in known
+                t.id: Frozen(snapshot_of(t, store), questions.told_before(t)) for t in known
             }
         for task in known:
             self._recovery.forget(task)

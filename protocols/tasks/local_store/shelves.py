@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator, Mapping
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import OPEN
 from protocols.tasks.parameters import TaskParameters
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import DEAD, SETTLED, Task
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import DEAD, FINISHED, Task
 
 
 class Shelf:
@@ -77,7 +77,7 @@ class Shelf:
 
 
 class Shelves:
-    """The three shelves of one peer. This is the `Retention` of its `TaskStore`."""
+    """The three shelves of one peer. This is the `Retention` of its `ResidentTasks`."""
 
     def __init__(self, parameters: TaskParameters) -> None:
         self._ended = Shelf(
@@ -130,7 +130,7 @@ class Shelves:
             while shelf.is_over(now):
                 yield shelf.pop()
 
-    def check(self, store: TaskStore) -> None:
+    def check(self, store: ResidentTasks) -> None:
         """Check the totals, and that each task is on a shelf if and only if it should be."""
         shelves = (self._ended, self._dead, self._runs)
         for shelf in shelves:
@@ -138,7 +138,7 @@ class Shelves:
         loose = [
             task.id
             for task in store.tasks.values()
-            if task.partition == LOCAL and task.state in SETTLED and not store.is_named(task.id)
+            if task.partition == LOCAL and task.state in FINISHED and not store.is_named(task.id)
         ]
         kept = sorted(task.id for shelf in shelves for task in shelf.since)
         assert kept == sorted(loose), "tasks-add-up: ended, and on no shelf"

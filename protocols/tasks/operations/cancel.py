@@ -24,9 +24,9 @@ from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.messages import PENDING, Cancelled, CancelTask, Redirect, TaskFound
 from protocols.tasks.operations.queries import Queries
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.task import CANCELLED, UNDECIDED, Task
+from protocols.tasks.state.task import CANCELLED, UNFINISHED, Task
 from protocols.wire import Signed, decode_as, encode, tag_of
 
 SIGNED_TAG = tag_of(Cancelled)
@@ -86,7 +86,7 @@ class Cancels:
         local: LocalStore,
         mailboxes: Mailboxes,
         queries: Queries,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._keyring = keyring
         self._attempts = attempts
@@ -111,7 +111,7 @@ class Cancels:
 
     def _cancel(self, task: Task, verified: Cancellation, now: Now) -> None:
         reason, by, signature, force, gives_up = verified
-        if task.state not in UNDECIDED:
+        if task.state not in UNFINISHED:
             self._stopping.stop_below(task.id, "its parent was cancelled")
         elif gives_up and task.turn.steered:
             self._mailboxes.abandon(task, reason, now)
@@ -119,7 +119,7 @@ class Cancels:
             self._attempts.stop(
                 task, CANCELLED, "Cancelled", reason, now, by=by, signature=signature
             )
-            if force and task.state in UNDECIDED:
+            if force and task.state in UNFINISHED:
                 self._attempts.skip_undo(task, now)
 
 

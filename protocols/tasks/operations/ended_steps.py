@@ -6,7 +6,7 @@ import msgspec
 
 from protocols.tasks.messages import CALL, DONE, NIL, DetailsPage, DetailsWanted
 from protocols.tasks.operations.step_details import details_of
-from protocols.tasks.records import Envelope, KeptStep, KeptTask
+from protocols.tasks.records import Envelope, StepSnapshot, TaskSnapshot
 from protocols.tasks.rows import tables
 from protocols.tasks.rows.rows import PartitionRows
 from protocols.tasks.skills.catalogue import Catalogue
@@ -30,7 +30,7 @@ class EndedSteps:
         cost: How many bytes have been read for them.
     """
 
-    def __init__(self, rows: PartitionRows, kept: KeptTask) -> None:
+    def __init__(self, rows: PartitionRows, kept: TaskSnapshot) -> None:
         self._rows = rows
         self._kept = kept
         self._children: dict[str, _Called] = {}
@@ -38,7 +38,7 @@ class EndedSteps:
 
     def read(self, catalogue: Catalogue) -> DetailsPage | None:
         """Return them, or None if a row is damaged. If some are `left`, all must be masked."""
-        steps: dict[str, KeptStep] = {}
+        steps: dict[str, StepSnapshot] = {}
         start = tables.prefix_of(self._kept.accepted.task) + tables.STEP
         end = tables.end_of(start)
         try:
@@ -57,12 +57,12 @@ class EndedSteps:
             return None
         return self._details(steps, catalogue)
 
-    def _details(self, steps: dict[str, KeptStep], catalogue: Catalogue) -> DetailsPage:
+    def _details(self, steps: dict[str, StepSnapshot], catalogue: Catalogue) -> DetailsPage:
         accepted = self._kept.accepted
         task, wanted = _Called(self._kept.envelope, accepted.input), DetailsWanted(0, accepted.task)
         return details_of(task, steps, wanted, self._children.get, catalogue)
 
-    def _step(self, key: bytes, value: bytes) -> KeptStep:
+    def _step(self, key: bytes, value: bytes) -> StepSnapshot:
         """Decode a step, and read the input and the result of its child."""
         if len(value) >= tables.PIECE_BYTES:
             value = self._rows.value(key)

@@ -45,11 +45,11 @@ from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import PARTLY_ERASED
-from protocols.tasks.state.task import UNDECIDED, Task, children_apart, steps_of, weight_of
+from protocols.tasks.state.task import UNFINISHED, Task, children_apart, steps_of, weight_of
 from protocols.tasks.stored.reading import paged_out_children
 
 STEPS_PER_TASK = 4
@@ -80,20 +80,20 @@ class _Run:
 
 
 class Erasure:
-    """Erases the runs of one custodian."""
+    """Erases the runs of one leader."""
 
     def __init__(
         self,
         me: bytes,
         parameters: TaskParameters,
         catalogue: Catalogue,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         gate: Gate,
         outcomes: Outcomes,
         local: LocalStore,
         pager: Pager,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._me = me
         self._store = store
@@ -132,7 +132,7 @@ class Erasure:
             raise Refused(
                 "UnknownTask", "the task no longer exists, and its id now belongs to a later task"
             )
-        if top.state in UNDECIDED:
+        if top.state in UNFINISHED:
             raise _not_ended("it", top)
         if top.turn.has_arrived or top.turn.callers:
             raise Refused(
@@ -249,7 +249,7 @@ class Erasure:
                 mine = [each for each in self._children(task) if not self._was_spared(each, task)]
                 later[task] = [*[each.id for each in mine[: most + 1]], *stored][: most + 1]
                 # What has not ended must be found before anything is erased.
-                doubtful = [t for t in mine if t.state in UNDECIDED or t.id in store.children]
+                doubtful = [t for t in mine if t.state in UNFINISHED or t.id in store.children]
                 found = list(islice((t for t in doubtful if not store.is_at_rest(t)), most))
             else:
                 apart = children_apart(task) if stored else ()
@@ -302,7 +302,9 @@ class Erasure:
         if parent in erased:
             return False
         # A client or another run has started it, and this run has only joined it by its key.
-        return not parent or task.state in UNDECIDED or self._partitions.has(parent, task.partition)
+        return (
+            not parent or task.state in UNFINISHED or self._partitions.has(parent, task.partition)
+        )
 
     def _other_caller(self, task: Task, erased: Container[str]) -> str:
         """Return a task that stays and whose step refers to this one, or an empty string."""
@@ -319,7 +321,7 @@ class Erasure:
                 "PartOfRun", f"it is a step of the task {caller}: erase that task instead"
             )
         for task in erased.values():
-            if task.state in UNDECIDED:
+            if task.state in UNFINISHED:
                 raise _not_ended(f"its descendant {task.id}", task)
             if task.account.tab is not None:
                 raise Refused("Busy", "its spending is still being charged: try again shortly")
@@ -341,7 +343,7 @@ class Erasure:
         if child.envelope.parent in run:
             child.account = replace(child.account, is_orphan=True, called_at="")
             store.touch(child)
-        if child.id not in run and child.state not in UNDECIDED:
+        if child.id not in run and child.state not in UNFINISHED:
             store.reshelve((child,), now.monotonic_ns)
 
     def _remove(self, tasks: list[Task], now: Now) -> None:

@@ -32,15 +32,15 @@ from protocols.tasks.messages import (
 from protocols.tasks.options import converter
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.parts import Part
-from protocols.tasks.records import Envelope, KeptStep
+from protocols.tasks.records import Envelope, StepSnapshot
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.mailbox import taken_by
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import PARTLY_ERASED, Steps, busy, size_of
-from protocols.tasks.state.task import UNDECIDED, Task, steps_of
+from protocols.tasks.state.task import UNFINISHED, Task, steps_of
 from protocols.tasks.stored.descendants import Descendants
 from protocols.tasks.workflows.fork_plan import (
     HistorySplit,
@@ -74,18 +74,18 @@ class _Plan(msgspec.Struct):
 
 
 class Forks(Part):
-    """Forks the runs of one custodian."""
+    """Forks the runs of one leader."""
 
     def __init__(
         self,
         parameters: TaskParameters,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         leaders: Leaders,
         submissions: Submissions,
         catalogue: Catalogue,
         fork_groups: ForkGroups,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._portion = STEPS_PER_TASK * parameters.portion_tasks
         self._plans: dict[tuple[Task, str, str], _Plan] = {}
@@ -171,7 +171,7 @@ class Forks(Part):
 
     def _plan(
         self, original: Task, wanted: ForkWanted, now: int
-    ) -> tuple[list[KeptStep], list[KeptStep], Mapping[str, Task]] | None:
+    ) -> tuple[list[StepSnapshot], list[StepSnapshot], Mapping[str, Task]] | None:
         """Plan a portion. The last returns the inherited steps, the rest, and their children."""
         key = (original, wanted.place, wanted.key)
         plan = self._plans.pop(key, None)
@@ -198,8 +198,8 @@ class Forks(Part):
         self,
         original: Task,
         envelope: Envelope,
-        inherited: list[KeptStep],
-        others: list[KeptStep],
+        inherited: list[StepSnapshot],
+        others: list[StepSnapshot],
         below: Mapping[str, Task],
     ) -> ForkTold:
         calls = [step for step in others if step.kind == CALL]
@@ -212,7 +212,7 @@ class Forks(Part):
             repeated_calls=len(calls),
             keyed_calls=sum(step.place.startswith("=") for step in calls),
             unrepeatable=tuple(found),
-            is_original_open=original.state in UNDECIDED,
+            is_original_open=original.state in UNFINISHED,
             has_undo_steps=bool(inherited) and UNDO in steps_of(original).by_place,
         )
 
@@ -253,7 +253,7 @@ def _as_fork(group: Group, original: Task) -> Group:
     return replace(group, envelope=replace(group.envelope, bounds=bounds, mesh_version=began_in))
 
 
-def _history(original: Task, inherited: list[KeptStep], now: Now) -> Steps:
+def _history(original: Task, inherited: list[StepSnapshot], now: Now) -> Steps:
     """Return the first history of a fork. Its steps took no time, and have no children.
 
     Raises:

@@ -1,6 +1,6 @@
-"""Read-only queries about a custodian's tasks.
+"""Read-only queries about a leader's tasks.
 
-Clients reach the custodian that has a task through `requests/`.
+Clients reach the leader that has a task through `requests/`.
 """
 
 from collections.abc import Mapping
@@ -41,11 +41,11 @@ from protocols.tasks.search.lists import Lists
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.mailbox import summary_of
 from protocols.tasks.state.questions import question_id
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import current_schedule, is_schedule, state_of
 from protocols.tasks.state.selection import actor_around, actor_of
 from protocols.tasks.state.steps import size_of
-from protocols.tasks.state.task import ACCEPTED, DONE, UNDECIDED, Attempt, Task
+from protocols.tasks.state.task import ACCEPTED, DONE, UNFINISHED, Attempt, Task
 from protocols.tasks.state.waiting import AWAITED, awaited_steps, awaits
 from protocols.tasks.stored.reading import peek_anywhere
 
@@ -56,12 +56,12 @@ TOLD_BYTES = 8 * 1024 * 1024
 
 
 class Queries:
-    """Answers queries about the tasks of one custodian."""
+    """Answers queries about the tasks of one leader."""
 
     def __init__(
         self,
         me: bytes,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         lists: Lists,
         breakers: Breakers,
@@ -78,7 +78,7 @@ class Queries:
         self._decisions = decisions
 
     def listed(self, message: TasksWanted) -> TasksTold:
-        """Return a page of this custodian's tasks, newest first."""
+        """Return a page of this leader's tasks, newest first."""
         page, left, searched_to = self._lists.page(message)
         is_run = message.only is not None and bool(message.only.run)
         views: list[msgspec.Raw] = []
@@ -171,9 +171,9 @@ class Queries:
 
 
 def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool = True) -> TaskView:
-    """Return the view of a task, with everything that its custodian knows but its children."""
+    """Return the view of a task, with everything that its leader knows but its children."""
     envelope = task.envelope
-    held_by = task.waits_for if task.state in UNDECIDED else ""
+    held_by = task.waits_for if task.state in UNFINISHED else ""
     schedule = _schedule_of(task)
     return TaskView(
         task=task.id,
@@ -222,7 +222,7 @@ def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool =
         is_cached=task.account.is_cached,
         schedule=schedule,
         warnings=() if task.steps is None else task.steps.status.warnings,
-        ends_as=task.ending.state if task.ending is not None and task.state in UNDECIDED else "",
+        ends_as=task.ending.state if task.ending is not None and task.state in UNFINISHED else "",
         stands_for=task.envelope.stands_for,
         holds_key=task.lease is not None and task.lease.is_suspended,
         has_undo_left=has_undo_left(task),

@@ -38,10 +38,10 @@ from protocols.tasks.rows.kinds import Kind
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.search.listing import Listing
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.resident_tasks import CLIENT, TaskStore
-from protocols.tasks.state.task import DEAD, FAILED, UNDECIDED, WAITING, Task, steps_of
+from protocols.tasks.state.resident_tasks import CLIENT, ResidentTasks
+from protocols.tasks.state.task import DEAD, FAILED, UNFINISHED, WAITING, Task, steps_of
 
 PREPARING = "a large run is still being loaded or prepared for this redrive: try it again"
 PREPARATIONS_LIMIT = 8
@@ -50,20 +50,20 @@ BUSY_RETRY_NS = 100 * MILLISECOND_NS
 REMEMBERED_NS = 10 * SECOND_NS
 """How long a request that was carried out may still arrive a second time."""
 UNKNOWN_HERE = "not known here"
-"""The reason given for a task that this custodian does not have."""
+"""The reason given for a task that this leader does not have."""
 REASON_LIMIT = 4096
 PAGED_IN_LIMIT = 256
 """How many paged-out tasks one page of a request for all dead letters loads."""
 
 
 class Redrives(Part):
-    """Redrives the tasks of one custodian."""
+    """Redrives the tasks of one leader."""
 
     def __init__(
         self,
         parameters: TaskParameters,
         catalogue: Catalogue,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         pools: Pools,
         exclusion: Exclusion,
@@ -74,7 +74,7 @@ class Redrives(Part):
         fork_groups: ForkGroups,
         resumption: Resumption,
         pager: Pager,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._catalogue = catalogue
         self._store = store
@@ -270,7 +270,7 @@ class Redrives(Part):
             )
         self._reopen(link, request, entries, now)
         for task in resumed:
-            if task.state in UNDECIDED:
+            if task.state in UNFINISHED:
                 # Its caller is not redriven yet, so the client keeps it from being stopped.
                 self._store.ask(task.id, CLIENT)
         for task in chosen if request.raise_budget else ():
@@ -326,7 +326,7 @@ class Redrives(Part):
             self._outbox.emit_about(mine[0], TasksResumed(tuple([task.id for task in mine])))
 
 
-def _tie_again(store: TaskStore, task: Task) -> None:
+def _tie_again(store: ResidentTasks, task: Task) -> None:
     """Return a task that runs again, and its ancestors, to the families of their parents."""
     for child in store.lineage(task):
         parent, place = store.tasks.get(child.envelope.parent), child.account.called_at

@@ -23,9 +23,9 @@ from protocols.tasks.messages import CALL, DONE
 from protocols.tasks.records import Redriven
 from protocols.tasks.rows.index import Position
 from protocols.tasks.rows.led_partitions import LedPartitions
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import call_of
-from protocols.tasks.state.task import LEFT, SETTLED, Task, steps_of, weight_of
+from protocols.tasks.state.task import FINISHED, LEFT, Task, steps_of, weight_of
 
 Page = tuple[list[str], Position | None]
 """The tasks of one request, and how far the paged-out ones go if there are more."""
@@ -40,7 +40,7 @@ class Preparation:
     """
 
     def __init__(
-        self, store: TaskStore, partitions: LedPartitions, page: Page, portion: int
+        self, store: ResidentTasks, partitions: LedPartitions, page: Page, portion: int
     ) -> None:
         self._store = store
         self._partitions = partitions
@@ -112,7 +112,7 @@ class Preparation:
                 self._calls += [(task, place, True) for place in entry.resumed]
 
     def _is_unchanged(self, task: Task) -> bool:
-        is_over = task.state in SETTLED and task not in self._store.unwinding
+        is_over = task.state in FINISHED and task not in self._store.unwinding
         return is_over and task.settled_wall == self._loaded.get(task)
 
     def _prepare(self, caller: Task, resumes: dict[str, bool], reopen: Reopen) -> None:
@@ -162,7 +162,7 @@ class Preparation:
 
 
 def _has_failed(task: Task) -> bool:
-    return task.state in SETTLED and task.state != DONE
+    return task.state in FINISHED and task.state != DONE
 
 
 def _retried_children(task: Task) -> list[str]:

@@ -31,9 +31,9 @@ from protocols.tasks.placement.versions import LATEST, Versions
 from protocols.tasks.records import Envelope
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import ACCEPTED, RUNNING, UNDECIDED, WAITING, Task, steps_of
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import ACCEPTED, RUNNING, UNFINISHED, WAITING, Task, steps_of
 from protocols.tasks.stored.reading import peek
 from protocols.tasks.topics.deliveries import Deliveries
 from protocols.tasks.workflows.open_steps import OpenSteps
@@ -42,18 +42,18 @@ MESSAGE_LIMIT = 4096
 
 
 class RunRequests:
-    """Shows, exports, forks and moves the runs of one custodian."""
+    """Shows, exports, forks and moves the runs of one leader."""
 
     def __init__(
         self,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         catalogue: Catalogue,
         versions: Versions,
         open_steps: OpenSteps,
         forks: Forks,
         deliveries: Deliveries,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._store = store
         self._partitions = partitions
@@ -155,7 +155,7 @@ class RunRequests:
 
 
 def _check_waiting(task: Task) -> None:
-    if task.state not in UNDECIDED:
+    if task.state not in UNFINISHED:
         raise Refused("Ended", f"it has ended: it is {task.state}")
     if task.ending is not None:
         raise Refused(

@@ -27,12 +27,12 @@ from protocols.tasks.messages import (
     MessageGiven,
     Question,
 )
-from protocols.tasks.records import KeptStep
+from protocols.tasks.records import StepSnapshot
 from protocols.tasks.skill_specs import ANYTHING, Compile, fault_of
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.questions import question_id
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import UNFINISHED, Task
 from protocols.tasks.stored.mail import StoredMailbox
 from protocols.tasks.tokens.proofs import verify_proof
 from protocols.tasks.workflows.open_steps import OpenSteps
@@ -61,7 +61,7 @@ class AnsweredAlready(Refused):
     """The question already has another answer.
 
     Attributes:
-        by: Who gave it, in the format of `records.KeptStep`.
+        by: Who gave it, in the format of `records.StepSnapshot`.
     """
 
     def __init__(self, by: str, answer: str) -> None:
@@ -69,17 +69,17 @@ class AnsweredAlready(Refused):
         self.by = by
 
 
-class Answers:
-    """Takes answers and messages for the tasks of one custodian."""
+class SignalsAndAnswers:
+    """Takes answers and messages for the tasks of one leader."""
 
     def __init__(
         self,
         keyring: Keyring,
         trust: Trust,
-        store: TaskStore,
+        store: ResidentTasks,
         open_steps: OpenSteps,
         compile_schema: Compile,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._keyring = keyring
         self._trust = trust
@@ -150,7 +150,7 @@ class Answers:
         )
         return by
 
-    def _question(self, said: Answered) -> tuple[Task, KeptStep]:
+    def _question(self, said: Answered) -> tuple[Task, StepSnapshot]:
         """The task and the step that an answer is for.
 
         Raises:
@@ -166,7 +166,7 @@ class Answers:
             )
         return task, step
 
-    def _check_open(self, task: Task, step: KeptStep) -> None:
+    def _check_open(self, task: Task, step: StepSnapshot) -> None:
         """Refuses an answer that comes too late."""
         if step.by:
             raise AnsweredAlready(step.by, shown(step.value))
@@ -178,7 +178,7 @@ class Answers:
                 "QuestionEnded",
                 step.error_message or (f"the question is no longer open: it is {step.state}"),
             )
-        if task.state not in UNDECIDED:
+        if task.state not in UNFINISHED:
             raise Refused("QuestionEnded", f"its task is {task.state}, and its questions ended")
 
     def _check_token(self, role: str, proof: bytes, now: Now) -> None:
@@ -223,7 +223,7 @@ class Answers:
             raise Refused("InvalidAnswer", f"{shown(value)} does not fit: {fault}")
 
 
-def _is_same(step: KeptStep, by: str, key: str) -> bool:
+def _is_same(step: StepSnapshot, by: str, key: str) -> bool:
     """Return whether the stored answer came from this same caller."""
     if step.by == by:
         return True

@@ -25,7 +25,7 @@ from protocols.tasks.messages import (
     StepDetail,
 )
 from protocols.tasks.operations.export import PAGE_BYTES
-from protocols.tasks.records import Envelope, KeptStep
+from protocols.tasks.records import Envelope, StepSnapshot
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.skills.sensitive_schemas import (
     ALL_MARKED,
@@ -62,11 +62,11 @@ Find = Callable[[str], Called | None]
 
 def details_of(
     task: Called,
-    by_place: Mapping[str, KeptStep],
+    by_place: Mapping[str, StepSnapshot],
     wanted: DetailsWanted,
     find: Find,
     catalogue: Catalogue,
-    unread: Mapping[str, KeptStep] = NO_MAIL,
+    unread: Mapping[str, StepSnapshot] = NO_MAIL,
 ) -> DetailsPage:
     """Return a page of a task's steps or `unread` messages. `find` returns a child by its id.
 
@@ -106,7 +106,7 @@ def details_of(
     return DetailsPage(wanted.task, tuple(details), len(later) - len(details), marked)
 
 
-def _unread_page(unread: Mapping[str, KeptStep], wanted: DetailsWanted) -> DetailsPage:
+def _unread_page(unread: Mapping[str, StepSnapshot], wanted: DetailsWanted) -> DetailsPage:
     """Return the messages after the one that `after` names, or from the first if that is gone."""
     letters = list(unread.values())
     if (last := wanted.after[1]) in unread:
@@ -125,13 +125,13 @@ def _order(begun_wall_ns: int, place: str) -> tuple[int, int, str]:
     return begun_wall_ns, len(place), place
 
 
-def _child_of(step: KeptStep, find: Find) -> Called | None:
+def _child_of(step: StepSnapshot, find: Find) -> Called | None:
     return find(step.child or step.source) if step.kind == CALL else None
 
 
 def _marked_values(
     task: Called,
-    by_place: Mapping[str, KeptStep],
+    by_place: Mapping[str, StepSnapshot],
     find: Find,
     catalogue: Catalogue,
 ) -> tuple[MarkedValue, ...] | None:
@@ -150,7 +150,7 @@ def _marked_values(
 
 def _values(
     task: Called,
-    by_place: Mapping[str, KeptStep],
+    by_place: Mapping[str, StepSnapshot],
     find: Find,
     catalogue: Catalogue,
 ) -> Iterator[tuple[bytes, msgspec.Raw | None]]:

@@ -1,7 +1,7 @@
 """Restores the many children of large runs in portions, so that a new leader stays responsive.
 
 While a partition is read, its children without a running attempt are built in a store of their own,
-which nothing else can see. When all rows have been read, that store joins the custodian's, at the
+which nothing else can see. When all rows have been read, that store joins the leader's, at the
 cost of copying a few dictionaries. These tasks are then *dormant*: they answer requests and can be
 cancelled, but those that are undecided merely wait, without a timer or a place in a queue. The
 leader wakes a portion of them at a time, oldest first.
@@ -20,16 +20,16 @@ from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.snapshots import task_of
 from protocols.tasks.rows.tables import StoredTask
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import Steps
-from protocols.tasks.state.task import SETTLED, WAITING, Task
+from protocols.tasks.state.task import FINISHED, WAITING, Task
 
 
 class DormantTasks:
     """The dormant tasks of one leadership.
 
     Attributes:
-        store: Has them until they `join` the custodian.
+        store: Has them until they `join` the leader.
         unmended: For each history that was connected to its dormant children in advance, the places
             of the steps that refer to other children.
     """
@@ -37,7 +37,7 @@ class DormantTasks:
     def __init__(
         self,
         parameters: TaskParameters,
-        store: TaskStore,
+        store: ResidentTasks,
         questions: Questions,
         partitions: LedPartitions,
         pools: Pools,
@@ -48,7 +48,7 @@ class DormantTasks:
         self._partitions = partitions
         self._pools = pools
         self._partition = partition
-        self.store = TaskStore(parameters, {}, store.version, store.retention)
+        self.store = ResidentTasks(parameters, {}, store.version, store.retention)
         self.unmended: dict[str, list[str]] = {}
         self._histories: list[tuple[str, Steps, list[str]]] = []
         self._by_pool: dict[Pool, list[Task]] = {}
@@ -74,7 +74,7 @@ class DormantTasks:
             self._histories.append((task.id, task.steps, list(task.steps.by_place)))
             if any(step.kind == ASK for step in kept.steps):
                 self._asking[task] = stored.head.told
-        if task.state in SETTLED:
+        if task.state in FINISHED:
             store.settle(task, 0)
         else:
             task.state = WAITING
@@ -100,7 +100,7 @@ class DormantTasks:
             portion, before = places[-most:], steps.size
             del places[-most:]
             self._connect(caller, steps, portion)
-            if (task := self.store.tasks.get(caller)) and task.state not in SETTLED:
+            if (task := self.store.tasks.get(caller)) and task.state not in FINISHED:
                 self.store.steps_bytes += steps.size - before
             most -= 1 + len(portion)
             if not places:
@@ -112,17 +112,17 @@ class DormantTasks:
                 continue
             is_asked = (caller, step.place) in self.store.askers.get(step.child, ())
             child = self.store.tasks[step.child] if is_asked else None
-            if child is None or (step.state == OPEN and child.state in SETTLED):
+            if child is None or (step.state == OPEN and child.state in FINISHED):
                 self.unmended.setdefault(caller, []).append(step.place)
             elif step.state == DONE and step.value == NIL and not step.is_own:
                 steps.change(replace(step, value=child.value), is_stored=True)
 
     def twins(self) -> list[str]:
-        """Return the ids that the custodian has already."""
+        """Return the ids that the leader has already."""
         return sorted(self.store.tasks.keys() & self._resident.tasks.keys())
 
     def join(self) -> None:
-        """Hand the tasks to the custodian, except those that another of its partitions has."""
+        """Hand the tasks to the leader, except those that another of its partitions has."""
         for twin in map(self.store.tasks.__getitem__, self.twins()):
             if twin.state == WAITING:
                 self._by_pool[twin.pool].remove(twin)
@@ -155,6 +155,6 @@ def _can_be_dormant(stored: StoredTask) -> bool:
     if kept.end is not None:
         is_numbered = stored.head.ends is not None or bool(kept.envelope.stands_for)
         has_open_calls = any(step.child and step.state == OPEN for step in kept.steps)
-        return kept.end.state in SETTLED and is_numbered and not has_open_calls
+        return kept.end.state in FINISHED and is_numbered and not has_open_calls
     is_unwinding = kept.status is not None and (kept.status.ending or kept.status.is_clearing)
     return not is_unwinding and all(last.status and not last.token for last in kept.history[-1:])

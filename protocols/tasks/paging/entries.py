@@ -10,9 +10,9 @@ from protocols.tasks.rows.index import PagedOut, entry_key, listed_key
 from protocols.tasks.rows.kinds import range_of_task
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state.questions import ABOUT_LIMIT, Questions, audiences_of
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.selection import actor_of
-from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.state.task import UNFINISHED, Task
 from protocols.tasks.state.waiting import awaits, shown_places
 from protocols.tasks.stored.facets import children_range, facet
 from protocols.tasks.stored.mail import summary_to_store
@@ -28,7 +28,7 @@ def describe(
     at: int,
     entries: dict[bytes, bytes],
     partition: Partition,
-    store: TaskStore,
+    store: ResidentTasks,
     questions: Questions,
     version: ActiveVersion,
 ) -> PagedOut:
@@ -48,7 +48,7 @@ def describe(
     if steps is not None:
         entries |= _questions_of(task, questions)
     others = () if at % OTHERS_LIMIT else family[at + 1 : at + 1 + OTHERS_LIMIT]
-    held_by = task.waits_for if task.state in UNDECIDED else ""
+    held_by = task.waits_for if task.state in UNFINISHED else ""
     mailbox = summary_to_store(task, partition, version)
     return PagedOut(
         task.state,

@@ -15,8 +15,8 @@ from protocols.tasks.rows.deletion import AT_ONCE
 from protocols.tasks.rows.index import ENDED, entry_key, parsed
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.partition import Partition
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import DEAD, SETTLED, Task
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import DEAD, FINISHED, Task
 from protocols.tasks.workflows.separate_children import ANY_CHILD_APART
 
 DEFAULT, CALL = b"default", b"call"
@@ -31,12 +31,12 @@ ROWS_PER_TASK = 4
 
 
 class Expiry:
-    """Deletes the old tasks of one custodian's partitions."""
+    """Deletes the old tasks of one leader's partitions."""
 
     def __init__(
         self,
         parameters: TaskParameters,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
     ) -> None:
         self._parameters = parameters
@@ -151,7 +151,7 @@ def _keeps(partition: Partition, head: str, task: str) -> bool:
     callers = [task]
     for caller in islice(callers, CIRCLE_LIMIT):
         found = partition.index.paged_out(caller)
-        if found is None or found.state not in SETTLED:
+        if found is None or found.state not in FINISHED:
             continue
         if (found.head or caller) == head:
             return True

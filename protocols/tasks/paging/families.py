@@ -11,14 +11,14 @@ from protocols.machine import MILLISECOND_NS
 from protocols.tasks.lifecycle.attempts import GIVEN_UP
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.placement.backlog import Overflow
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import SCHEDULE
-from protocols.tasks.state.task import DONE, SETTLED, WAITING, Task
+from protocols.tasks.state.task import DONE, FINISHED, WAITING, Task
 from protocols.tasks.workflows.shared_children import REMOTE
 
 
 def idle_family(
-    first: Task, store: TaskStore, most: int, oversized: Container[str]
+    first: Task, store: ResidentTasks, most: int, oversized: Container[str]
 ) -> tuple[list[Task], bool]:
     """Return a task's family and True if it is idle, or else some of its members and False.
 
@@ -36,7 +36,7 @@ def idle_family(
     return family, True
 
 
-def members(first: Task, store: TaskStore) -> Iterator[Task]:
+def members(first: Task, store: ResidentTasks) -> Iterator[Task]:
     """Yield a task, and then the rest of its family."""
     yield first
     if _is_alone(first, store):
@@ -51,25 +51,25 @@ def members(first: Task, store: TaskStore) -> Iterator[Task]:
                 yield other
 
 
-def _is_alone(task: Task, store: TaskStore) -> bool:
+def _is_alone(task: Task, store: ResidentTasks) -> bool:
     """Return whether a task certainly has no relatives. That is true of nearly all tasks."""
     return not (task.envelope.parent or task.id in store.askers or task.id in store.children)
 
 
-def _relatives(task: Task, store: TaskStore) -> Iterator[Task | None]:
+def _relatives(task: Task, store: ResidentTasks) -> Iterator[Task | None]:
     """Yield the tasks that belong with a task. Those that are likely to be busy come first."""
     tasks = store.tasks
     if _is_tied(task, task.envelope.parent, store):
         yield tasks.get(task.envelope.parent)
     yield from (tasks.get(asker) for asker, _ in store.askers.get(task.id, ()))
-    if task.steps is not None and task.state not in SETTLED:
+    if task.steps is not None and task.state not in FINISHED:
         yield from (tasks.get(task.steps.by_place[place].child) for place in task.steps.open)
     for child in map(tasks.get, store.children.get(task.id, ())):
         if child is not None and _is_tied(child, task.id, store):
             yield child
 
 
-def _is_tied(task: Task, caller: str, store: TaskStore) -> bool:
+def _is_tied(task: Task, caller: str, store: ResidentTasks) -> bool:
     """Return whether a step refers to a child, or a cancellation may have to pass through it."""
     if (askers := store.askers.get(task.id)) is not None:
         is_apart = task.account.called_at and caller == task.envelope.parent
@@ -78,11 +78,11 @@ def _is_tied(task: Task, caller: str, store: TaskStore) -> bool:
     return bool(caller) and not store.is_at_rest(task)
 
 
-def _is_idle(task: Task, store: TaskStore) -> bool:
+def _is_idle(task: Task, store: ResidentTasks) -> bool:
     """Return whether nothing but a request, a time or room in its lane can make a task change."""
     if task.account.tab is not None or task in store.dormant or task in store.unwinding:
         return False
-    if task.state in SETTLED:
+    if task.state in FINISHED:
         # It may have yet to pass on its result, or the key of its actor or its event.
         return not (task.turn.has_arrived or task.turn.callers or task.account.subscription)
     envelope = task.envelope
@@ -113,7 +113,7 @@ def due_wall(family: list[Task]) -> int:
     """Return the earliest wall-clock time at which a member's timer ends, or `NEVER`."""
     times = [NEVER]
     for task in family:
-        if task.state not in SETTLED:
+        if task.state not in FINISHED:
             times += (task.expires_wall, task.due_wall, task.turn.until_wall_ns)
             waits_for_actor = task.turn.has_arrived or task.turn.joined or task.turn.is_forwarded
             if task.state == WAITING and not (task.attempts or waits_for_actor):

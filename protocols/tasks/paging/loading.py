@@ -1,6 +1,6 @@
 """Makes tasks in memory of rows: after a failover, after an import, and when they are paged in.
 
-A custodian has each id in memory once. A local call gives way to its *twin*, the call of the same
+A leader has each id in memory once. A local call gives way to its *twin*, the call of the same
 id that its client has submitted elsewhere, and leaves its messages to it. If two partitions that
 are led here have one id, then one of these leaderships has usually ended unnoticed. So the second
 task is loaded only when the first leadership has ended, or has been confirmed.
@@ -20,16 +20,16 @@ from protocols.tasks.paging.recovery import Recovery
 from protocols.tasks.paging.unloading import Unloading
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Part
-from protocols.tasks.records import Frozen, KeptTask
+from protocols.tasks.records import Frozen, TaskSnapshot
 from protocols.tasks.rows.histories import PORTION_BYTES, STEPS_PER_TASK, HistoryReader
 from protocols.tasks.rows.index import PagedOut
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.tables import StoredTask, prefix_of
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import MAIL
 from protocols.tasks.workflows.open_steps import OpenSteps
 
@@ -50,13 +50,13 @@ class _Reading(NamedTuple):
 
 
 class Loader(Part):
-    """Loads the tasks of one custodian."""
+    """Loads the tasks of one leader."""
 
     def __init__(
         self,
         me: bytes,
         parameters: TaskParameters,
-        store: TaskStore,
+        store: ResidentTasks,
         questions: Questions,
         partitions: LedPartitions,
         attempts: Attempts,
@@ -64,7 +64,7 @@ class Loader(Part):
         open_steps: OpenSteps,
         unloading: Unloading,
         begin_recovery: Callable[[Now], Recovery],
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._me = me
         self._store = store
@@ -258,7 +258,7 @@ class Loader(Part):
         self._attempts.adopt_superfluous(copies, partition)
         self._pass_on_messages([*dropped, *copies], now)
 
-    def _pass_on_messages(self, calls: Iterable[KeptTask], now: Now) -> None:
+    def _pass_on_messages(self, calls: Iterable[TaskSnapshot], now: Now) -> None:
         """Give the messages of calls that were dropped to their twins, unless those have ended."""
         mail = self._open_steps.mail
         for call in calls:

@@ -34,10 +34,10 @@ from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.index import BACKING_OFF, DUE, QUEUED, entry_key, parsed
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.partition import Partition
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import ACCEPTED, SETTLED, WAITING, Task
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import ACCEPTED, FINISHED, WAITING, Task
 from protocols.tasks.workflows.separate_children import split_off
 
 TASKS_PER_STEP = 128
@@ -117,7 +117,7 @@ class _Idle:
 
 
 class Pager(Part):
-    """Moves the tasks of one custodian's partitions between memory and disk."""
+    """Moves the tasks of one leader's partitions between memory and disk."""
 
     is_needed: Callable[[list[Task]], bool]
     """An upcall to the redrives, which keep the families that they are preparing in memory."""
@@ -126,7 +126,7 @@ class Pager(Part):
         self,
         parameters: TaskParameters,
         leaders: Leaders,
-        store: TaskStore,
+        store: ResidentTasks,
         questions: Questions,
         partitions: LedPartitions,
         backlog: Backlog,
@@ -134,7 +134,7 @@ class Pager(Part):
         stopping: Stopping,
         unloading: Unloading,
         loader: Loader,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._store = store
         self._questions = questions
@@ -275,7 +275,7 @@ class Pager(Part):
         left = TASKS_PER_STEP
         while self._to_split and left > 0:
             task = self._to_split.popitem(last=False)[0]
-            led = self._partitions.by_number[task.partition] if task.state in SETTLED else None
+            led = self._partitions.by_number[task.partition] if task.state in FINISHED else None
             callers = 0 if led is None else split_off(self._store, led, task, left)
             left -= max(1, callers)
             if callers:
@@ -373,7 +373,7 @@ class Pager(Part):
                 self._partitions.change(led.number).index.create(led.in_memory)
         queued = self._line_up()
         for task in written:
-            if task.state in SETTLED:
+            if task.state in FINISHED:
                 self._keep([task], self._ended, mono)
             elif task.state != WAITING:
                 self.forget(task)
@@ -419,7 +419,7 @@ class Pager(Part):
     def _page_out_idle(self, task: Task, now: Now, kept_in: _Idle | None = None) -> int:
         """Page out a task's family if that is idle. Return the work done, counted in tasks."""
         self.forget(task)
-        is_idle = task.state in (*SETTLED, WAITING) or isinstance(task.window, Overflow)
+        is_idle = task.state in (*FINISHED, WAITING) or isinstance(task.window, Overflow)
         if self._store.tasks.get(task.id) is not task or not is_idle:
             return 1
         is_forced = kept_in in (self._given_up, self._cached)
@@ -450,7 +450,7 @@ class Pager(Part):
                 self._oversized_until = now.monotonic_ns + self._parameters.page_out_ns
             self._oversized.update([each.id for each in family if each.id in store.children])
         if len(family) > most or family[-1].id in self._oversized:
-            self._to_split.update({each: None for each in family if each.state in SETTLED})
+            self._to_split.update({each: None for each in family if each.state in FINISHED})
         return family, is_idle and not self._lacks_caller(family, now)
 
     def _lacks_caller(self, family: list[Task], now: Now) -> bool:
@@ -485,7 +485,7 @@ class Pager(Part):
         head, number = family[0], family[0].partition
         partition = self._partitions.change(number)
         entries, without_caller = queue_entries(family), b""
-        if head.state in SETTLED and all(task.state in SETTLED for task in family):
+        if head.state in FINISHED and all(task.state in FINISHED for task in family):
             entry, expires, without_caller = self._expiry.entry_of(family)
             entries.append(entry)
             if self._leaders.is_short_of_space(number):
@@ -515,4 +515,4 @@ class Pager(Part):
 
 def _is_large(family: list[Task]) -> bool:
     """Return whether a family is unfinished, and costs too much to load for every event."""
-    return len(family) > WAKING_LIMIT and any(task.state not in SETTLED for task in family)
+    return len(family) > WAKING_LIMIT and any(task.state not in FINISHED for task in family)

@@ -14,16 +14,16 @@ from protocols.tasks.placement.pools import Pools
 from protocols.tasks.records import (
     Accepted,
     Envelope,
-    KeptStep,
-    KeptTask,
+    StepSnapshot,
+    TaskSnapshot,
 )
 from protocols.tasks.rows.snapshots import stored_steps
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.resident_tasks import TaskStore, keeps_child
+from protocols.tasks.state.resident_tasks import ResidentTasks, keeps_child
 from protocols.tasks.state.steps import MAIL, Steps
 from protocols.tasks.state.task import (
+    FINISHED,
     RUNNING,
-    SETTLED,
     Attempt,
     Task,
     ended_call,
@@ -32,16 +32,16 @@ from protocols.tasks.state.task import (
 
 
 class Recovery:
-    """Restores a custodian's tasks from the journal's records, from rows, or from an import.
+    """Restores a leader's tasks from the journal's records, from rows, or from an import.
 
     Rows and imports may come from another peer and may be wrong, so inconsistent data is left out.
-    The custodian may be working on other tasks meanwhile.
+    The leader may be working on other tasks meanwhile.
     """
 
     def __init__(
         self,
         me: bytes,
-        store: TaskStore,
+        store: ResidentTasks,
         questions: Questions,
         pools: Pools,
         exclusion: Exclusion,
@@ -64,7 +64,7 @@ class Recovery:
     def undecided(self, task_id: str) -> Task | None:
         """Return a task if it is here and has not ended."""
         task = self._store.tasks.get(task_id)
-        return task if task is not None and task.state not in SETTLED else None
+        return task if task is not None and task.state not in FINISHED else None
 
     def add(
         self, envelope: Envelope, entry: Accepted, wall: int, print_: bytes, partition: int
@@ -90,7 +90,7 @@ class Recovery:
 
     def forget(self, task: Task) -> None:
         """Remove a task that was restored but not queued yet."""
-        if task.state not in SETTLED:
+        if task.state not in FINISHED:
             self._exclusion.left(task)
             if task.current is not None:
                 self._outcomes.release(task)
@@ -99,7 +99,7 @@ class Recovery:
 
     # Steps.
 
-    def put_steps(self, task: Task, *steps: KeptStep) -> None:
+    def put_steps(self, task: Task, *steps: StepSnapshot) -> None:
         """Restore recorded steps of an undecided task."""
         if task.steps is None:
             task.steps = Steps()
@@ -120,7 +120,7 @@ class Recovery:
             if known is not None and known.state != OPEN:
                 task.steps.drop((step.place,))  # the step was run again
             task.steps.put(step)
-            if child is not None and child.state in SETTLED and step.state == OPEN:
+            if child is not None and child.state in FINISHED and step.state == OPEN:
                 task.steps.put(ended_call(step, child, child.settled_wall))
         self._store.steps_bytes += task.steps.size - before
 
@@ -156,7 +156,7 @@ class Recovery:
             if not self._exclusion.restored(task, attempt, self._now.monotonic_ns):
                 self._leaseless.append(task)
 
-    def restore(self, kept: KeptTask, partition: int, history: Steps | None = None) -> Task:
+    def restore(self, kept: TaskSnapshot, partition: int, history: Steps | None = None) -> Task:
         """Restore one task from its snapshot form, and its history if that was read separately."""
         task = self.add(
             kept.envelope, kept.accepted, kept.accepted_wall_ns, kept.fingerprint, partition
@@ -169,7 +169,7 @@ class Recovery:
             self._store.steps_bytes += task.steps.size
         task.due_wall = kept.due_wall_ns
         task.account = kept.account or task.account
-        end = kept.end if kept.end is not None and kept.end.state in SETTLED else None
+        end = kept.end if kept.end is not None and kept.end.state in FINISHED else None
         if end is not None:
             self._outcomes.restore_end(task, end, kept.settled_wall_ns, self._now)
         elif task.history and not task.history[-1].status:
@@ -206,7 +206,7 @@ class Recovery:
         """Reconnect a task's steps to their children, now that all tasks are loaded.
 
         A snapshot stores a child's value only once, so it is copied back into the step. If a
-        custodian was lost while it wrote many records, the last ones may be missing. A step whose
+        leader was lost while it wrote many records, the last ones may be missing. A step whose
         child is unknown is therefore dropped, and runs again.
         """
         before = steps.size
@@ -222,8 +222,8 @@ class Recovery:
             self._store.ask(child.id, (task.id, step.place))
             if step.state == DONE and step.value == NIL and not step.is_own:
                 steps.change(msgspec.structs.replace(step, value=child.value), is_stored=True)
-            elif step.state == OPEN and child.state in SETTLED:
+            elif step.state == OPEN and child.state in FINISHED:
                 self._outcomes.changed.append(Change(child, OVER, None))
         steps.drop(gone)
-        if task.state not in SETTLED:
+        if task.state not in FINISHED:
             self._store.steps_bytes += steps.size - before

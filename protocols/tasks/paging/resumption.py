@@ -10,8 +10,8 @@ from protocols.tasks.lifecycle.submission import Submissions
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import ACCEPTED, SETTLED, WAITING, Task
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import ACCEPTED, FINISHED, WAITING, Task
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.shared_children import SharedChildren
 
@@ -22,7 +22,7 @@ class Resumption:
     def __init__(
         self,
         catalogue: Catalogue,
-        store: TaskStore,
+        store: ResidentTasks,
         gate: Gate,
         outcomes: Outcomes,
         attempts: Attempts,
@@ -59,7 +59,7 @@ class Resumption:
             if is_unqueued and not self._outcomes.wait_on(task, now):
                 self._gate.enter(task)
             self._gate.touch(task)
-            if task.state not in SETTLED:
+            if task.state not in FINISHED:
                 self._submissions.resume(task, now)
         for task in leaseless:
             if task.current is not None:

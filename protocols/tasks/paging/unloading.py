@@ -8,8 +8,8 @@ from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import UNFINISHED, Task
 
 
 class Unloading:
@@ -20,7 +20,7 @@ class Unloading:
 
     def __init__(
         self,
-        store: TaskStore,
+        store: ResidentTasks,
         questions: Questions,
         pools: Pools,
         exclusion: Exclusion,
@@ -39,7 +39,7 @@ class Unloading:
     def leave(self, tasks: Iterable[Task]) -> None:
         """Remove tasks that are paged out, or belong to another peer from now on."""
         for task in tasks:
-            if task.state in UNDECIDED:
+            if task.state in UNFINISHED:
                 if task.is_watched:
                     self.left.append(task)
                 self._exclusion.left(task)

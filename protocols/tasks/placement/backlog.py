@@ -24,7 +24,7 @@ from protocols.tasks.parts import Part
 from protocols.tasks.rows.index import NUMBER_LIMIT, QUEUED, entry_key
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.state.people import PEOPLE
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.tasks.state.task import ACCEPTED, Task
 from protocols.wire import encode
@@ -91,7 +91,7 @@ class Overflow:
 
 
 class Backlog(Part):
-    """The lanes of one custodian.
+    """The lanes of one leader.
 
     Attributes:
         turned_away: The tasks that join the overflows when this step ends, with their lanes.
@@ -100,7 +100,7 @@ class Backlog(Part):
     """
 
     def __init__(
-        self, parameters: TaskParameters, store: TaskStore, partitions: LedPartitions
+        self, parameters: TaskParameters, store: ResidentTasks, partitions: LedPartitions
     ) -> None:
         self._parameters = parameters
         self._store = store

@@ -97,7 +97,7 @@ GOOD, FAILED, ENDED = 0, 1, 2
 
 
 class Breakers(Part):
-    """The circuit breakers of one custodian.
+    """The circuit breakers of one leader.
 
     Attributes:
         changed: The breakers whose state has changed and has not been reported yet.

@@ -38,8 +38,8 @@ from protocols.tasks.parameters import (
 )
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.placement.scheduler import Pool
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import (
     ACCEPTED,
     ACQUIRE,
@@ -54,7 +54,7 @@ from protocols.tasks.state.task import (
     RELEASE,
     RENEW,
     RESUMING,
-    UNDECIDED,
+    UNFINISHED,
     Attempt,
     Lease,
     Pending,
@@ -80,7 +80,7 @@ class _Stopping:
 
 
 class Exclusion(TimedPart):
-    """The leases of one custodian's exclusive tasks.
+    """The leases of one leader's exclusive tasks.
 
     Attributes:
         due: When `tend_leases` should be called next.
@@ -93,8 +93,8 @@ class Exclusion(TimedPart):
         boot: int,
         drawn: int,
         dirty: dict[Pool, None],
-        outbox: CustodianOutbox,
-        store: TaskStore,
+        outbox: CommitOutbox,
+        store: ResidentTasks,
     ) -> None:
         """Name the lease holder. `boot` and `drawn` keep it unique over restarts and old disks."""
         self._dirty = dirty
@@ -354,7 +354,7 @@ class Exclusion(TimedPart):
         if len(self._releases) > RELEASES_LIMIT:
             self._releases.popitem(last=False)
 
-    def end_step(self, now: Now) -> None:
+    def finish_input(self, now: Now) -> None:
         """Request the keys that tasks are waiting for, and send the releases that are due."""
         if self._releases and self.due <= now.monotonic_ns:
             self._give_back(now)
@@ -480,7 +480,7 @@ class Exclusion(TimedPart):
         while below:
             for child in map(self._store.tasks.get, self._store.children.get(below.pop(), ())):
                 if child is not None and child.id not in seen:
-                    is_recent = child.state in UNDECIDED or child.settled_wall >= last.started_wall
+                    is_recent = child.state in UNFINISHED or child.settled_wall >= last.started_wall
                     if is_recent and lease_name(child) == name:
                         return True
                     seen.add(child.id)

@@ -22,15 +22,15 @@ from protocols.tasks.placement.backlog import Backlog
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.lingering import Lingering
 from protocols.tasks.placement.scheduler import Pool
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import ACCEPTED, UNDECIDED, WAITING, Task
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import ACCEPTED, UNFINISHED, WAITING, Task
 from protocols.wire import encode
 
 
 class Gate:
-    """The tasks of one custodian that have bounds or accounts.
+    """The tasks of one leader that have bounds or accounts.
 
     Attributes:
         held: The tasks that are waiting here.
@@ -46,9 +46,9 @@ class Gate:
         exclusion: Exclusion,
         backlog: Backlog,
         dirty: dict[Pool, None],
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
         local: LocalStore,
-        store: TaskStore,
+        store: ResidentTasks,
     ) -> None:
         self.backlog = backlog
         self._local = local
@@ -166,7 +166,7 @@ class Gate:
 
     def keeps(self, task: Task) -> bool:
         """Return whether a task is still open and still led by this peer."""
-        return task.state in UNDECIDED
+        return task.state in UNFINISHED
 
     def note(self, task: Task, **changes: Any) -> None:
         """Change a task's account. The change is written with this step."""
@@ -207,9 +207,7 @@ class Request:
     The worker repeats it until it is answered. It is not recorded as a step.
     """
 
-    def __init__(
-        self, task: Task, link: bytes, message: StepsWanted, outbox: CustodianOutbox
-    ) -> None:
+    def __init__(self, task: Task, link: bytes, message: StepsWanted, outbox: CommitOutbox) -> None:
         self.task = task
         self.key = (task, message.attempt, message.number)
         (self.step,) = message.steps

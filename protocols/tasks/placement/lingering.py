@@ -13,7 +13,7 @@ from dataclasses import dataclass
 
 from protocols.machine import SECOND_NS, Now
 from protocols.tasks.messages import Beat
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import Attempt, Task
 
 LINGER_NS = 300 * SECOND_NS
@@ -29,9 +29,9 @@ class _Stopped:
 
 
 class Lingering:
-    """The lingering attempts of one custodian. `touch` gets the tasks that need wait no longer."""
+    """The lingering attempts of one leader. `touch` gets the tasks that need wait no longer."""
 
-    def __init__(self, store: TaskStore, touch: Callable[[Task], None]) -> None:
+    def __init__(self, store: ResidentTasks, touch: Callable[[Task], None]) -> None:
         self._store = store
         self._touch = touch
         self.attempts: dict[tuple[bytes, str, int], _Stopped] = {}

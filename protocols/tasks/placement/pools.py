@@ -50,7 +50,7 @@ from protocols.tasks.placement.scheduler import (
 )
 from protocols.tasks.records import Envelope
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.task import SETTLED, WAITING, Task
+from protocols.tasks.state.task import FINISHED, WAITING, Task
 
 MICROSECONDS = 1_000
 """The microseconds in a millisecond, which is the unit of advertised loads."""
@@ -63,7 +63,7 @@ POOLS_LIMIT = 1024
 
 
 class Pools(Part):
-    """The pools of one custodian, by skill, version, peer, labels and strategy."""
+    """The pools of one leader, by skill, version, peer, labels and strategy."""
 
     def __init__(
         self,
@@ -354,7 +354,7 @@ class Pools(Part):
         pools = self.all()
         parked, running, delayed, aside = (dict.fromkeys(pools, 0) for _ in range(4))
         for task in tasks:
-            if task.state in SETTLED:
+            if task.state in FINISHED:
                 continue
             pool = task.pool
             assert pool in delayed, "one-place: at a pool that is forgotten"

@@ -23,7 +23,7 @@ from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.records import Envelope, StepsRecorded
 from protocols.tasks.skill_specs import KnownSkill, fault_of
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.task import WAITING, Task
 from protocols.versions import INTRODUCED, ActiveVersion
 
@@ -42,14 +42,14 @@ def needed_version(task: Task) -> int:
 
 
 class Versions(Part):
-    """Moves one custodian's tasks between the versions of their skills."""
+    """Moves one leader's tasks between the versions of their skills."""
 
     def __init__(
         self,
         catalogue: Catalogue,
         pools: Pools,
         gate: Gate,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
         version: ActiveVersion,
     ) -> None:
         self._catalogue = catalogue

@@ -31,7 +31,7 @@ from protocols.tasks.routing.resender import (
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.mailbox import require_version
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.versions import ActiveVersion
 from protocols.wire import NAME_LIMIT, encode
 
@@ -76,7 +76,7 @@ class Lookups(Part):
         parameters: TaskParameters,
         catalogue: Catalogue,
         leaders: Leaders,
-        store: TaskStore,
+        store: ResidentTasks,
         local: LocalStore,
         outbox: TaskOutbox,
         version: ActiveVersion,

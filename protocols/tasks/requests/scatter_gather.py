@@ -64,7 +64,7 @@ from protocols.tasks.routing.resender import (
     Resender,
 )
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.task import SETTLED, UNDECIDED
+from protocols.tasks.state.task import FINISHED, UNFINISHED
 from protocols.versions import ActiveVersion
 from protocols.wire import NAME_LIMIT, encode
 
@@ -546,7 +546,9 @@ def _is_id(text: str) -> bool:
 
 def _states(command: ListTasks) -> tuple[str, ...]:
     """Return the states that are asked for and exist, each once."""
-    return tuple(state for state in (*UNDECIDED, *SETTLED, "scheduling") if state in command.states)
+    return tuple(
+        state for state in (*UNFINISHED, *FINISHED, "scheduling") if state in command.states
+    )
 
 
 def _may_match(command: Command) -> bool:

@@ -45,9 +45,9 @@ from protocols.tasks.routing.resender import (
     Request,
     Resender,
 )
-from protocols.tasks.routing.result_watches import CLIENTS, Following, failure
+from protocols.tasks.routing.result_watches import CLIENTS, ResultWatches, failure
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import FAILED
 from protocols.wire import encode
 
@@ -130,9 +130,9 @@ class ClientSubmissions(Part):
         parameters: TaskParameters,
         catalogue: Catalogue,
         leaders: Leaders,
-        store: TaskStore,
+        store: ResidentTasks,
         submissions: Submissions,
-        following: Following,
+        watches: ResultWatches,
         outbox: TaskOutbox,
         may_submit: Callable[[str], bool],
         admission: LocalAdmission,
@@ -144,7 +144,7 @@ class ClientSubmissions(Part):
         self._leaders = leaders
         self._store = store
         self._submissions = submissions
-        self._following = following
+        self._watches = watches
         self._outbox = outbox
         self._may_submit = may_submit
         self._admission = admission
@@ -176,7 +176,7 @@ class ClientSubmissions(Part):
                 RETRY_NS,
             )
         is_full = len(self._orders) >= ORDERS_LIMIT or self._bytes + order.size > ORDERS_BYTES
-        if (is_full and self._orders) or (self._following.is_full and not command.is_detached):
+        if (is_full and self._orders) or (self._watches.is_full and not command.is_detached):
             raise Refused(
                 "Busy", "too many submissions wait for other peers: try again shortly", RETRY_NS
             )
@@ -232,7 +232,7 @@ class ClientSubmissions(Part):
         draw = self._submissions.ids.next
         order.specs = [s if s.key or s.id else replace(s, id=draw(hint)) for s in specs]
         order.ids = [s.id or keyed_id(s.space, s.key) for s in order.specs]
-        order.is_fast = is_fast and self._following.has_room_for(order.size)
+        order.is_fast = is_fast and self._watches.has_room_for(order.size)
         order.parts = self._split(order, range(len(specs)), {})
         if order.is_fast or order.has_callers_keys:
             is_heard = self._leaders.was_heard(self._resender.leader_of(order.parts[0], mono), mono)
@@ -382,12 +382,12 @@ class ClientSubmissions(Part):
                 ChildrenAccepted(order.command.request, tuple(order.ids), b"", copies)
             )
         if order.is_followed:
-            self._following.expect(order.ids, parts[0].leader, now)
+            self._watches.expect(order.ids, parts[0].leader, now)
             return
         for part in () if order.command.is_detached else parts:
-            self._following.add(CLIENTS, [order.ids[i] for i in part.indexes], part.leader, now)
+            self._watches.add(CLIENTS, [order.ids[i] for i in part.indexes], part.leader, now)
             for index in part.indexes if order.is_fast and part.copies == 1 else ():
-                self._following.keep_spec(order.ids[index], order.specs[index], order.begun)
+                self._watches.keep_spec(order.ids[index], order.specs[index], order.begun)
 
     def _refused(self, order: _Order, part: _Part, answer: SubmitAnswer, now: int) -> None:
         is_passing = answer.retry_ms >= 0

@@ -36,7 +36,7 @@ from protocols.tasks.routing.resender import (
     Resender,
 )
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.task import CANCELLED, FAILED, SETTLED
+from protocols.tasks.state.task import CANCELLED, FAILED, FINISHED
 
 AWAITED_LIMIT = 262_144
 """Tasks that are followed here; beyond that, nothing more is submitted."""
@@ -47,7 +47,7 @@ SPECS_BYTES = 64 * 1024 * 1024
 BUSY_RETRY_NS = 100 * MILLISECOND_NS
 CLIENTS = b""
 CUSTODIAN = b"\0"
-"""Who awaits a task: clients, this peer's custodian, or else handlers, by their job's origin."""
+"""Who awaits a task: clients, this peer's leader, or else handlers, by their job's origin."""
 LOST_TRACK = "LostTrack"
 """The kind of error of a task that nobody knows any more."""
 LEFT = "Left"
@@ -82,11 +82,11 @@ class _Attaching(msgspec.Struct):
     ends: list[Settled] = []
 
 
-class Following(Part):
+class ResultWatches(Part):
     """The tasks that somebody at this peer awaits.
 
     Attributes:
-        for_custodian: Ends that this peer's custodian has yet to take.
+        for_custodian: Ends that this peer's leader has yet to take.
         lost: Calls on the fast path that have to be submitted again, and when they first were.
     """
 
@@ -215,7 +215,7 @@ class Following(Part):
             if not end.state:
                 if self._locator.denied(followed, link, message.round, UNKNOWN, now):
                     self._not_in_partition(followed, ends, now)
-            elif end.state in SETTLED:
+            elif end.state in FINISHED:
                 self._ended(settled_of(end), ends)
             elif end.state in (OPEN, LATER):
                 self._found(link, followed, now if end.state == LATER else self._next_poll(now))
@@ -288,7 +288,7 @@ class Following(Part):
 
     # Asking.
 
-    def end_step(self, now: int) -> None:
+    def finish_input(self, now: int) -> None:
         """Send the questions that are due, and answer the commands that can be answered."""
         if self._resender.due <= now:
             self._send_due(now)
@@ -313,7 +313,7 @@ class Following(Part):
         self._round += 1
 
     def deadline(self) -> int:
-        """Return when `end_step` is wanted."""
+        """Return when `finish_input` is wanted."""
         due = self._resender.due
         return min(due, *[each.due for each in self._attaching]) if self._attaching else due
 

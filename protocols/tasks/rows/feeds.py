@@ -17,7 +17,7 @@ Invariants:
 import msgspec
 from msgspec.structs import replace
 
-from protocols.tasks.records import KeptTask
+from protocols.tasks.records import TaskSnapshot
 from protocols.tasks.rows import tables
 from protocols.tasks.rows.index import entry_key, parsed
 from protocols.tasks.rows.rows import PartitionRows
@@ -48,7 +48,7 @@ class _Numbered(msgspec.Struct, array_like=True):
 _numbered = msgspec.msgpack.Decoder(_Numbered)
 
 
-def mark_of(kept: KeptTask) -> Mark:
+def mark_of(kept: TaskSnapshot) -> Mark:
     """Return what changes when a task ends, is redriven, or gives its id to a new task."""
     return kept.accepted_wall_ns, kept.redriven_wall_ns, kept.end is not None
 
@@ -87,7 +87,7 @@ class Feeds:
         rows = self._rows.scan(entry_key(range_, "", number + 1), range_ + b"\1", most)
         return [(parsed(key)[0], _task_in(value)) for key, value in rows]
 
-    def changed(self, kept: KeptTask, ends: Ends | None, before: Mark) -> Ends | None:
+    def changed(self, kept: TaskSnapshot, ends: Ends | None, before: Mark) -> Ends | None:
         """Return the numbers of a task whose mark has changed, before its head is overwritten."""
         task = kept.accepted.task
         if ends is not None and before[0] != kept.accepted_wall_ns:

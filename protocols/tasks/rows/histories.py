@@ -6,7 +6,7 @@ is still loading their partition.
 
 from operator import itemgetter
 
-from protocols.tasks.records import KeptStep
+from protocols.tasks.records import StepSnapshot
 from protocols.tasks.rows import tables
 from protocols.tasks.rows.rows import PartitionRows
 from protocols.tasks.rows.snapshots import put_stored
@@ -32,7 +32,7 @@ class HistoryReader:
         self._portion = portion
         self.prefix = prefix
         self._start, self._end = prefix + tables.LETTER, tables.end_of(prefix + tables.STEP)
-        self._unplaced: list[tuple[int, KeptStep]] = []
+        self._unplaced: list[tuple[int, StepSnapshot]] = []
         self.steps = Steps()
         self.ranks: dict[bytes, int] = {}
         self.pieces: dict[bytes, int] = {}

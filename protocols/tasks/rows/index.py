@@ -265,7 +265,7 @@ class Index:
             if count <= 0:
                 del self.counts[range_]
 
-    def end_step(self) -> None:
+    def finish_input(self) -> None:
         """Write the counts that have changed."""
         for range_ in self._recounted:
             count = self.counts.get(range_)

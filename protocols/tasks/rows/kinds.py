@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from protocols.tasks.rows import index
 from protocols.tasks.state.people import PEOPLE
-from protocols.tasks.state.task import SETTLED, Task
+from protocols.tasks.state.task import FINISHED, Task
 
 RANGES_REMEMBERED = 256
 
@@ -32,7 +32,7 @@ class Kind(NamedTuple):
     @property
     def has_ended(self) -> bool:
         """Whether these tasks have ended."""
-        return self.state in SETTLED
+        return self.state in FINISHED
 
     def range(self) -> bytes:
         """Return the range that lists the tasks of this kind."""

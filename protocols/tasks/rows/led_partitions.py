@@ -9,18 +9,18 @@ from protocols.tasks.parts import Part
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.index import PagedOut
 from protocols.tasks.rows.partition import Partition
-from protocols.tasks.rows.snapshots import kept_of
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.rows.snapshots import snapshot_of
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.questions import Questions
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import SETTLED, Task
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import FINISHED, Task
 
 LOADED_BYTES = 8 * 1024 * 1024
 """A step that has paged in this much pages in only what a request names."""
 
 
 class LedPartitions(Part):
-    """The partitions of one custodian.
+    """The partitions of one leader.
 
     Attributes:
         by_number: The partitions, for reading. `change` returns one that is to be changed.
@@ -34,9 +34,9 @@ class LedPartitions(Part):
     def __init__(
         self,
         leaders: Leaders,
-        store: TaskStore,
+        store: ResidentTasks,
         questions: Questions,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._leaders = leaders
         self._store = store
@@ -87,7 +87,7 @@ class LedPartitions(Part):
     def paged_out_as_ended(self, task_id: str) -> Partition | None:
         """Return the partition that has paged a task out after it ended, if one of these has."""
         for led in self.by_number.values():
-            if (found := led.index.paged_out(task_id)) is not None and found.state in SETTLED:
+            if (found := led.index.paged_out(task_id)) is not None and found.state in FINISHED:
                 return led
         return None
 
@@ -197,7 +197,7 @@ class LedPartitions(Part):
             if task is None or task.partition != number:
                 self.change(number).delete_task(task_id)
             else:
-                kept = kept_of(task, store, with_steps=False)
+                kept = snapshot_of(task, store, with_steps=False)
                 self.change(number).write_task(task, kept, self._questions.told_at(task))
                 written.append(task)
         for task_id, number in stepped.items():
@@ -226,7 +226,7 @@ class LedPartitions(Part):
             if task.partition != LOCAL:
                 assert task.partition in tasks, "rows-are-current: its partition is not led here"
                 tasks[task.partition].append(task.id)
-                kept = kept_of(task, self._store, with_steps=False)
+                kept = snapshot_of(task, self._store, with_steps=False)
                 told = self._questions.told_at(task)
                 self.by_number[task.partition].check_task(task, kept, told)
         for number, mine in tasks.items():

@@ -11,7 +11,7 @@ from itertools import chain
 import msgspec
 
 from protocols.tasks.messages import NIL
-from protocols.tasks.records import KeptTask
+from protocols.tasks.records import TaskSnapshot
 from protocols.tasks.rows import tables
 from protocols.tasks.rows.actor_rows import ActorRows
 from protocols.tasks.rows.deletion import Deletion
@@ -23,7 +23,7 @@ from protocols.tasks.rows.snapshots import kept_step, kept_steps
 from protocols.tasks.rows.tables import Ends, Forward, Row, StoredTask
 from protocols.tasks.rows.text_rows import TextRows
 from protocols.tasks.rows.tombstones import Tombstones
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.steps import MAIL, Steps
 from protocols.tasks.state.task import Task
 from protocols.wire import encode
@@ -62,7 +62,7 @@ class Partition:
         registers: The values of its registers, by name.
     """
 
-    def __init__(self, number: int, stored: Rows, outbox: CustodianOutbox, generation: int) -> None:
+    def __init__(self, number: int, stored: Rows, outbox: CommitOutbox, generation: int) -> None:
         self.number = number
         self.generation = generation
         self._outbox = outbox
@@ -217,7 +217,7 @@ class Partition:
 
     # Writing.
 
-    def write_task(self, task: Task, kept: KeptTask, told: tuple[str, ...]) -> None:
+    def write_task(self, task: Task, kept: TaskSnapshot, told: tuple[str, ...]) -> None:
         """Bring the rows of a task up to date. `kept` need not have its steps."""
         written = self._written.get(task.id)
         if written is None:
@@ -343,10 +343,10 @@ class Partition:
 
     def commit(self, must_confirm: bool) -> None:
         """Commit what this step has changed, or confirm its reads if it has changed nothing."""
-        self.index.end_step()
+        self.index.finish_input()
         self.rows.commit(must_confirm)
 
-    def check_task(self, task: Task, kept: KeptTask, told: tuple[str, ...]) -> None:
+    def check_task(self, task: Task, kept: TaskSnapshot, told: tuple[str, ...]) -> None:
         """Assert that the rows of a task are current."""
         written = self._written.get(task.id)
         assert written is not None, f"rows-are-current: {task.id} has no rows"

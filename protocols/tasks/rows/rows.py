@@ -18,7 +18,7 @@ from protocols.errors import Refused
 from protocols.signals import RowChanges
 from protocols.tasks.rows import tables
 from protocols.tasks.rows.tables import Row, Staged
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.wire import encode
 
 COMMIT_BYTES = 2 * tables.PIECE_BYTES
@@ -72,7 +72,7 @@ class PartitionRows:
         changes: What this step has changed. None deletes a row.
     """
 
-    def __init__(self, number: int, stored: Rows, outbox: CustodianOutbox) -> None:
+    def __init__(self, number: int, stored: Rows, outbox: CommitOutbox) -> None:
         self._number = number
         self._stored = stored
         self._outbox = outbox

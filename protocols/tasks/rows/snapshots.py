@@ -7,11 +7,18 @@ import msgspec
 from protocols.tasks.bounds import UNUSED
 from protocols.tasks.messages import NIL
 from protocols.tasks.parameters import HISTORY_LIMIT
-from protocols.tasks.records import NO_STATUS, Accepted, KeptAttempt, KeptStep, KeptTask, TasksKept
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.records import (
+    NO_STATUS,
+    Accepted,
+    AttemptSnapshot,
+    SnapshotsRecorded,
+    StepSnapshot,
+    TaskSnapshot,
+)
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import MAIL, Steps, size_of
 from protocols.tasks.state.task import (
-    SETTLED,
+    FINISHED,
     PoolOfTask,
     Task,
     end_of,
@@ -26,10 +33,10 @@ TASK_BYTES = 256
 """What a task takes in a snapshot beside its values."""
 
 
-def kept_of(task: Task, store: TaskStore, with_steps: bool = True) -> KeptTask:
+def snapshot_of(task: Task, store: ResidentTasks, with_steps: bool = True) -> TaskSnapshot:
     """Return a task as a snapshot has it."""
     steps = task.steps
-    return KeptTask(
+    return TaskSnapshot(
         task.envelope,
         Accepted(task.id, task.input, task.key, task.weight_us, is_awaited=task.is_awaited),
         task.accepted_wall,
@@ -39,7 +46,7 @@ def kept_of(task: Task, store: TaskStore, with_steps: bool = True) -> KeptTask:
         task.refusals,
         tuple(
             [
-                KeptAttempt(
+                AttemptSnapshot(
                     attempt.number, attempt.lot, attempt.peer, attempt.started_wall,
                     attempt.ended_wall, attempt.status, attempt.message, attempt.token,
                 )
@@ -47,7 +54,7 @@ def kept_of(task: Task, store: TaskStore, with_steps: bool = True) -> KeptTask:
             ]
         ),
         task.settled_wall,
-        end_of(task) if task.state in SETTLED else None,
+        end_of(task) if task.state in FINISHED else None,
         task.suspicions,
         task.attempts_before,
         task.redriven_wall,
@@ -63,7 +70,7 @@ def kept_of(task: Task, store: TaskStore, with_steps: bool = True) -> KeptTask:
     )  # fmt: skip
 
 
-def task_of(kept: KeptTask, pool: PoolOfTask) -> Task:
+def task_of(kept: TaskSnapshot, pool: PoolOfTask) -> Task:
     """Return the task of a snapshot, with no attempt in flight. It is in no store or queue."""
     accepted = kept.accepted
     task = Task(
@@ -71,7 +78,7 @@ def task_of(kept: KeptTask, pool: PoolOfTask) -> Task:
         kept.fingerprint, kept.accepted_wall_ns, kept.accepted_by,
     )  # fmt: skip
     restore_history(task, kept)
-    if kept.end is not None and kept.end.state in SETTLED:
+    if kept.end is not None and kept.end.state in FINISHED:
         restore_outcome(task, kept.end, kept.settled_wall_ns)
     task.steps, task.account = stored_steps(kept), kept.account or task.account
     task.failures, task.losses, task.suspicions = kept.failures, kept.losses, kept.suspicions
@@ -81,19 +88,19 @@ def task_of(kept: KeptTask, pool: PoolOfTask) -> Task:
     return task
 
 
-def kept_steps(steps: Steps) -> Iterator[KeptStep]:
+def kept_steps(steps: Steps) -> Iterator[StepSnapshot]:
     """Yield the steps in the order of the history, and then the messages."""
     yield from map(kept_step, steps.history(0))
     yield from steps.taken.values()
     yield from steps.mail.values()
 
 
-def kept_step(step: KeptStep) -> KeptStep:
+def kept_step(step: StepSnapshot) -> StepSnapshot:
     """Return a step without the value that its child stores."""
     return msgspec.structs.replace(step, value=NIL) if step.child and not step.is_own else step
 
 
-def stored_steps(kept: KeptTask, steps: Steps | None = None) -> Steps | None:
+def stored_steps(kept: TaskSnapshot, steps: Steps | None = None) -> Steps | None:
     """Return the steps of a task in its snapshot form, or None if it has none.
 
     `steps` has its history if that was read separately.
@@ -113,12 +120,12 @@ def stored_steps(kept: KeptTask, steps: Steps | None = None) -> Steps | None:
     return steps
 
 
-def put_stored(steps: Steps, step: KeptStep) -> None:
+def put_stored(steps: Steps, step: StepSnapshot) -> None:
     """Add the next step or message that was read from a record or a row."""
     (steps.post if step.kind == MAIL else steps.put)(own(step))
 
 
-def own(step: KeptStep) -> KeptStep:
+def own(step: StepSnapshot) -> StepSnapshot:
     """Return a step with copied values, which do not keep their whole record in memory."""
     if step.value == NIL and step.body == NIL:
         return step
@@ -126,18 +133,18 @@ def own(step: KeptStep) -> KeptStep:
     return msgspec.structs.replace(step, value=value, body=body)
 
 
-def records_of_kept(tasks: Iterable[KeptTask]) -> Iterator[TasksKept]:
+def records_of_snapshots(tasks: Iterable[TaskSnapshot]) -> Iterator[SnapshotsRecorded]:
     """Yield tasks as records of a few MiB at most, unless one of them is longer."""
-    part: list[KeptTask] = []
+    part: list[TaskSnapshot] = []
     size = 0
     for task in tasks:
         part.append(task)
         size += _size_of(task)
         if len(part) >= KEPT_PER_RECORD or size >= KEPT_BYTES:
-            yield TasksKept(tuple(part))
+            yield SnapshotsRecorded(tuple(part))
             part, size = [], 0
     if part:
-        yield TasksKept(tuple(part))
+        yield SnapshotsRecorded(tuple(part))
 
 
 def kept_bytes(task: Task) -> int:
@@ -145,7 +152,7 @@ def kept_bytes(task: Task) -> int:
     return TASK_BYTES + task.size + (task.steps.size if task.steps is not None else 0)
 
 
-def _size_of(kept: KeptTask) -> int:
+def _size_of(kept: TaskSnapshot) -> int:
     value = len(kept.end.value) if kept.end is not None else 0
     steps = sum([size_of(step) for step in kept.steps]) + sum(map(len, kept.parts))
     return TASK_BYTES + len(kept.accepted.input) + len(kept.state) + value + steps

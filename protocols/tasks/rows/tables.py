@@ -27,7 +27,7 @@ from msgspec.structs import replace
 from mesh.limits import UNDECODABLE
 from protocols.signals import RowChanges
 from protocols.tasks.messages import NIL
-from protocols.tasks.records import KeptStep, KeptTask
+from protocols.tasks.records import StepSnapshot, TaskSnapshot
 from protocols.tasks.state.steps import MAIL, Steps
 from protocols.wire import encode
 
@@ -52,7 +52,7 @@ class Ends(msgspec.Struct, frozen=True, array_like=True):
 
     first: int
     later: int = 0
-    first_end: KeptTask | None = None
+    first_end: TaskSnapshot | None = None
 
 
 class Head(msgspec.Struct, frozen=True, array_like=True):
@@ -63,7 +63,7 @@ class Head(msgspec.Struct, frozen=True, array_like=True):
         told: The ids of its open questions of which people have been notified.
     """
 
-    task: KeptTask
+    task: TaskSnapshot
     rank: int = 0
     told: tuple[str, ...] = ()
     ends: Ends | None = None
@@ -87,7 +87,7 @@ class StoredTask(msgspec.Struct):
     """A task as it was read, and what a writer has to know of its rows."""
 
     head: Head
-    whole: KeptTask
+    whole: TaskSnapshot
     ranks: dict[bytes, int]
     """The ranks of its steps and messages, by key."""
     history: Steps | None = None
@@ -95,7 +95,7 @@ class StoredTask(msgspec.Struct):
 
 
 head_decoder = msgspec.msgpack.Decoder(Head)
-step_decoder = msgspec.msgpack.Decoder(tuple[int, KeptStep])
+step_decoder = msgspec.msgpack.Decoder(tuple[int, StepSnapshot])
 _values = msgspec.msgpack.Decoder(tuple[msgspec.Raw, tuple[msgspec.Raw, ...]])
 forward_decoder = msgspec.msgpack.Decoder(Forward)
 staged_decoder = msgspec.msgpack.Decoder(Staged)
@@ -118,7 +118,9 @@ def step_key(prefix: bytes, place: str, is_letter: bool) -> bytes:
     return prefix + (LETTER if is_letter else STEP) + place.encode()
 
 
-def head_value(kept: KeptTask, rank: int, told: tuple[str, ...], ends: Ends | None = None) -> bytes:
+def head_value(
+    kept: TaskSnapshot, rank: int, told: tuple[str, ...], ends: Ends | None = None
+) -> bytes:
     """Return the head row of a task."""
     if len(kept.accepted.input) > INLINE_BYTES:
         kept = replace(kept, accepted=replace(kept.accepted, input=NIL))
@@ -127,7 +129,7 @@ def head_value(kept: KeptTask, rank: int, told: tuple[str, ...], ends: Ends | No
     return encode(Head(kept, rank, told, ends))
 
 
-def rows_of(kept: KeptTask, told: tuple[str, ...] = (), rank: int = 0) -> list[Row]:
+def rows_of(kept: TaskSnapshot, told: tuple[str, ...] = (), rank: int = 0) -> list[Row]:
     """Return all rows of a task."""
     prefix = prefix_of(kept.accepted.task)
     rows = [(prefix + HEAD, head_value(kept, rank, told))]
@@ -188,7 +190,7 @@ def grouped(rows: Iterable[Row]) -> Iterator[tuple[bytes, dict[bytes, bytes]]]:
     yield from tasks.items()
 
 
-def read_step(prefix: bytes, key: bytes, value: bytes) -> tuple[int, KeptStep]:
+def read_step(prefix: bytes, key: bytes, value: bytes) -> tuple[int, StepSnapshot]:
     """Return the rank and the step or message in a row.
 
     Raises:

@@ -44,7 +44,7 @@ from protocols.tasks.rows.index import (
 )
 from protocols.tasks.rows.kinds import Kind
 from protocols.tasks.rows.rows import PartitionRows
-from protocols.tasks.state.task import SETTLED, Task
+from protocols.tasks.state.task import FINISHED, Task
 from protocols.wire import encode
 
 TEXT = b"x/"
@@ -168,7 +168,7 @@ class TextRows:
 
     def add(self, task: Task) -> None:
         """Note that a listed task is paged out."""
-        if task.state in SETTLED and self.has(task.envelope.skill):
+        if task.state in FINISHED and self.has(task.envelope.skill):
             sizes = [len(value) for value in (task.input, task.value) if len(value) <= VALUE_BYTES]
             size = sum(sizes) + len(task.error_message)
             self.set_pending(task.envelope.skill, (task.accepted_wall, task.id), size)

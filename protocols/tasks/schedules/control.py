@@ -26,7 +26,7 @@ from protocols.tasks.messages import ANSWER_LIMIT, PENDING, GivenTaken, MessageG
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.schedules.firing import ScheduleFiring
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.schedule import Schedule, current_schedule, edited, schedule_of, state_of
 from protocols.tasks.state.task import WAITING, Task
 from protocols.wire import encode
@@ -46,7 +46,7 @@ class ScheduleControl:
         checks: Checks,
         catalogue: Catalogue,
         outcomes: Outcomes,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._gate = gate
         self._firing = firing

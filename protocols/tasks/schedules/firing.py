@@ -27,9 +27,9 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.registers import Register, Registers, decoded
 from protocols.tasks.rows.led_partitions import LedPartitions
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import Schedule, current_schedule, state_of
-from protocols.tasks.state.task import FAILED, UNDECIDED, Task
+from protocols.tasks.state.task import FAILED, UNFINISHED, Task
 from protocols.wire import encode
 
 GRACE_NS = 60 * SECOND_NS
@@ -76,12 +76,12 @@ class _Name(Register):
 
 
 class ScheduleFiring:
-    """Fires the schedules of one custodian."""
+    """Fires the schedules of one leader."""
 
     def __init__(
         self,
         leaders: Leaders,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         gate: Gate,
         registers: Registers,
@@ -118,9 +118,9 @@ class ScheduleFiring:
         """Return whether the task that a schedule last submitted is still open."""
         last = self._store.tasks.get(state.last_task)
         if last is not None or not state.last_task:
-            return last is not None and last.state in UNDECIDED
+            return last is not None and last.state in UNFINISHED
         found = self._partitions.paged_out(state.last_task, ANY_PARTITION)
-        return found is not None and found[1].state in UNDECIDED
+        return found is not None and found[1].state in UNFINISHED
 
     def _has_name(self, task: Task, schedule: Schedule, now: Now) -> bool:
         key, who = SCHEDULES_PREFIX + schedule.name, f"{task.id} {task.accepted_wall}"

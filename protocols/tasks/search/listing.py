@@ -39,7 +39,7 @@ class Found(NamedTuple):
 
 
 class Listing:
-    """Searches the paged-out tasks of one custodian."""
+    """Searches the paged-out tasks of one leader."""
 
     def __init__(self, partitions: LedPartitions) -> None:
         self._partitions = partitions

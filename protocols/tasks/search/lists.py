@@ -17,10 +17,10 @@ from protocols.tasks.search.listing import CANDIDATES_LIMIT, Listing
 from protocols.tasks.search.text_search import TextSearch
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.people import PEOPLE
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import is_schedule
 from protocols.tasks.state.selection import selected
-from protocols.tasks.state.task import ACCEPTED, UNDECIDED, Task
+from protocols.tasks.state.task import ACCEPTED, UNFINISHED, Task
 from protocols.tasks.stored.reading import peek, peek_anywhere
 
 Listed = tuple[Task, PagedOut | None]
@@ -36,9 +36,11 @@ class Page(NamedTuple):
 
 
 class Lists:
-    """The lists of one custodian's tasks."""
+    """The lists of one leader's tasks."""
 
-    def __init__(self, store: TaskStore, partitions: LedPartitions, catalogue: Catalogue) -> None:
+    def __init__(
+        self, store: ResidentTasks, partitions: LedPartitions, catalogue: Catalogue
+    ) -> None:
         self._catalogue = catalogue
         self._store = store
         self._partitions = partitions
@@ -46,7 +48,7 @@ class Lists:
 
     def paged_out_undecided(self) -> int:
         """Return how many paged-out tasks have not ended."""
-        return self._listing.count(lambda kind: kind.state in UNDECIDED)
+        return self._listing.count(lambda kind: kind.state in UNFINISHED)
 
     def queued(self) -> int:
         """Return how many tasks, in memory or paged out, are due and wait to be sent to a peer."""

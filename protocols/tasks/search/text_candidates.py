@@ -31,7 +31,7 @@ NO_TASK = "0"
 
 
 class Candidates:
-    """One request's search in the text indexes of a custodian."""
+    """One request's search in the text indexes of a leader."""
 
     def __init__(self, text: TextSearch, is_wanted: Callable[[Kind], bool]) -> None:
         self._text = text

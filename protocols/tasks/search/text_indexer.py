@@ -30,7 +30,7 @@ from protocols.tasks.rows.text_rows import (
 from protocols.tasks.search.positions import ended_positions, ended_ranges
 from protocols.tasks.search.segment_builder import Builder
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 
 PAUSE_NS, LOOK_NS = 10 * MILLISECOND_NS, SECOND_NS
 """When the next step follows one that did some work, and one that found none."""
@@ -43,7 +43,7 @@ SPARSE = 4
 
 
 class Indexer(Part):
-    """Tends the text indexes of one custodian."""
+    """Tends the text indexes of one leader."""
 
     def __init__(
         self,
@@ -51,7 +51,7 @@ class Indexer(Part):
         catalogue: Catalogue,
         leaders: Leaders,
         partitions: LedPartitions,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._enough = parameters.segment_bytes
         self._catalogue = catalogue

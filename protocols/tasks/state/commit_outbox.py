@@ -1,4 +1,4 @@
-"""The outbox of a custodian, in which effects wait for the commits that they may reveal.
+"""The outbox of a leader, in which effects wait for the commits that they may reveal.
 
 Each message or event *rests on* some partitions: on all of them, unless its author names fewer. It
 is held until these partitions have reported every commit of its step and of all earlier steps. So
@@ -116,7 +116,7 @@ class _Queue:
         self.last = self.committed = self.released = self.count = self.size = 0
 
 
-class CustodianOutbox(TaskOutbox, TimedPart):
+class CommitOutbox(TaskOutbox, TimedPart):
     """Collects the effects of a step, and holds back what rests on uncommitted rows.
 
     Attributes:
@@ -235,7 +235,7 @@ class CustodianOutbox(TaskOutbox, TimedPart):
 
     # The end of a step.
 
-    def end_step(self, now: int) -> tuple[Effect, ...]:
+    def finish_input(self, now: int) -> tuple[Effect, ...]:
         """Close the step, and return what may leave now."""
         if self._postponed:
             self._propose_unless_postponed(now)

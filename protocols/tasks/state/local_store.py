@@ -9,7 +9,7 @@ from typing import Protocol
 
 from protocols.machine import Now
 from protocols.tasks.messages import JobKey
-from protocols.tasks.records import Accepted, Envelope, KeptTask, Redriven
+from protocols.tasks.records import Accepted, Envelope, Redriven, TaskSnapshot
 from protocols.tasks.state.task import Task
 
 Acceptance = tuple[Envelope, bool, list[tuple[Task, Accepted | None]]]
@@ -59,7 +59,9 @@ class LocalStore(Protocol):
     def holds_back(self, task: Task) -> str:
         """Return what a task has to wait for before its next attempt, or "" for nothing."""
 
-    def give_way(self, ids: list[str], leave: Callable[[Iterable[Task]], None]) -> list[KeptTask]:
+    def give_way(
+        self, ids: list[str], leave: Callable[[Iterable[Task]], None]
+    ) -> list[TaskSnapshot]:
         """Delete and return the local copies of tasks that a partition is about to load."""
 
     def may_be_outdated(self, task: Task, now: int) -> bool:

@@ -16,9 +16,9 @@ from protocols.errors import Refused
 from protocols.tasks.bounds import call_digest
 from protocols.tasks.messages import ANSWER_LIMIT, CLOSE, DONE, OPEN, RECEIVE
 from protocols.tasks.parameters import MAIL_BYTES, MAIL_LIMIT
-from protocols.tasks.records import KeptStep
+from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state.steps import MAIL, Steps, busy, mail_size_of
-from protocols.tasks.state.task import FAILED, UNDECIDED
+from protocols.tasks.state.task import FAILED, UNFINISHED
 from protocols.versions import ActiveVersion
 from protocols.wire import encode
 
@@ -51,7 +51,7 @@ def summary_of(steps: Steps) -> Summary:
     return Summary(len(steps.mail), steps.mail_size, steps.status.mailbox_closed_at is not None)
 
 
-def letter_of(message_id: str, name: str, value: msgspec.Raw, by: str, wall: int) -> KeptStep:
+def letter_of(message_id: str, name: str, value: msgspec.Raw, by: str, wall: int) -> StepSnapshot:
     """Return a message as it is stored.
 
     Raises:
@@ -68,13 +68,13 @@ def letter_of(message_id: str, name: str, value: msgspec.Raw, by: str, wall: int
             f"a message's name can have at most {NAME_LIMIT} characters, and its id must have "
             f"1 to {MESSAGE_ID_LIMIT}",
         )
-    return KeptStep(
+    return StepSnapshot(
         message_id, MAIL, name, OPEN, value.copy(), begun_wall_ns=wall,
         fingerprint=call_digest("", name, "", value), by=by,
     )  # fmt: skip
 
 
-def is_repeat(letter: KeptStep, known: KeptStep | None) -> bool:
+def is_repeat(letter: StepSnapshot, known: StepSnapshot | None) -> bool:
     """Return whether a task already has a message, given the one that it has under that id.
 
     Raises:
@@ -91,9 +91,11 @@ def is_repeat(letter: KeptStep, known: KeptStep | None) -> bool:
     return True
 
 
-def check_new(task: str, state: str, mailbox: Summary, letter: KeptStep, is_awaited: bool) -> None:
+def check_new(
+    task: str, state: str, mailbox: Summary, letter: StepSnapshot, is_awaited: bool
+) -> None:
     """Refuse a new message that a task cannot take. One that a step waits for needs no room."""
-    if state not in UNDECIDED:
+    if state not in UNFINISHED:
         raise Refused("Ended", f"the task {task} has ended: {state}")
     if is_awaited or letter.label == RECEIPT_MESSAGE:
         return
@@ -123,9 +125,9 @@ def require_version(version: ActiveVersion) -> None:
         )
 
 
-def closing_portion(steps: Steps) -> list[KeptStep]:
+def closing_portion(steps: Steps) -> list[StepSnapshot]:
     """Return the oldest messages, for a `CLOSE` step. If more are left, it has `CLOSING_BYTES`."""
-    letters: list[KeptStep] = []
+    letters: list[StepSnapshot] = []
     size = 0
     for letter in steps.mail.values():
         if size < CLOSING_BYTES:
@@ -134,7 +136,7 @@ def closing_portion(steps: Steps) -> list[KeptStep]:
     return letters
 
 
-def closing_value(letters: Collection[KeptStep]) -> msgspec.Raw:
+def closing_value(letters: Collection[StepSnapshot]) -> msgspec.Raw:
     """Return the value of a `CLOSE` step: the id, name, value and packed value of each message.
 
     The values are packed as bytes only if together they are too deep or have too many items.
@@ -148,7 +150,7 @@ def closing_value(letters: Collection[KeptStep]) -> msgspec.Raw:
     return value
 
 
-def taken_by(step: KeptStep) -> dict[str, msgspec.Raw]:
+def taken_by(step: StepSnapshot) -> dict[str, msgspec.Raw]:
     """Return the values of the messages that a step has taken, by their ids."""
     if step.state != DONE or step.kind not in (RECEIVE, CLOSE):
         return {}
@@ -158,7 +160,7 @@ def taken_by(step: KeptStep) -> dict[str, msgspec.Raw]:
     return {key: msgspec.Raw(packed) if packed else value.copy() for key, _, value, packed in left}
 
 
-def in_vain(receive: KeptStep, wall: int) -> KeptStep:
+def in_vain(receive: StepSnapshot, wall: int) -> StepSnapshot:
     """Return the end of a wait for a message that cannot come, because the mailbox is closed."""
     return replace(
         receive, state=FAILED, error_kind=CLOSED, ended_wall_ns=wall, due_wall_ns=0,

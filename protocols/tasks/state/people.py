@@ -1,7 +1,7 @@
 """Tasks that people answer, and that no handler runs.
 
 A caller that is not a handler has no steps, so it asks people by submitting a task of the skill
-`PEOPLE`. Every custodian knows this skill, and no peer hosts it. The task holds one question and
+`PEOPLE`. Every leader knows this skill, and no peer hosts it. The task holds one question and
 waits only for that, and the answer is its result. Keys, deadlines, cancellation and notification
 work as for any other task.
 """

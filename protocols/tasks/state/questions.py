@@ -1,4 +1,4 @@
-"""The questions that a custodian's tasks ask people, indexed by ids short enough to type.
+"""The questions that a leader's tasks ask people, indexed by ids short enough to type.
 
 A question is a step of kind `ASK` (`steps.py`). It is open until somebody answers (see
 `workflows/`), it times out, or its task ends. This module finds and shows questions, and remembers
@@ -27,11 +27,11 @@ from protocols.tasks.messages import (
     QuestionView,
 )
 from protocols.tasks.parts import Part
-from protocols.tasks.records import KeptStep, QuestionsToldRecorded
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.records import QuestionsToldRecorded, StepSnapshot
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.selection import actor_around
-from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.state.task import UNFINISHED, Task
 from protocols.wire import NAME_LIMIT, encode
 
 ID_LENGTH = 10
@@ -45,7 +45,7 @@ _BASE32 = bytes(b"abcdefghijklmnopqrstuvwxyz234567"[index & 31] for index in ran
 _decoder = msgspec.msgpack.Decoder(Question)
 
 
-def question_id(task: Task, step: KeptStep) -> str:
+def question_id(task: Task, step: StepSnapshot) -> str:
     """Return the short id of a question. For a workflow it is the same at every leader.
 
     The id at a place changes after a continue-as-new with a state, and with each attempt at a plain
@@ -65,12 +65,12 @@ def question_id(task: Task, step: KeptStep) -> str:
     return digest.digest().translate(_BASE32).decode() + hint
 
 
-def role_asked(step: KeptStep) -> str:
+def role_asked(step: StepSnapshot) -> str:
     """Return the role that may answer a step, or "" if it names none."""
     return "" if step.kind != ASK or step.body == NIL else _decoder.decode(step.body).who
 
 
-def ended_body(step: KeptStep) -> msgspec.Raw:
+def ended_body(step: StepSnapshot) -> msgspec.Raw:
     """Return what an ended step keeps of its body: the role, which decides who may see it."""
     role = role_asked(step)
     return msgspec.Raw(encode(Question("", who=role))) if role else NIL
@@ -83,9 +83,9 @@ def audiences_of(principal: str, *roles: str) -> list[tuple[str, str]]:
 
 
 class Questions(Part):
-    """The questions of one custodian."""
+    """The questions of one leader."""
 
-    def __init__(self, store: TaskStore, outbox: CustodianOutbox) -> None:
+    def __init__(self, store: ResidentTasks, outbox: CommitOutbox) -> None:
         self._store = store
         self._outbox = outbox
         self._open: dict[str, tuple[str, str]] = {}
@@ -102,7 +102,7 @@ class Questions(Part):
 
     # Changes of steps.
 
-    def opened(self, task: Task, step: KeptStep) -> None:
+    def opened(self, task: Task, step: StepSnapshot) -> None:
         """Register and announce a question that a task has opened."""
         question = question_id(task, step)
         self._closed.pop(question, None)
@@ -110,7 +110,7 @@ class Questions(Part):
         self._untold[question] = None
         self._announce(question, task, step)
 
-    def _add(self, question: str, task: Task, step: KeptStep) -> None:
+    def _add(self, question: str, task: Task, step: StepSnapshot) -> None:
         self._open[question] = (task.id, step.place)
         self._audiences[question] = audiences_of(task.envelope.principal, role_asked(step))
         for audience in self._audiences[question]:
@@ -125,7 +125,7 @@ class Questions(Part):
                 assert task.steps is not None, "a question is a step"
                 self._announce(question, task, task.steps.by_place[place])
 
-    def _announce(self, question: str, task: Task, step: KeptStep) -> None:
+    def _announce(self, question: str, task: Task, step: StepSnapshot) -> None:
         self._outbox.emit_about(
             task,
             QuestionOpened(
@@ -134,7 +134,7 @@ class Questions(Part):
             ),
         )  # fmt: skip
 
-    def closed(self, task: Task, step: KeptStep) -> None:
+    def closed(self, task: Task, step: StepSnapshot) -> None:
         """Close a question that was answered or timed out, or whose task has ended."""
         question = question_id(task, step)
         if self._open.pop(question, None) is not None:
@@ -177,7 +177,7 @@ class Questions(Part):
                 if step.kind != ASK:
                     continue
                 question = question_id(task, step)
-                if step.state != OPEN or task.state not in UNDECIDED:
+                if step.state != OPEN or task.state not in UNFINISHED:
                     self._remember(question, task.id, step.place)
                     continue
                 self._add(question, task, step)
@@ -229,7 +229,7 @@ class Questions(Part):
         """Return the task and place of a question, even if another peer leads that task now."""
         return KeeperFound(message.request, *self._at(message.question))
 
-    def find(self, question: str) -> tuple[Task, KeptStep] | None:
+    def find(self, question: str) -> tuple[Task, StepSnapshot] | None:
         """Return the task and step of an open or closed question, or None if it is not here."""
         task_id, place = self._at(question)
         task = self._store.tasks.get(task_id)
@@ -252,7 +252,7 @@ class Questions(Part):
         steps = () if task.steps is None else task.steps.by_place.values()
         return [self._view(task, step) for step in steps if step.kind == ASK]
 
-    def _view(self, task: Task, step: KeptStep, is_whole: bool = False) -> QuestionView:
+    def _view(self, task: Task, step: StepSnapshot, is_whole: bool = False) -> QuestionView:
         # A closed question has no body any more, so only its label and role can be shown.
         question = (
             Question(step.label, who=role_asked(step))
@@ -262,7 +262,7 @@ class Questions(Part):
         size = len(question.about)
         if size > ABOUT_LIMIT and not is_whole:
             question = msgspec.structs.replace(question, about=NIL)
-        state = "cancelled" if step.state == OPEN and task.state not in UNDECIDED else step.state
+        state = "cancelled" if step.state == OPEN and task.state not in UNFINISHED else step.state
         return QuestionView(
             question_id(task, step), task.id, step.place, question,
             f"{task.envelope.skill}@{task.envelope.version}"[:NAME_LIMIT],
@@ -275,12 +275,12 @@ class Questions(Part):
         for question, (task_id, place) in self._open.items():
             task = self._store.tasks.get(task_id)
             assert task is not None and task.steps is not None, "open-questions: its task is gone"
-            is_open = place in task.steps.open and task.state in UNDECIDED
+            is_open = place in task.steps.open and task.state in UNFINISHED
             assert is_open, f"open-questions: {question} has ended"
         asked = sum(
             task.steps.by_place[place].kind == ASK
             for task in self._store.tasks.values()
-            if task.steps is not None and task.state in UNDECIDED
+            if task.steps is not None and task.state in UNFINISHED
             for place in task.steps.open
         )
         assert asked == len(self._open), "open-questions: one has no id"

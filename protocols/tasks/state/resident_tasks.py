@@ -1,4 +1,4 @@
-"""The tasks of one custodian in memory, with their askers, retention and totals.
+"""The tasks of one leader in memory, with their askers, retention and totals.
 
 An *asker* is a step, a parent or a client that wants a task's result. A child that a step refers to
 stays as long as that step. Any other ended task is paged out, or left to the `Retention`.
@@ -21,7 +21,7 @@ from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import CALL, DONE, NIL, OPEN
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.parts import Part
-from protocols.tasks.records import Frozen, KeptStep, Redriven, WorkflowStatus
+from protocols.tasks.records import Frozen, Redriven, StepSnapshot, WorkflowStatus
 from protocols.tasks.state.adoption_window import AdoptionWindow
 from protocols.tasks.state.local_store import Retention
 from protocols.tasks.state.mailbox import UNREAD
@@ -30,10 +30,10 @@ from protocols.tasks.state.task import (
     ACCEPTED,
     DEAD,
     FAILED,
+    FINISHED,
     LEFT,
     RUNNING,
-    SETTLED,
-    UNDECIDED,
+    UNFINISHED,
     PoolOfTask,
     Task,
     ended_call,
@@ -49,7 +49,7 @@ NOT_UNDONE = ("the undo step ", "its undo steps ")
 """The prefixes of the warnings which say that work was not undone."""
 
 
-class TaskStore(Part):
+class ResidentTasks(Part):
     """Tasks by id, attempts out by peer, children by parent.
 
     Attributes:
@@ -118,10 +118,10 @@ class TaskStore(Part):
     def is_at_rest(self, top: Task) -> bool:
         """Return whether a task and its descendants have ended."""
         if top.id not in self.children:
-            return top.state in SETTLED
+            return top.state in FINISHED
         tasks, seen = [top], {top.id}
         for task in tasks:
-            if task.state not in SETTLED:
+            if task.state not in FINISHED:
                 return False
             children = [child for child in self.children.get(task.id, ()) if child not in seen]
             seen.update(children)
@@ -138,7 +138,7 @@ class TaskStore(Part):
         if parent:
             self.children.setdefault(parent, {})[task.id] = None
 
-    def absorb(self, other: "TaskStore") -> None:
+    def absorb(self, other: "ResidentTasks") -> None:
         """Take over dormant tasks, none of which is here yet."""
         for parent in sorted(self.children.keys() & other.children.keys()):
             other.children[parent] |= self.children[parent]
@@ -159,14 +159,14 @@ class TaskStore(Part):
             there = self.tasks.get(task)
             # The original submitter remains an asker, even though it was not a step.
             first = asker
-            if there is not None and not (there.account.called_at and there.state in SETTLED):
+            if there is not None and not (there.account.called_at and there.state in FINISHED):
                 first = (there.envelope.parent, "")
             askers = self.askers[task] = {} if first[0] == asker[0] else {first: None}
         elif asker in askers:
             return False
         if asker[1] and not self.is_named(task):
             there = self.tasks.get(task)
-            if there is not None and there.state in SETTLED:
+            if there is not None and there.state in FINISHED:
                 self.retention.release(there)
         askers[asker] = None
         self.touch(self.tasks.get(task))
@@ -308,13 +308,15 @@ class TaskStore(Part):
         assert task.steps is not None, "kept-below: it has no steps"
         return self.release(task, task.steps.by_place.values())
 
-    def release(self, task: Task, steps: Iterable[KeptStep], goes_on: bool = False) -> list[Task]:
+    def release(
+        self, task: Task, steps: Iterable[StepSnapshot], goes_on: bool = False
+    ) -> list[Task]:
         """Release the children of these steps. Return the ended ones that no step refers to now."""
         ended: list[Task] = []
         for step in steps:
             if step.child and self.unask(step.child, (task.id, step.place), goes_on):
                 child = self.tasks.get(step.child)
-                if child is not None and child.state in SETTLED:
+                if child is not None and child.state in FINISHED:
                     ended.append(child)
         return ended
 
@@ -386,7 +388,7 @@ class TaskStore(Part):
                 steps.change(msgspec.structs.replace(step, is_withdrawn=False))
         for step in reopened:
             child = self.tasks.get(step.child or step.source)
-            opened = KeptStep(
+            opened = StepSnapshot(
                 step.place, step.kind, step.label, OPEN, child="" if child is None else child.id,
                 begun_wall_ns=step.begun_wall_ns, fingerprint=step.fingerprint,
                 is_repeatable=None if step.kind == CALL else step.is_repeatable,
@@ -395,7 +397,7 @@ class TaskStore(Part):
                 steps.put(opened)
             if child is not None:
                 self.ask(child.id, (task.id, step.place))
-                if child.state in SETTLED:
+                if child.state in FINISHED:
                     steps.put(ended_call(opened, child, now.wall_ns))
         status = steps.status
         if redriven.is_compensating:
@@ -409,10 +411,10 @@ class TaskStore(Part):
             )
         steps.awaited = ()
 
-    def _is_open_call(self, task: Task, step: KeptStep) -> bool:
+    def _is_open_call(self, task: Task, step: StepSnapshot) -> bool:
         """Return whether a step already waits for an undecided child."""
         is_asker = step.state == OPEN and (task.id, step.place) in self.askers.get(step.child, ())
-        return is_asker and self.tasks[step.child].state in UNDECIDED
+        return is_asker and self.tasks[step.child].state in UNFINISHED
 
     def clear_steps(self, task: Task, state: msgspec.Raw | None, now: int) -> list[str]:
         """Remove all steps of an undecided task, and return the children left without an asker.
@@ -426,7 +428,7 @@ class TaskStore(Part):
         in_portions = (
             len(steps) > self._parameters.portion_tasks
             and task.partition != LOCAL
-            and task.state in UNDECIDED
+            and task.state in UNFINISHED
             and self.version.allows("protocols.tasks.records.WorkflowStatus:is_clearing")
         )
         cleared = () if in_portions else steps.by_place.values()
@@ -449,7 +451,7 @@ class TaskStore(Part):
         return self._unask_cleared(task, cleared, task.envelope.is_workflow, now)
 
     def _unask_cleared(
-        self, task: Task, cleared: Iterable[KeptStep], is_anew: bool, now: int
+        self, task: Task, cleared: Iterable[StepSnapshot], is_anew: bool, now: int
     ) -> list[str]:
         unasked: list[str] = []
         ended: list[Task] = []
@@ -457,7 +459,7 @@ class TaskStore(Part):
             child = self.tasks.get(step.child) if step.child else None
             if child is None:
                 continue
-            is_open = child.state in UNDECIDED
+            is_open = child.state in UNFINISHED
             goes_on = is_open and (is_anew or child.key != "")
             is_last = self.unask(child.id, (task.id, step.place), goes_on)
             if is_last and not is_open:
@@ -475,7 +477,7 @@ class TaskStore(Part):
 
     def leave(self, task: Task) -> None:
         """Remove a task that goes on elsewhere. If undecided, it must have left its pool."""
-        if task.state in UNDECIDED:
+        if task.state in UNFINISHED:
             self.open_tasks -= 1
             self.open_bytes -= task.size
             self.steps_bytes -= 0 if task.steps is None else task.steps.size
@@ -551,8 +553,8 @@ class TaskStore(Part):
 
     def check(self) -> None:
         """Check the invariants listed in the module docstring."""
-        undecided = [task for task in self.tasks.values() if task.state in UNDECIDED]
-        settled = [task for task in self.tasks.values() if task.state in SETTLED]
+        undecided = [task for task in self.tasks.values() if task.state in UNFINISHED]
+        settled = [task for task in self.tasks.values() if task.state in FINISHED]
         assert self.open_tasks == len(undecided), "tasks-add-up: undecided tasks"
         assert self.open_bytes == sum([t.size for t in undecided]), "tasks-add-up: open bytes"
         steps = [task.steps.size for task in undecided if task.steps is not None]
@@ -592,13 +594,13 @@ class TaskStore(Part):
                 assert named, "kept-below: a child that does not know who asks for it"
 
 
-def keeps_child(task: Task, step: KeptStep) -> bool:
+def keeps_child(task: Task, step: StepSnapshot) -> bool:
     """Return whether a step refers to a child, which then has to be kept with its task."""
     is_released = step.child_version is not None or (task.state == DONE and step.is_own)
-    return bool(step.child) and not (is_released or (step.state == OPEN and task.state in SETTLED))
+    return bool(step.child) and not (is_released or (step.state == OPEN and task.state in FINISHED))
 
 
-def _is_void(step: KeptStep) -> bool:
+def _is_void(step: StepSnapshot) -> bool:
     """Return whether a redrive that was recorded in format 1 dropped this step."""
     return step.state != DONE and (step.kind == CALL or step.state != OPEN)
 

@@ -1,4 +1,4 @@
-"""A schedule is a task of the skill `SCHEDULE`, which every custodian knows and no peer hosts.
+"""A schedule is a task of the skill `SCHEDULE`, which every leader knows and no peer hosts.
 
 It is therefore replicated, listed and cancelled like any other task. `schedules/firing.py`
 fires it, and `schedules/control.py` pauses, resumes, triggers and edits it.
@@ -16,7 +16,7 @@ from protocols.tasks.bounds import Amount, Duration, QueuedRun, ScheduleState, T
 from protocols.tasks.messages import NIL, TagsField, VersionField
 from protocols.tasks.options import TaskSpec, converter
 from protocols.tasks.skill_specs import KnownSkill, SkillSpec
-from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.state.task import UNFINISHED, Task
 from protocols.wire import NameField, encode
 
 SCHEDULE = "mesh.schedule"
@@ -92,7 +92,7 @@ def scheduled_wall_ns(task: Task) -> int:
 
 def is_schedule(task: Task) -> bool:
     """Whether a task is a schedule that has not ended."""
-    return task.envelope.skill == SCHEDULE and task.state in UNDECIDED
+    return task.envelope.skill == SCHEDULE and task.state in UNFINISHED
 
 
 def state_of(task: Task) -> ScheduleState:
@@ -157,4 +157,4 @@ class CheckSchedule:
 SCHEDULING = KnownSkill(
     SkillSpec(SCHEDULE, "1", b'{"type": "object"}', b"{}", retries=0), lambda _: CheckSchedule()
 )
-"""The skill as every custodian knows it."""
+"""The skill as every leader knows it."""

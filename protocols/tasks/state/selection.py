@@ -1,4 +1,4 @@
-"""Which of a custodian's tasks fit a `Selection`, but for its text (`search/text_search.py`)."""
+"""Which of a leader's tasks fit a `Selection`, but for its text (`search/text_search.py`)."""
 
 from protocols.tasks.messages import Selection
 from protocols.tasks.state.task import Task

@@ -42,13 +42,13 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.options import Call
 from protocols.tasks.parameters import MAIL_LIMIT
-from protocols.tasks.records import NO_STATUS, KeptStep, WorkflowStatus
+from protocols.tasks.records import NO_STATUS, StepSnapshot, WorkflowStatus
 
 PARTLY_ERASED = "it is partly erased: erase it again to remove the rest"
 """A stored warning, which keeps a run from being redriven or forked."""
 MAIL = "mail"
 """The kind under which a message is kept for `RECEIVE`; its place is the message's id."""
-NO_MAIL: dict[str, KeptStep] = {}
+NO_MAIL: dict[str, StepSnapshot] = {}
 """The shared empty mailbox of tasks that never had a message. It is never modified."""
 STRAY_PREFIX = f"{UNDO}#child-"
 BUSY_NS = 100 * MILLISECOND_NS
@@ -96,12 +96,12 @@ class Steps:
     )  # fmt: skip
 
     def __init__(self) -> None:
-        self.by_place: dict[str, KeptStep] = {}
+        self.by_place: dict[str, StepSnapshot] = {}
         self.ended: list[str] = []
         self.open: dict[str, None] = {}
-        self.mail: dict[str, KeptStep] = NO_MAIL
+        self.mail: dict[str, StepSnapshot] = NO_MAIL
         self.mail_size = 0
-        self.taken: dict[str, KeptStep] = NO_MAIL
+        self.taken: dict[str, StepSnapshot] = NO_MAIL
         self.size = 0
         self.state = NIL
         self.awaited: tuple[str, ...] = ()
@@ -120,7 +120,7 @@ class Steps:
     def __len__(self) -> int:
         return len(self.by_place)
 
-    def put(self, step: KeptStep) -> None:
+    def put(self, step: StepSnapshot) -> None:
         """Add a step, or update an open one. A step that has ended cannot be updated here."""
         place = step.place
         before = self.by_place.get(place)
@@ -136,14 +136,14 @@ class Steps:
             self.open.pop(place, None)
             self.ended.append(place)
 
-    def change(self, step: KeptStep, is_stored: bool = False) -> None:
+    def change(self, step: StepSnapshot, is_stored: bool = False) -> None:
         """Replace a step that has ended, leaving it where it is in the order of the history."""
         if self.changed is not None and not is_stored:
             self.changed.setdefault((step.place, False), False)
         self.size += size_of(step) - size_of(self.by_place[step.place])
         self.by_place[step.place] = step
 
-    def drop(self, places: Iterable[str]) -> list[KeptStep]:
+    def drop(self, places: Iterable[str]) -> list[StepSnapshot]:
         """Remove these steps, so that they run again if the handler requests them."""
         dropped = [self.by_place.pop(place) for place in places]
         self._moved([step.place for step in dropped])
@@ -154,7 +154,7 @@ class Steps:
             self.ended = [place for place in self.ended if place in self.by_place]
         return dropped
 
-    def post(self, message: KeptStep) -> None:
+    def post(self, message: StepSnapshot) -> None:
         """Store a message that arrived or was given back, or one that a step received (`DONE`)."""
         if not self.mail and not self.taken:
             self.mail, self.taken = {}, {}
@@ -188,15 +188,15 @@ class Steps:
         self.parts = (*self.parts[:first], *(msgspec.Raw(each).copy() for each in parts))
         self.size += sum(map(len, self.parts)) - before
 
-    def letter(self, name: str) -> KeptStep | None:
+    def letter(self, name: str) -> StepSnapshot | None:
         """Return the oldest message with this name that no step has received."""
         return next((each for each in self.mail.values() if each.label == name), None)
 
-    def letter_by_id(self, message_id: str) -> KeptStep | None:
+    def letter_by_id(self, message_id: str) -> StepSnapshot | None:
         """The message of an id, whether or not a step took it."""
         return self.mail.get(message_id) or self.taken.get(message_id)
 
-    def receiver(self, name: str) -> KeptStep | None:
+    def receiver(self, name: str) -> StepSnapshot | None:
         """The oldest step that waits for a message of a name."""
         for place in self.open:
             step = self.by_place[place]
@@ -243,7 +243,7 @@ class Steps:
             kept.post(letter)
         return kept
 
-    def history(self, after: int) -> Iterator[KeptStep]:
+    def history(self, after: int) -> Iterator[StepSnapshot]:
         """Iterate over the ended steps in order, then the open ones, skipping the first `after`."""
         ended = islice(self.ended, after, None)
         rest = islice(self.open, max(0, after - len(self.ended)), None)
@@ -271,17 +271,17 @@ class Steps:
         assert self.mail_size == unread, "steps-add-up: the bytes of the unread messages"
 
 
-def size_of(step: KeptStep) -> int:
+def size_of(step: StepSnapshot) -> int:
     """Return the bytes that a step takes in memory, apart from its names."""
     return len(step.value) + len(step.body) + len(step.error_message) + len(step.fingerprint)
 
 
-def mail_size_of(letter: KeptStep) -> int:
+def mail_size_of(letter: StepSnapshot) -> int:
     """Return how much an unread message counts against `MAIL_BYTES`."""
     return len(letter.value) + len(f"{letter.place}{letter.label}".encode()) + STEP_BYTES
 
 
-def told_of(step: KeptStep) -> StepTold:
+def told_of(step: StepSnapshot) -> StepTold:
     """Return a step in the form that is sent to an attempt."""
     child = (step.child or step.source) if step.kind == CALL else ""
     value = step.value
@@ -293,14 +293,14 @@ def told_of(step: KeptStep) -> StepTold:
     )  # fmt: skip
 
 
-def told_bytes(step: KeptStep) -> int:
+def told_bytes(step: StepSnapshot) -> int:
     """What a step takes in a message."""
     return len(step.value) + len(step.error_message) + len(step.fingerprint) + STEP_BYTES
 
 
-def call_of(place: str, skill: str, child: str, wall: int, fingerprint: bytes) -> KeptStep:
+def call_of(place: str, skill: str, child: str, wall: int, fingerprint: bytes) -> StepSnapshot:
     """Return the open step of a call that has just begun."""
-    return KeptStep(
+    return StepSnapshot(
         place, CALL, skill, OPEN, child=child, begun_wall_ns=wall, fingerprint=fingerprint
     )
 

@@ -8,19 +8,19 @@ any other child.
 
 from collections.abc import Iterator
 
-from protocols.tasks.records import KeptStep
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.records import StepSnapshot
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import STRAY_PREFIX, call_of
-from protocols.tasks.state.task import DONE, UNDECIDED, Task
+from protocols.tasks.state.task import DONE, UNFINISHED, Task
 
 
-def attach_strays(store: TaskStore, task: Task, wall_ns: int) -> tuple[KeptStep, ...]:
+def attach_strays(store: ResidentTasks, task: Task, wall_ns: int) -> tuple[StepSnapshot, ...]:
     """Give an undecided workflow an open step for each of its strays, and return these steps."""
     steps = task.steps
     if steps is None or not task.envelope.is_workflow:
         return ()
     before = steps.size
-    attached: list[KeptStep] = []
+    attached: list[StepSnapshot] = []
     for caller, stray in list(_strays_of(store, task)):
         step = call_of(STRAY_PREFIX + stray.id, stray.envelope.skill, stray.id, wall_ns, b"")
         if step.place not in steps.by_place:
@@ -34,7 +34,7 @@ def attach_strays(store: TaskStore, task: Task, wall_ns: int) -> tuple[KeptStep,
     return tuple(attached)
 
 
-def _strays_of(store: TaskStore, task: Task) -> Iterator[tuple[str, Task]]:
+def _strays_of(store: ResidentTasks, task: Task) -> Iterator[tuple[str, Task]]:
     """Yield the strays that only this workflow keeps going, each after the id of its caller."""
     seen, callers = {task.id}, [task.id]
     while callers:
@@ -48,7 +48,7 @@ def _strays_of(store: TaskStore, task: Task) -> Iterator[tuple[str, Task]]:
             is_loose = askers == [(caller, "")] or (
                 has_returned and len(askers) == 1 and askers[0][0] == caller
             )
-            if child.state in UNDECIDED and child.ending is None and is_loose:
+            if child.state in UNFINISHED and child.ending is None and is_loose:
                 seen.add(child.id)
                 yield caller, child
             elif child.state == DONE and all(asker == caller for asker, _ in askers):

@@ -1,4 +1,4 @@
-"""A task, its attempts and its lease, as their custodian keeps them in memory.
+"""A task, its attempts and its lease, as their leader keeps them in memory.
 
 Plain slotted classes, because these are what the hot path changes. What goes to
 disk or over a link is in `records.py` and `messages.py`.
@@ -20,7 +20,7 @@ from protocols.tasks.bounds import UNBOUND, UNUSED, Amounts, Bounds, TurnState
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import ANEW, CALL, NIL, SPENT, Outcome
 from protocols.tasks.parameters import LEASE_MARGIN_NS, LEASE_TTL_MS
-from protocols.tasks.records import End, Envelope, KeptStep, KeptTask
+from protocols.tasks.records import End, Envelope, StepSnapshot, TaskSnapshot
 from protocols.tasks.state.steps import Steps
 from protocols.versions import ActiveVersion
 
@@ -42,8 +42,8 @@ CANCELLED = "cancelled"
 EXPIRED = "expired"
 LEFT = "left"
 """The state of a task that is paged out, or led elsewhere. Timers that remain here ignore it."""
-UNDECIDED = (ACCEPTED, RUNNING, WAITING)
-SETTLED = (DONE, FAILED, DEAD, CANCELLED, EXPIRED)
+UNFINISHED = (ACCEPTED, RUNNING, WAITING)
+FINISHED = (DONE, FAILED, DEAD, CANCELLED, EXPIRED)
 WHY = {
     (ACCEPTED, RUNNING): "a slot took it",
     (ACCEPTED, DONE): "the result of an attempt given up before came after all; or the cache's",
@@ -67,8 +67,8 @@ WHY = {
     (WAITING, DONE): "the result of an attempt given up before came after all; or people answered",
     (WAITING, FAILED): "nobody answered in time what it asked people",
     (WAITING, DEAD): "it had used up its retries, and its undo steps were skipped",
-    **{(state, CANCELLED): "somebody asked for it" for state in UNDECIDED},
-    **{(state, EXPIRED): "its deadline passed" for state in UNDECIDED},
+    **{(state, CANCELLED): "somebody asked for it" for state in UNFINISHED},
+    **{(state, EXPIRED): "its deadline passed" for state in UNFINISHED},
 }
 """Every transition that there is, and what causes it."""
 TRANSITIONS = frozenset(WHY)
@@ -173,14 +173,14 @@ class LaneSection(Protocol):
 
 
 class Task:
-    """One task of this custodian.
+    """One task of this leader.
 
     Attributes:
         current: The attempt that is in flight.
         history: The attempts, including `current`.
         suspicions: The peers at which an attempt may have crashed its host.
         partition: The partition whose rows hold it, or `LOCAL` while it is in the local store.
-        is_watched: A client of this peer learns of its end directly from this custodian, without
+        is_watched: A client of this peer learns of its end directly from this leader, without
             following a leader.
         is_awaited: Its submitter still has the input, and awaits the result.
         is_fresh: The id was first used by this process, which therefore knows all its attempts. For
@@ -372,7 +372,7 @@ class Task:
     @property
     def is_clearing(self) -> bool:
         """Whether it waits for the steps of its last attempt to be deleted."""
-        return self.steps is not None and self.steps.status.is_clearing and self.state in UNDECIDED
+        return self.steps is not None and self.steps.status.is_clearing and self.state in UNFINISHED
 
     @property
     def is_resuming(self) -> bool:
@@ -397,7 +397,7 @@ class Task:
         return None
 
 
-def restore_history(task: Task, kept: KeptTask) -> None:
+def restore_history(task: Task, kept: TaskSnapshot) -> None:
     """Give a task the attempts of its snapshot form."""
     task.attempts = max(task.attempts, kept.attempts_before)
     for one in kept.history:
@@ -449,7 +449,7 @@ def own_message(task: Task, attempt: Attempt | None) -> str:
 
 
 class Lease:
-    """What a custodian knows of one lease. Times are monotonic but for `ends_ms`, in log time."""
+    """What a leader knows of one lease. Times are monotonic but for `ends_ms`, in log time."""
 
     __slots__ = (
         "asked_at", "due", "ends_ms", "holder", "is_suspended", "is_wanted_below", "name",
@@ -464,7 +464,7 @@ class Lease:
         self.token = 0
         self.ends_ms = 0
         self.until = 0
-        """When an attempt under this lease must have stopped, by this custodian's clock."""
+        """When an attempt under this lease must have stopped, by this leader's clock."""
         self.asked_at = 0
         self.due = 0
         """When to retry the request, or to renew the lease."""
@@ -503,9 +503,9 @@ class Pending(NamedTuple):
     batch: int
 
 
-def ended_call(step: KeptStep, child: Task, wall: int) -> KeptStep:
+def ended_call(step: StepSnapshot, child: Task, wall: int) -> StepSnapshot:
     """The step of a call whose child has ended; they share the value."""
-    return KeptStep(
+    return StepSnapshot(
         step.place, CALL, step.label, child.state, child.value, child.error_kind,
         child.error_message, child.id, NIL, step.begun_wall_ns, wall, attempts=child.tries,
         fingerprint=step.fingerprint,

@@ -8,17 +8,17 @@ import heapq
 from collections.abc import Iterator
 
 from protocols.tasks.parameters import NEVER
-from protocols.tasks.state.task import RUNNING, UNDECIDED, WAITING, Task
+from protocols.tasks.state.task import RUNNING, UNFINISHED, WAITING, Task
 
 RETRY, DEADLINE, CLAIM = 0, 1, 2
 STALE_LIMIT = 1024
-_LIVE = {RETRY: (WAITING,), DEADLINE: UNDECIDED, CLAIM: (RUNNING,)}
+_LIVE = {RETRY: (WAITING,), DEADLINE: UNFINISHED, CLAIM: (RUNNING,)}
 Entry = tuple[int, int, int, Task, int]
 """The due time, a tie-breaker, the kind of timer, the task, and its `_occasion` at the time."""
 
 
 class Timers:
-    """The retry, deadline and claim timers of one custodian."""
+    """The retry, deadline and claim timers of one leader."""
 
     def __init__(self) -> None:
         self._heap: list[Entry] = []

@@ -4,9 +4,9 @@ from itertools import islice
 
 from protocols.tasks.messages import ACQUIRE, ASK, BEGIN, CALL, RECEIVE, SLEEP, UNDO
 from protocols.tasks.parameters import CALLS_CHECKED, STEPS_SHOWN
-from protocols.tasks.records import KeptStep
+from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state.steps import is_undo
-from protocols.tasks.state.task import UNDECIDED, Task
+from protocols.tasks.state.task import UNFINISHED, Task
 
 AWAITED = {
     CALL: "the call of",
@@ -21,13 +21,13 @@ AWAITED = {
 
 def awaits(task: Task) -> str:
     """Describe the steps that an undecided task waits for, or return "" if there are none."""
-    if task.envelope.stands_for and task.state in UNDECIDED:
+    if task.envelope.stands_for and task.state in UNFINISHED:
         turn = task.bounds.turn
         what = "which has its key" if turn is None else f"a call of the actor {turn.address.name}"
         return f"the task {task.envelope.stands_for}, {what}"
     awaited = awaited_steps(task)
     if not awaited:
-        return "its undo steps" if task.ending is not None and task.state in UNDECIDED else ""
+        return "its undo steps" if task.ending is not None and task.state in UNFINISHED else ""
     first = awaited[0]
     more = f", and {len(awaited) - 1} more" if len(awaited) > 1 else ""
     words = AWAITED.get(first.kind, first.kind)
@@ -38,10 +38,10 @@ def awaits(task: Task) -> str:
     return f"{words} {first.label}".rstrip() + more
 
 
-def awaited_steps(task: Task) -> list[KeptStep]:
+def awaited_steps(task: Task) -> list[StepSnapshot]:
     """Return the open steps that an undecided task waits for."""
     steps = task.steps
-    if steps is None or task.state not in UNDECIDED:
+    if steps is None or task.state not in UNFINISHED:
         return []
     places = [place for place in steps.awaited if place in steps.open] or list(steps.open)
     return [steps.by_place[place] for place in places if place != UNDO]

@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from copy import copy
 
 from protocols.tasks.messages import CALL
-from protocols.tasks.records import KeptStep
+from protocols.tasks.records import StepSnapshot
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.state.task import Task, steps_of, weight_of
 from protocols.tasks.stored.reading import peek
@@ -18,7 +18,7 @@ class Descendants:
     """
 
     def __init__(
-        self, partition: Partition, in_memory: dict[str, Task], steps: Iterable[KeptStep]
+        self, partition: Partition, in_memory: dict[str, Task], steps: Iterable[StepSnapshot]
     ) -> None:
         self._partition = partition
         self._in_memory = in_memory
@@ -47,5 +47,5 @@ class Descendants:
         return task
 
 
-def _called_by(steps: Iterable[KeptStep]) -> list[str]:
+def _called_by(steps: Iterable[StepSnapshot]) -> list[str]:
     return [s.child or s.source for s in steps if s.kind == CALL and s.child_version is None]

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from mesh.limits import RECEIPT_MESSAGE
 from protocols.machine import Now
 from protocols.tasks.messages import RECEIVE, MessageGiven
-from protocols.tasks.records import KeptStep
+from protocols.tasks.records import StepSnapshot
 from protocols.tasks.rows import tables
 from protocols.tasks.rows.index import PagedOut
 from protocols.tasks.rows.led_partitions import LedPartitions
@@ -34,7 +34,7 @@ class StoredMailbox(NamedTuple):
     paged_out: PagedOut
     summary: mailbox.Summary
     row: bytes
-    known: KeptStep | None
+    known: StepSnapshot | None
 
     def mail(
         self, task: str, message_id: str, name: str, value: msgspec.Raw, by: str = "", *, now: Now

@@ -84,7 +84,7 @@ def peek_anywhere(partitions: LedPartitions, task: str, with_steps: bool = False
 
 
 class StoredQuestions:
-    """The questions of the paged-out tasks of one custodian."""
+    """The questions of the paged-out tasks of one leader."""
 
     def __init__(self, partitions: LedPartitions) -> None:
         self._partitions = partitions

@@ -6,7 +6,7 @@ from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.rows.index import NUMBER_LENGTH, number_key
 from protocols.tasks.rows.led_partitions import LedPartitions
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
 
 TOKENS_PER_STEP = 256
@@ -17,7 +17,7 @@ SWEEP_NS = 300 * SECOND_NS
 class TokenExpiry(TimedPart):
     """Sweeps the partitions that one peer leads, one portion in each step."""
 
-    def __init__(self, partitions: LedPartitions, outbox: CustodianOutbox) -> None:
+    def __init__(self, partitions: LedPartitions, outbox: CommitOutbox) -> None:
         self._partitions = partitions
         self._outbox = outbox
         self._sweeps: dict[int, int] = {}

@@ -35,9 +35,9 @@ from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skill_specs import KnownSkill, fault_of
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import DEAD, DONE, SETTLED, Task
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import DEAD, DONE, FINISHED, Task
 from protocols.tasks.topics.led_topics import LedTopics
 from protocols.tasks.topics.log import Event
 from protocols.tasks.topics.subscription import Subscription, joined
@@ -55,7 +55,7 @@ fields_decoder = msgspec.msgpack.Decoder(dict[str, msgspec.Raw])
 
 
 class Deliveries(Part):
-    """The deliveries of one custodian's subscriptions.
+    """The deliveries of one leader's subscriptions.
 
     Attributes:
         is_due: Whether `follow` has work to do.
@@ -66,7 +66,7 @@ class Deliveries(Part):
         me: bytes,
         catalogue: Catalogue,
         leaders: Leaders,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         pools: Pools,
         gate: Gate,
@@ -74,7 +74,7 @@ class Deliveries(Part):
         attempts: Attempts,
         submissions: Submissions,
         topics: LedTopics,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._me = me
         self._store = store
@@ -284,7 +284,7 @@ class Deliveries(Part):
             Refused: What is left of the event does not fit that version.
         """
         skill, event = task.envelope.skill, task.bounds.event
-        if event is None or task.state in SETTLED or version == task.envelope.version:
+        if event is None or task.state in FINISHED or version == task.envelope.version:
             return task.input
         if (known := self._catalogue.hosted_or_remembered(skill, version)) is None:
             raise Refused("Busy", f"its leader does not know {skill}@{version} yet; try again")
@@ -316,7 +316,7 @@ class Deliveries(Part):
 
     def look(self, task: Task, event: TopicEvent) -> None:
         """Let the next event of a key follow, if its delivery has ended."""
-        if task.state not in SETTLED or not (number := task.account.subscription):
+        if task.state not in FINISHED or not (number := task.account.subscription):
             return
         self._gate.note(task, subscription=0)
         subscription = self._find(task.partition, event.topic, event.subscription)

@@ -38,7 +38,7 @@ class Topic(NamedTuple):
 
 
 class LedTopics(Part):
-    """The topics of one custodian. Their heads are in memory, and their events are not.
+    """The topics of one leader. Their heads are in memory, and their events are not.
 
     Attributes:
         declared: By topic and name, the skill whose newest hosted version declares a subscription.

@@ -6,7 +6,7 @@ from protocols.tasks.parts import TimedPart
 from protocols.tasks.rows.index import NUMBER_LENGTH
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.rows import PartitionRows
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.topics.led_topics import LedTopics, Topic
 from protocols.tasks.topics.log import HASH_LENGTH, ID_EXPIRIES, IDS, LogHead
 
@@ -17,15 +17,13 @@ PAUSE_NS = SECOND_NS
 
 
 class Retention(TimedPart):
-    """Trims the topics of one custodian, one portion in each step.
+    """Trims the topics of one leader, one portion in each step.
 
     Attributes:
         due: When to call `wake`.
     """
 
-    def __init__(
-        self, partitions: LedPartitions, topics: LedTopics, outbox: CustodianOutbox
-    ) -> None:
+    def __init__(self, partitions: LedPartitions, topics: LedTopics, outbox: CommitOutbox) -> None:
         self._partitions = partitions
         self._topics = topics
         self._outbox = outbox

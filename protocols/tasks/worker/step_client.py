@@ -68,7 +68,7 @@ from protocols.tasks.options import Call, call_of, spans_of
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Part
-from protocols.tasks.routing.result_watches import Following
+from protocols.tasks.routing.result_watches import ResultWatches
 from protocols.tasks.state.mailbox import require_version
 from protocols.tasks.worker.jobs import HeldJob
 from protocols.versions import ActiveVersion
@@ -168,13 +168,13 @@ class StepClient(Part):
         boot: int,
         parameters: TaskParameters,
         outbox: TaskOutbox,
-        following: Following,
+        watches: ResultWatches,
         version: ActiveVersion,
     ) -> None:
         self._version = version
         self._parameters = parameters
         self._outbox = outbox
-        self._following = following
+        self._watches = watches
         # Numbers keep growing over restarts, so that a late answer matches no new request.
         self._counter = boot << 32
         self._attempts: dict[tuple[bytes, str, int], _Attempt] = {}
@@ -207,7 +207,7 @@ class StepClient(Part):
                 f"the inputs total {size} bytes, which is too much at once; submit fewer together",
             )
         self._check_room(job, size)
-        if self._following.is_full:
+        if self._watches.is_full:
             raise Refused(
                 "Busy",
                 "this peer is waiting for too many tasks: try again when some have ended",
@@ -373,8 +373,8 @@ class StepClient(Part):
         self._outbox.emit(ChildrenAccepted(request.command_number, tasks, attempt.origin))
         is_open = [step.task for step in steps if step.state == OPEN]
         if is_open:
-            self._following.add(attempt.origin, is_open, attempt.custodian, now, is_known=True)
-            attempt.children += self._following.with_serials(is_open)
+            self._watches.add(attempt.origin, is_open, attempt.custodian, now, is_known=True)
+            attempt.children += self._watches.with_serials(is_open)
         if len(is_open) < len(steps):
             ended = [child_of(step) for step in steps if step.state != OPEN]
             self._outbox.emit(ChildrenSettled(tuple(ended), attempt.origin))
@@ -424,7 +424,7 @@ class StepClient(Part):
         if attempt is None:
             return
         if status != "ok":
-            self._following.drop(attempt.origin, attempt.children)
+            self._watches.drop(attempt.origin, attempt.children)
         text = "the attempt that asked has ended; its leader may have carried out the request"
         why = StepsTold(*job.key, 0, refusal=STOPPED, message=text)
         for request in attempt.asked.values():
@@ -455,7 +455,7 @@ class StepClient(Part):
         if attempt is not None:
             self._attempts[job.custodian, *job.key] = attempt
             attempt.custodian = job.custodian
-            self._following.moved([task for task, _ in attempt.children], job.custodian)
+            self._watches.moved([task for task, _ in attempt.children], job.custodian)
             self._hurry(attempt, now)
 
     def _hurry(self, attempt: _Attempt, now: int) -> None:

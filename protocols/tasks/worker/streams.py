@@ -24,7 +24,7 @@ from protocols.tasks.parts import TimedPart
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import busy
 from protocols.tasks.state.task import Task
 from protocols.tasks.stored.reading import peek_anywhere
@@ -71,7 +71,7 @@ class Streams(TimedPart):
         me: bytes,
         catalogue: Catalogue,
         worker: Worker,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         outbox: TaskOutbox,
     ) -> None:

@@ -545,7 +545,7 @@ class Worker(Part):
 
     # Steps.
 
-    def end_step(self, now: Now) -> None:
+    def finish_input(self, now: Now) -> None:
         """Start the jobs that have a place, send the outcomes, and report this peer's load."""
         mono = now.monotonic_ns
         for hosted in self._touched:

@@ -35,16 +35,16 @@ from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Part
 from protocols.tasks.records import StepsRecorded
 from protocols.tasks.rows.led_partitions import LedPartitions
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.mailbox import NAME_LIMIT
 from protocols.tasks.state.people import PLACE, question_of
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import Steps
 from protocols.tasks.state.task import (
     CANCELLED,
     FAILED,
-    UNDECIDED,
+    UNFINISHED,
     WAITING,
     Task,
     ended_call,
@@ -62,12 +62,12 @@ SUPERSEDED = "an earlier attempt of its parent gave the result"
 
 
 class Consequences(Part):
-    """Applies the consequences of the ends of one custodian's tasks and attempts."""
+    """Applies the consequences of the ends of one leader's tasks and attempts."""
 
     def __init__(
         self,
         parameters: TaskParameters,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         outcomes: Outcomes,
         open_steps: OpenSteps,
@@ -75,7 +75,7 @@ class Consequences(Part):
         withdrawals: Withdrawals,
         local: LocalStore,
         fork_groups: ForkGroups,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._parameters = parameters
         self._store = store
@@ -123,7 +123,7 @@ class Consequences(Part):
             self._stopping.queue += [(child, RETRIED) for child in unasked]
             return
         calls = [steps.by_place[place] for place in portion if place in steps.open]
-        if task.state in UNDECIDED:
+        if task.state in UNFINISHED:
             self._withdrawals.stop_children(task, calls, now)
             return
         store.reshelve(store.release(task, calls, goes_on=True), now.monotonic_ns)
@@ -146,7 +146,7 @@ class Consequences(Part):
             for place in steps.open:
                 self._open_steps.wait(task, steps.by_place[place], now)
         elif change.what == UNDO_DUE:
-            if task.state in UNDECIDED:
+            if task.state in UNFINISHED:
                 self._withdrawals.wind_down(task, now)
         elif change.what == LATE:
             assert steps is not None, "nothing-below: it had no steps"
@@ -189,7 +189,7 @@ class Consequences(Part):
         """Notify the callers of an ended task, and stop its descendants unless it is done."""
         for parent_id, place in tuple(self._store.askers.get(task.id, ())):
             parent = self._store.tasks.get(parent_id) if place else None
-            if parent is not None and parent.state in UNDECIDED and parent.steps is not None:
+            if parent is not None and parent.state in UNFINISHED and parent.steps is not None:
                 step = parent.steps.by_place.get(place)
                 # A redriven dead letter ends a second time, but its step must not.
                 if step is None or step.state != OPEN or step.child != task.id:

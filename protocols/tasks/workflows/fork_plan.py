@@ -15,7 +15,7 @@ from collections.abc import Iterator, Mapping
 from protocols.errors import Refused
 from protocols.tasks.lifecycle.redrive_plan import may_have_undone, path_of
 from protocols.tasks.messages import BEGIN, CALL, DONE, NOTE, OPEN, UNDO
-from protocols.tasks.records import KeptStep
+from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state.steps import is_fresh, is_stray, is_undo
 from protocols.tasks.state.task import Task, steps_of
 
@@ -40,14 +40,14 @@ class HistorySplit:
         self._by_place, self._order = steps.by_place.copy(), [*steps.ended, *steps.open]
         self._pass = self._at = 0
         self._is_known = False
-        self._cut: KeptStep | None = None
+        self._cut: StepSnapshot | None = None
         """The first ended step that may depend on the chosen one."""
-        self._past: dict[str, KeptStep] = {}
+        self._past: dict[str, StepSnapshot] = {}
         self._reached: dict[str, int] = {}
         """The highest number of an inherited step in each branch."""
-        self._replaced: KeptStep | None = None
-        self.inherited: list[KeptStep] = []
-        self.others: list[KeptStep] = []
+        self._replaced: StepSnapshot | None = None
+        self.inherited: list[StepSnapshot] = []
+        self.others: list[StepSnapshot] = []
 
     @property
     def is_current(self) -> bool:
@@ -67,7 +67,7 @@ class HistorySplit:
                 self._pass, self._at = self._pass + 1, 0
         return self._pass == len(passes)
 
-    def _find_past(self, step: KeptStep) -> None:
+    def _find_past(self, step: StepSnapshot) -> None:
         """Note a step if it has ended and cannot depend on the chosen one."""
         is_forward, is_chosen = _is_forward(step.place), _is_at(step.place, self._place)
         self._is_known |= is_forward and is_chosen
@@ -86,10 +86,10 @@ class HistorySplit:
             if is_beside or any(number < path.get(branch, 0) for branch, number in theirs):
                 self._past[step.place] = step
 
-    def _is_inherited(self, step: KeptStep) -> bool:
+    def _is_inherited(self, step: StepSnapshot) -> bool:
         return step.place in self._past and _can_stand(step, self._past)
 
-    def _divide(self, step: KeptStep) -> None:
+    def _divide(self, step: StepSnapshot) -> None:
         if self._is_inherited(step):
             self.inherited.append(step)
             for branch, number in path_of(step.place):
@@ -97,7 +97,7 @@ class HistorySplit:
         elif _is_forward(step.place):
             self.others.append(step)
 
-    def _find_replaced_call(self, step: KeptStep) -> None:
+    def _find_replaced_call(self, step: StepSnapshot) -> None:
         """Note a child with which the handler went on, and whose id it may therefore have used."""
         is_call = step.kind == CALL and not (step.is_withdrawn or is_fresh(step.place))
         if self._replaced or not is_call or self._is_inherited(step):
@@ -140,14 +140,14 @@ class HistorySplit:
             )
 
 
-def _can_stand(step: KeptStep, inherited: Mapping[str, KeptStep]) -> bool:
+def _can_stand(step: StepSnapshot, inherited: Mapping[str, StepSnapshot]) -> bool:
     """A fresh call belongs to its attempt, and a part of a step goes where that step goes."""
     part = _PART_OF_A_STEP.fullmatch(step.place)
     owner = part[1] if part else step.place
     return owner in inherited and not is_fresh(owner)
 
 
-def unrepeatable(steps: list[KeptStep], tasks: Mapping[str, Task]) -> Iterator[str]:
+def unrepeatable(steps: list[StepSnapshot], tasks: Mapping[str, Task]) -> Iterator[str]:
     """Describe the functions that must not run twice, among these steps and in their children."""
     waiting = [("", steps)]
     seen: set[str] = set()
@@ -163,7 +163,7 @@ def unrepeatable(steps: list[KeptStep], tasks: Mapping[str, Task]) -> Iterator[s
                 waiting.append((f" of task {child.id}", [*steps_of(child).by_place.values()]))
 
 
-def is_repeatable(step: KeptStep) -> bool:
+def is_repeatable(step: StepSnapshot) -> bool:
     """Return whether a step may run a second time."""
     if step.kind == NOTE and step.is_repeatable is None:
         # Earlier releases recorded the beginning only of a function that is not repeatable.

@@ -49,8 +49,8 @@ from protocols.tasks.routing.resender import (
 )
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.tables import Forward
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import Task
 from protocols.tasks.workflows.shared_children import SharedChildren
 
@@ -94,11 +94,11 @@ class KeyClaims(Part):
         self,
         leaders: Leaders,
         ids: Ids,
-        store: TaskStore,
+        store: ResidentTasks,
         partitions: LedPartitions,
         shared: SharedChildren,
         rng: random.Random,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._leaders = leaders
         self._ids = ids
@@ -280,7 +280,7 @@ class KeyClaims(Part):
         """Send the undecided claims again at once."""
         self._resender.repeat_all()
 
-    def end_step(self, now: int) -> None:
+    def finish_input(self, now: int) -> None:
         """Send the claims and verifications that are due."""
         if self._verify_at <= now:
             self._choose_verifications(now)
@@ -327,7 +327,7 @@ class KeyClaims(Part):
                     self._outbox.send_for(partition, leader, VerifyClaims(claimant, batch))
 
     def deadline(self) -> int:
-        """Return when to call `end_step`."""
+        """Return when to call `finish_input`."""
         return 0 if self.news or self._to_verify else min(self._resender.due, self._verify_at)
 
 

@@ -20,32 +20,32 @@ from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.messages import ASK, CLOSE, DONE, NIL, OPEN, RECEIVE, SLEEP, Question, Step
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER, TaskParameters
 from protocols.tasks.parts import Part
-from protocols.tasks.records import KeptStep, StepsRecorded
+from protocols.tasks.records import StepSnapshot, StepsRecorded
 from protocols.tasks.state import mailbox
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.questions import Questions, ended_body
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import Body, body_of, busy
-from protocols.tasks.state.task import FAILED, UNDECIDED, WAITING, Task, steps_of
+from protocols.tasks.state.task import FAILED, UNFINISHED, WAITING, Task, steps_of
 from protocols.tasks.state.timers import STALE_LIMIT
 from protocols.tasks.workflows.step_replies import StepReplies
 
 
 class OpenSteps(Part):
-    """The open steps of one custodian's tasks."""
+    """The open steps of one leader's tasks."""
 
     def __init__(
         self,
         parameters: TaskParameters,
-        store: TaskStore,
+        store: ResidentTasks,
         outcomes: Outcomes,
         attempts: Attempts,
         questions: Questions,
         replies: StepReplies,
         local: LocalStore,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._parameters = parameters
         self._store = store
@@ -65,7 +65,7 @@ class OpenSteps(Part):
 
     # Steps begin.
 
-    def begin(self, task: Task, step: Step, body: Body, now: Now) -> list[KeptStep]:
+    def begin(self, task: Task, step: Step, body: Body, now: Now) -> list[StepSnapshot]:
         """Open a sleep, a question or a receive. A receive ends at once if its message is there.
 
         Returns the steps to record. The caller records them, and accounts for their bytes.
@@ -76,7 +76,7 @@ class OpenSteps(Part):
         if kind == RECEIVE:
             letter = steps.letter(label)
             if letter is not None:
-                kept = KeptStep(
+                kept = StepSnapshot(
                     place, kind, label, DONE, letter.value, begun_wall_ns=wall, ended_wall_ns=wall,
                     fingerprint=step.fingerprint, source=letter.place, by=letter.by,
                 )  # fmt: skip
@@ -89,7 +89,7 @@ class OpenSteps(Part):
         if kind == SLEEP:
             due = due or wall
         said = step.body.copy() if kind == ASK else NIL
-        kept = KeptStep(
+        kept = StepSnapshot(
             place, kind, label, OPEN, body=said, begun_wall_ns=wall, due_wall_ns=due,
             fingerprint=step.fingerprint, is_repeatable=True if body is True else None,
         )  # fmt: skip
@@ -104,7 +104,7 @@ class OpenSteps(Part):
         steps = task.steps = steps_of(task)
         wall, before = now.wall_ns, steps.size
         letters = mailbox.closing_portion(steps)
-        kept = KeptStep(
+        kept = StepSnapshot(
             step.place, CLOSE, step.label, DONE, mailbox.closing_value(letters), begun_wall_ns=wall,
             ended_wall_ns=wall, fingerprint=step.fingerprint,
         )  # fmt: skip
@@ -120,13 +120,13 @@ class OpenSteps(Part):
             if waiting.kind == RECEIVE:
                 self._end_outside(task, mailbox.in_vain(waiting, wall), now)
 
-    def wait(self, task: Task, step: KeptStep, now: Now) -> None:
+    def wait(self, task: Task, step: StepSnapshot, now: Now) -> None:
         """Set the timer of an open step, and announce it if it is a question."""
         self._time(task, step, now)
         if step.kind == ASK:
             self._questions.opened(task, step)
 
-    def _time(self, task: Task, step: KeptStep, now: Now) -> None:
+    def _time(self, task: Task, step: StepSnapshot, now: Now) -> None:
         """Set the timer of a step that has a due time."""
         if step.due_wall_ns:
             self._order += 1
@@ -145,7 +145,7 @@ class OpenSteps(Part):
 
     # Steps end.
 
-    def end(self, task: Task, step: KeptStep, now: Now) -> None:
+    def end(self, task: Task, step: StepSnapshot, now: Now) -> None:
         """End an open step of an undecided task, and notify or resume the task."""
         steps = task.steps
         assert steps is not None, "one-step-a-place: a task without steps ends one"
@@ -221,14 +221,14 @@ class OpenSteps(Part):
         )  # fmt: skip
         self._end_outside(there, ended, now)
 
-    def _end_outside(self, task: Task, ended: KeptStep, now: Now, *more: KeptStep) -> None:
+    def _end_outside(self, task: Task, ended: StepSnapshot, now: Now, *more: StepSnapshot) -> None:
         self.end(task, ended, now)
         task.advance((ended.place,))
         record = StepsRecorded(now.wall_ns, task.id, (ended, *more))
         self._outbox.record(task, record)
         self.close(task, ended, ended.state)
 
-    def close(self, task: Task, step: KeptStep, state: str) -> None:
+    def close(self, task: Task, step: StepSnapshot, state: str) -> None:
         """Report that a step no longer waits for outside input, and close its question if any."""
         if step.kind == ASK:
             self._questions.closed(task, step)
@@ -242,7 +242,7 @@ class OpenSteps(Part):
 
     def _undecided(self, task_id: str) -> Task:
         task = self._known(task_id)
-        if task.state not in UNDECIDED:
+        if task.state not in UNFINISHED:
             raise Refused("Ended", f"the task {task_id} has ended: {task.state}")
         return task
 
@@ -286,7 +286,7 @@ class OpenSteps(Part):
         self.deliver(there, letter, now)
         return True
 
-    def deliver(self, task: Task, letter: KeptStep, now: Now) -> None:
+    def deliver(self, task: Task, letter: StepSnapshot, now: Now) -> None:
         """Give a message to the oldest step that waits for its name, or store it."""
         steps = task.steps
         assert steps is not None, "one-step-a-place: a message for a task without steps"
@@ -322,9 +322,9 @@ class OpenSteps(Part):
                 return
             self._time_out(due, task, place, now)
 
-    def _timed(self, due: int, task: Task, place: str) -> KeptStep | None:
+    def _timed(self, due: int, task: Task, place: str) -> StepSnapshot | None:
         """Return the step of a timer entry, or None if the entry is stale."""
-        if task.state not in UNDECIDED or task.steps is None:
+        if task.state not in UNFINISHED or task.steps is None:
             return None
         step = task.steps.by_place.get(place)
         return step if step is not None and (step.state, step.due_wall_ns) == (OPEN, due) else None
@@ -369,7 +369,7 @@ class OpenSteps(Part):
         """Restart the timers of restored tasks."""
         self._looked = now
         for task in tasks:
-            if task.state in UNDECIDED and task.steps is not None:
+            if task.state in UNFINISHED and task.steps is not None:
                 for place in task.steps.open:
                     self._time(task, task.steps.by_place[place], now)
 
@@ -385,7 +385,7 @@ class OpenSteps(Part):
                 assert not closed, "awaited-step-wakes: it waits for what has ended"
 
 
-def taken_of(letter: KeptStep, task: Task) -> KeptStep:
+def taken_of(letter: StepSnapshot, task: Task) -> StepSnapshot:
     """Mark a message as received. It keeps its value if a plain handler may need it again."""
     value = NIL if task.envelope.is_workflow else letter.value
     return msgspec.structs.replace(letter, state=DONE, value=value)

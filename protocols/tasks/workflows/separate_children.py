@@ -18,13 +18,13 @@ from msgspec.structs import replace
 
 from protocols.tasks.lifecycle.redrive_plan import has_undo_left
 from protocols.tasks.messages import DONE, OPEN
-from protocols.tasks.records import KeptStep
+from protocols.tasks.records import StepSnapshot
 from protocols.tasks.rows.partition import Partition
-from protocols.tasks.state.resident_tasks import TaskStore, keeps_child
+from protocols.tasks.state.resident_tasks import ResidentTasks, keeps_child
 from protocols.tasks.state.task import (
     DEAD,
     FAILED,
-    SETTLED,
+    FINISHED,
     Task,
     children_apart,
     steps_of,
@@ -40,7 +40,12 @@ EXAMINED_LIMIT = 16_384
 
 
 def set_apart(
-    store: TaskStore, partition: Partition, caller: Task, step: KeptStep, child: Task, most: int
+    store: ResidentTasks,
+    partition: Partition,
+    caller: Task,
+    step: StepSnapshot,
+    child: Task,
+    most: int,
 ) -> None:
     """Separate a child whose call has just ended, if its family could reach `most` tasks.
 
@@ -57,7 +62,7 @@ def set_apart(
         _separate(store, partition, caller, step, child)
 
 
-def split_off(store: TaskStore, partition: Partition, child: Task, most: int) -> int:
+def split_off(store: ResidentTasks, partition: Partition, child: Task, most: int) -> int:
     """Separate an ended child from up to `most` steps, and return from how many."""
     if store.version.forbids(ANY_CHILD_APART) or child.is_unasked or not store.is_named(child.id):
         return 0
@@ -73,7 +78,7 @@ def split_off(store: TaskStore, partition: Partition, child: Task, most: int) ->
 
 
 def _separate(
-    store: TaskStore, partition: Partition, caller: Task, step: KeptStep, child: Task
+    store: ResidentTasks, partition: Partition, caller: Task, step: StepSnapshot, child: Task
 ) -> None:
     is_repeatable, version = True, child.envelope.version
     if child.steps is not None:
@@ -90,7 +95,7 @@ def _separate(
         store.reshelve((child,), 0)  # This drops the askers that are not steps.
 
 
-def _is_over(store: TaskStore, top: Task, share: float) -> bool:
+def _is_over(store: ResidentTasks, top: Task, share: float) -> bool:
     """Return whether a task, its steps and the tasks that are tied to it reach a share."""
     left = [top]
     while left:
@@ -104,7 +109,7 @@ def _is_over(store: TaskStore, top: Task, share: float) -> bool:
     return False
 
 
-def _is_closed(store: TaskStore, partition: Partition, top: Task) -> bool:
+def _is_closed(store: ResidentTasks, partition: Partition, top: Task) -> bool:
     """Return whether a task and all its descendants have ended for good, and none has a key."""
     tasks, seen = [top], {top.id}
     for task in tasks:
@@ -122,7 +127,7 @@ def _is_closed(store: TaskStore, partition: Partition, top: Task) -> bool:
 def _is_final(task: Task) -> bool:
     """Return whether a task has ended, and cannot be redriven by itself."""
     has_failed = task.state == DEAD or (task.state == FAILED and task.envelope.is_workflow)
-    return task.state in SETTLED and not (has_failed or has_undo_left(task))
+    return task.state in FINISHED and not (has_failed or has_undo_left(task))
 
 
 def _has_unseen_child(partition: Partition, task: Task) -> bool:

@@ -14,48 +14,48 @@ from protocols.machine import Now
 from protocols.tasks.events import Settled
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.stopping import Stopping
-from protocols.tasks.routing.result_watches import CUSTODIAN, Following
-from protocols.tasks.state.resident_tasks import TaskStore
-from protocols.tasks.state.task import UNDECIDED, WAITING, Task
+from protocols.tasks.routing.result_watches import CUSTODIAN, ResultWatches
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import UNFINISHED, WAITING, Task
 
 REMOTE = "@"
 """The prefix of the id of an asker that lives in another partition."""
 
 
 class SharedChildren:
-    """The stand-ins of one custodian, and the askers that its tasks have in other partitions."""
+    """The stand-ins of one leader, and the askers that its tasks have in other partitions."""
 
     def __init__(
-        self, store: TaskStore, outcomes: Outcomes, stopping: Stopping, following: Following
+        self, store: ResidentTasks, outcomes: Outcomes, stopping: Stopping, watches: ResultWatches
     ) -> None:
         self._store = store
         self._outcomes = outcomes
         self._stopping = stopping
-        self._following = following
+        self._watches = watches
         self._stand_ins: dict[str, dict[str, None]] = {}
         """The ids of the stand-ins here, by the id of the task that they stand for."""
 
     def asked_for(self, task: Task, stand_in: str, now: int) -> None:
         """Keep a task going for a caller in another partition, until its stand-in has ended."""
-        if task.state in UNDECIDED and self._store.ask(task.id, (REMOTE + stand_in, "")):
-            self._following.add(CUSTODIAN, (stand_in,), b"", now)
+        if task.state in UNFINISHED and self._store.ask(task.id, (REMOTE + stand_in, "")):
+            self._watches.add(CUSTODIAN, (stand_in,), b"", now)
 
     def restored(self, tasks: Iterable[Task], now: int) -> None:
         """Follow the remote askers of tasks that have been read from their rows."""
         for task in tasks:
-            for asker, _ in self._store.askers.get(task.id, ()) if task.state in UNDECIDED else ():
+            for asker, _ in self._store.askers.get(task.id, ()) if task.state in UNFINISHED else ():
                 if asker.startswith(REMOTE):
-                    self._following.add(CUSTODIAN, (asker.removeprefix(REMOTE),), b"", now)
+                    self._watches.add(CUSTODIAN, (asker.removeprefix(REMOTE),), b"", now)
 
-    def end_step(self, now: Now) -> None:
+    def finish_input(self, now: Now) -> None:
         """Follow the shared tasks of new stand-ins, and apply the ends that have arrived."""
         for task in self._outcomes.stand_ins:
             self._stand_ins.setdefault(task.envelope.stands_for, {})[task.id] = None
-            self._following.add(CUSTODIAN, (task.envelope.stands_for,), b"", now.monotonic_ns)
+            self._watches.add(CUSTODIAN, (task.envelope.stands_for,), b"", now.monotonic_ns)
         self._outcomes.stand_ins.clear()
-        for end in self._following.for_custodian:
+        for end in self._watches.for_custodian:
             self._ended(end, now)
-        self._following.for_custodian.clear()
+        self._watches.for_custodian.clear()
 
     def _ended(self, end: Settled, now: Now) -> None:
         for stand_in in map(self._store.tasks.get, self._stand_ins.pop(end.task, ())):
@@ -63,5 +63,5 @@ class SharedChildren:
                 self._outcomes.end_like(stand_in, end, now)
         asker = REMOTE + end.task
         for child in map(self._store.tasks.get, tuple(self._store.children.get(asker, ()))):
-            if child is not None and child.state in UNDECIDED:
+            if child is not None and child.state in UNFINISHED:
                 self._stopping.leave(asker, child, "its last caller stopped waiting for it")

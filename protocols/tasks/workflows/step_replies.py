@@ -7,20 +7,20 @@ Invariants:
 
 from collections.abc import Iterable
 
-from protocols.tasks.lifecycle.result_watchers import Followers
+from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.messages import BATCH_LIMIT, OPEN, FollowTasks, StepsTold, StepTold
 from protocols.tasks.parameters import PAGE_BYTES
 from protocols.tasks.parts import Part
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.steps import told_bytes, told_of
 from protocols.tasks.state.task import Task
 
 
 class StepReplies(Part):
-    """Sends one custodian's replies about steps."""
+    """Sends one leader's replies about steps."""
 
-    def __init__(self, followers: Followers, outbox: CustodianOutbox) -> None:
-        self._followers = followers
+    def __init__(self, watchers: ResultWatchers, outbox: CommitOutbox) -> None:
+        self._watchers = watchers
         self._outbox = outbox
         self._news: dict[Task, dict[str, None]] = {}
         """The places whose ends are still to be reported to each task's current attempt."""
@@ -42,7 +42,7 @@ class StepReplies(Part):
             size += told_bytes(step)
             if step.state == OPEN:
                 if step.child:
-                    self._followers.add(link, step.child)
+                    self._watchers.add(link, step.child)
                 if number:
                     told.append(told_of(step))
             elif told and size > PAGE_BYTES:
@@ -57,13 +57,13 @@ class StepReplies(Part):
             task, link, StepsTold(task.id, task.current.number, number, tuple(told))
         )
         if late:
-            self._followers.asked(link, FollowTasks(tuple(late)))
+            self._watchers.asked(link, FollowTasks(tuple(late)))
 
     def add(self, task: Task, place: str) -> None:
         """Queue the end of a step for the current attempt."""
         self._news.setdefault(task, {})[place] = None
 
-    def end_step(self) -> None:
+    def finish_input(self) -> None:
         """Report to current attempts which of their requested steps have ended."""
         if not self._news:
             return

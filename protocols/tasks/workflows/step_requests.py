@@ -52,10 +52,10 @@ from protocols.tasks.options import Call, spec_of
 from protocols.tasks.parameters import NEVER, PAGE_BYTES, WANTED_LIMIT, TaskParameters
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Request
-from protocols.tasks.records import KeptStep, StepsRecorded
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.records import StepSnapshot, StepsRecorded
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import (
     OWN_FUNCTION,
     Body,
@@ -68,7 +68,7 @@ from protocols.tasks.state.steps import (
     told_of,
     withdrawal_of,
 )
-from protocols.tasks.state.task import SETTLED, Task, ended_call, steps_of
+from protocols.tasks.state.task import FINISHED, Task, ended_call, steps_of
 from protocols.tasks.workflows.key_claims import Claim, KeyClaims
 from protocols.tasks.workflows.open_steps import OpenSteps
 from protocols.tasks.workflows.separate_children import set_apart
@@ -91,12 +91,12 @@ class _KeysUndecided(Exception):
 
 
 class StepRequests(Part):
-    """Records the steps that attempts request from this custodian."""
+    """Records the steps that attempts request from this leader."""
 
     def __init__(
         self,
         parameters: TaskParameters,
-        store: TaskStore,
+        store: ResidentTasks,
         outcomes: Outcomes,
         submissions: Submissions,
         open_steps: OpenSteps,
@@ -108,7 +108,7 @@ class StepRequests(Part):
         turn_steps: TurnSteps,
         fork_groups: ForkGroups,
         worker_versions: WorkerVersions,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
     ) -> None:
         self._parameters = parameters
         self._store = store
@@ -350,7 +350,9 @@ class StepRequests(Part):
         self._check_room(task, steps, unknown)
         task.steps = steps
         # A request for an unrecorded step may still be in flight, and must find its place taken.
-        blank = KeptStep(step.place, withdrawal.kind, step.label, OPEN, begun_wall_ns=now.wall_ns)
+        blank = StepSnapshot(
+            step.place, withdrawal.kind, step.label, OPEN, begun_wall_ns=now.wall_ns
+        )
         withdrawn = [
             steps.by_place.get(place) or msgspec.structs.replace(blank, place=place)
             for place in places
@@ -486,7 +488,7 @@ class StepRequests(Part):
             self._outbox.touch(task)
         wall = now.wall_ns
         before = steps.size
-        recorded: list[KeptStep] = []
+        recorded: list[StepSnapshot] = []
         calls = [(step, body) for _, step, body in fresh.values() if isinstance(body, Call)]
         for (step, call), child_id in zip(calls, children, strict=True):
             # Whatever the clocks say, a step is never older than its child: see `redrive_plan.py`.
@@ -501,7 +503,7 @@ class StepRequests(Part):
         for kept in recorded:
             steps.put(kept)
             child = self._store.tasks[kept.child]
-            if child.state in SETTLED:
+            if child.state in FINISHED:
                 steps.put(ended_call(kept, child, child.settled_wall))
                 if led := self._submissions.partitions.by_number.get(task.partition):
                     ended, most = steps.by_place[kept.place], self._parameters.family_tasks
@@ -573,12 +575,12 @@ def _spec_of(task: Task, step: Step, call: Call) -> TaskSpec:
     )  # fmt: skip
 
 
-def _noted(task: Task, steps: Steps, step: Step, body: Noted, wall: int) -> KeptStep:
+def _noted(task: Task, steps: Steps, step: Step, body: Noted, wall: int) -> StepSnapshot:
     """Return the record of a step that ran in the handler, keeping any recorded start time."""
     there = steps.by_place.get(step.place)
     earliest = wall if task.current is None else min(wall, task.current.started_wall)
     begun = max(earliest, wall - body.elapsed_us * 1000) if there is None else there.begun_wall_ns
-    return KeptStep(
+    return StepSnapshot(
         step.place, step.kind, step.label, body.state, body.value.copy(), body.error_kind,
         body.error_message, "", NIL, begun, wall, fingerprint=step.fingerprint,
         is_repeatable=there is None or bool(there.is_repeatable),

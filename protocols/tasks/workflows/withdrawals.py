@@ -17,28 +17,28 @@ from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.stopping import WHY, Stopping
 from protocols.tasks.messages import ASK, BEGIN, NIL, OPEN, RECEIVE, SLEEP, UNDO
-from protocols.tasks.records import KeptStep, StepsRecorded
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.records import StepSnapshot, StepsRecorded
+from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.mailbox import taken_by
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import is_undo
-from protocols.tasks.state.task import CANCELLED, UNDECIDED, WAITING, Task, steps_of
+from protocols.tasks.state.task import CANCELLED, UNFINISHED, WAITING, Task, steps_of
 from protocols.tasks.workflows.open_steps import OpenSteps
 
 GIVEN_UP = "its parent stopped waiting for it"
 
 
 class Withdrawals:
-    """Withdraws steps of one custodian's workflows."""
+    """Withdraws steps of one leader's workflows."""
 
     def __init__(
         self,
-        store: TaskStore,
+        store: ResidentTasks,
         attempts: Attempts,
         open_steps: OpenSteps,
         stopping: Stopping,
         fork_groups: ForkGroups,
-        outbox: CustodianOutbox,
+        outbox: CommitOutbox,
         wind_down_turn: Callable[[Task, Task, str], bool],
     ) -> None:
         """`wind_down_turn` is `ActorCalls.wind_down`."""
@@ -50,10 +50,10 @@ class Withdrawals:
         self._fork_groups = fork_groups
         self._outbox = outbox
 
-    def withdraw(self, task: Task, steps: Iterable[KeptStep], now: Now) -> None:
+    def withdraw(self, task: Task, steps: Iterable[StepSnapshot], now: Now) -> None:
         """Withdraw these steps, open or ended. Withdrawing one again changes nothing."""
-        recorded: list[KeptStep] = []
-        letters: list[KeptStep] = []
+        recorded: list[StepSnapshot] = []
+        letters: list[StepSnapshot] = []
         for step in steps:
             if not step.is_withdrawn:
                 recorded.append(self._withdraw(task, step, now))
@@ -67,7 +67,7 @@ class Withdrawals:
         for letter in letters:
             self._open_steps.deliver(task, letter, now)
 
-    def _withdraw(self, task: Task, step: KeptStep, now: Now) -> KeptStep:
+    def _withdraw(self, task: Task, step: StepSnapshot, now: Now) -> StepSnapshot:
         steps = task.steps
         assert steps is not None, "one-step-a-place: a task without steps withdraws one"
         withdrawn = replace(step, is_withdrawn=True)
@@ -91,7 +91,7 @@ class Withdrawals:
             self._open_steps.close(task, withdrawn, CANCELLED)
         return withdrawn
 
-    def _letters_of(self, task: Task, step: KeptStep) -> list[KeptStep]:
+    def _letters_of(self, task: Task, step: StepSnapshot) -> list[StepSnapshot]:
         """Return the messages that a step received, as they were before that."""
         taken, values = steps_of(task).taken, taken_by(step)
         return [
@@ -125,18 +125,18 @@ class Withdrawals:
         if task.state == WAITING:
             self._open_steps.go_on(task)
 
-    def stop_children(self, task: Task, waits: list[KeptStep], now: Now) -> None:
+    def stop_children(self, task: Task, waits: list[StepSnapshot], now: Now) -> None:
         """Stop or withdraw these open steps of a workflow whose undo steps are due."""
         ending = task.ending
         assert ending is not None, "only a workflow that is ending winds down"
-        given_up: list[KeptStep] = []
+        given_up: list[StepSnapshot] = []
         for step in waits:
             child = self._store.tasks.get(step.child)
             if child is None:
                 given_up += [step] * (step.kind != BEGIN)
             elif any(asker != task.id for asker, _ in self._store.askers[child.id]):
                 given_up.append(step)
-            elif child.state in UNDECIDED:
+            elif child.state in UNFINISHED:
                 why, frees_key = WHY[ending.state], bool(child.key)
                 if not self._wind_down_turn(task, child, why):
                     self._attempts.stop(

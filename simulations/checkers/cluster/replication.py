@@ -18,7 +18,7 @@ import msgspec
 from protocols.machine import SECOND_NS, Instant
 from protocols.tasks.events import ChildrenAccepted, TasksAccepted
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.state.task import UNDECIDED
+from protocols.tasks.state.task import UNFINISHED
 from protocols.tasks.tasks import Tasks
 from simulations.world.observations import DiskForgot, PeerStarted
 from simulations.world.peer import SimulatedPeer
@@ -95,4 +95,4 @@ class PartitionsServeTasks:
 def _movable(world: World, tasks: Tasks) -> int:
     """Return how many open tasks of a peer's local store belong in their partitions."""
     views = filter(None, map(tasks.view, world.promises.may_stay_local(world)))
-    return tasks.undecided - sum(v.partition == LOCAL and v.state in UNDECIDED for v in views)
+    return tasks.undecided - sum(v.partition == LOCAL and v.state in UNFINISHED for v in views)

@@ -17,7 +17,7 @@ import msgspec
 from protocols.machine import Instant
 from protocols.tasks.events import TasksSettled
 from protocols.tasks.rows.feeds import FIRST, LATER
-from protocols.tasks.state.task import CANCELLED, DONE, SETTLED
+from protocols.tasks.state.task import CANCELLED, DONE, FINISHED
 from simulations.clients.archivers import Archivers
 from simulations.world.peer import SimulatedPeer
 from simulations.world.replica_disks import committed_heads
@@ -107,7 +107,7 @@ class RunsAreArchivedOnce:
             raise Violation(f"archived-as-ended: {task} was {told[0]}, and its row has {outcome}")
 
     def _check_newest(self, world: World, task: str, run: dict[str, Any]) -> None:
-        shown = [view.state for _, view in world.views(task) if view.state in SETTLED]
+        shown = [view.state for _, view in world.views(task) if view.state in FINISHED]
         if world.promises.may_repeat(task):
             # A peer may show the other copy of such a task, which stayed in its local store.
             shown = [each.end.state for each in committed_heads(world.members, task) if each.end]

@@ -30,7 +30,7 @@ from protocols.tasks.events import (
     TasksSettled,
 )
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.state.task import CANCELLED, DEAD, FAILED, UNDECIDED
+from protocols.tasks.state.task import CANCELLED, DEAD, FAILED, UNFINISHED
 from simulations.world.clock import SKEW_MOST_NS
 from simulations.world.observations import (
     Asked,
@@ -189,7 +189,7 @@ class EndsHaveReasons:
                 raise Violation(f"reasoned-end: {task} is {state} in peace: {message}")
 
     def _answered(self, world: World, event: CancelAnswered) -> None:
-        if event.state not in UNDECIDED:
+        if event.state not in UNFINISHED:
             return
         if event.task not in self._insisted and world.turns.has_read_calls(event.task):
             return

@@ -11,7 +11,7 @@ from mesh.local.options import Options
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import Terms
 from protocols.tasks.options import Call, Envelope, TaskSpec, likeness_of
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import Schedule
 from protocols.tasks.state.task import Task
 from tests.support.local_mesh.workflow_rig import local_mesh
@@ -91,14 +91,14 @@ def test_every_option_has_an_example() -> None:
 @pytest.mark.parametrize("caller", NOT_TAKEN)
 def test_every_option_reaches_the_stored_task(caller: str, monkeypatch: pytest.MonkeyPatch) -> None:
     leaves: dict[str, Task] = {}
-    add = TaskStore.add
+    add = ResidentTasks.add
 
-    def add_and_note(store: TaskStore, task: Task) -> None:
+    def add_and_note(store: ResidentTasks, task: Task) -> None:
         add(store, task)
         if task.envelope.skill == "leaf":
             leaves.setdefault(task.id, task)
 
-    monkeypatch.setattr(TaskStore, "add", add_and_note)
+    monkeypatch.setattr(ResidentTasks, "add", add_and_note)
     with local_mesh(callers()) as mesh:
 
         def stored_with(option: str) -> Task:

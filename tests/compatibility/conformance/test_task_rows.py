@@ -11,19 +11,19 @@ from protocols.tasks import ids, messages
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.records import (
     Accepted,
+    AttemptSnapshot,
     Envelope,
     Frozen,
-    KeptAttempt,
-    KeptStep,
-    KeptTask,
-    TasksCopiedRecorded,
+    StepSnapshot,
+    TasksFrozen,
+    TaskSnapshot,
 )
 from protocols.tasks.rows import tables
 from protocols.tasks.state.steps import MAIL
 from protocols.wire import encode
 
 SEVEN = msgspec.Raw(b"\x07")
-TASK = KeptTask(
+TASK = TaskSnapshot(
     envelope=Envelope("s", "1", "auction", b"", 1, 2, 3, 4, 5, "", "", 0, "", "", stands_for="o"),
     accepted=Accepted("t", SEVEN, "k", 6, "", True),
     accepted_wall_ns=8,
@@ -31,10 +31,13 @@ TASK = KeptTask(
     failures=1,
     losses=2,
     refusals=3,
-    history=(KeptAttempt(1, "lot", b"p", 9, 0, "", ""),),
+    history=(AttemptSnapshot(1, "lot", b"p", 9, 0, "", ""),),
     settled_wall_ns=0,
     end=None,
-    steps=(KeptStep("1", "note", "n", "done", SEVEN), KeptStep("m", MAIL, "news", "open", SEVEN)),
+    steps=(
+        StepSnapshot("1", "note", "n", "done", SEVEN),
+        StepSnapshot("m", MAIL, "news", "open", SEVEN),
+    ),
     state=SEVEN,
     parts=(SEVEN,),
 )
@@ -161,7 +164,7 @@ FROZEN = [
         "a16da46d61696ca46e657773a46f70656e07a0a0a0c0000000a0c40000c2c400c2a0c0c2c007900090c0"
         "c09107c40091a171",
     ),
-    (TasksCopiedRecorded(tasks=("t",), is_certain=True), "93ac7461736b732e636f7069656491a174c3"),
+    (TasksFrozen(tasks=("t",), is_certain=True), "93ac7461736b732e636f7069656491a174c3"),
     (tables.Forward(partition=1, nonce=2), "920102"),
     (
         tables.Staged(changes=((b"k", b"v"), (b"l", None)), is_last=True),

@@ -19,7 +19,7 @@ from mesh.migration.old_records import (
 )
 from mesh.migration.shards import Shards
 from protocols.machine import Now
-from protocols.tasks.records import EndsRecorded, TasksKept
+from protocols.tasks.records import EndsRecorded, SnapshotsRecorded
 from protocols.wire import encode
 from tests.support.releases.old_mesh import ended, entry, replica, task
 
@@ -47,7 +47,7 @@ def found(*peers, revoked=()):
 
 
 def snapshot(index, term, *tasks):
-    data = encode([encode([TasksKept(tasks)])])
+    data = encode([encode([SnapshotsRecorded(tasks)])])
     parts = [PartRecord(A, 0, data[:5]), PartRecord(A, 5, data[5:])]
     return [*parts, SnapshotRecord(A, index, term, Members(ALL))]
 
@@ -111,7 +111,7 @@ def test_a_majority_is_one_of_the_latest_voters():
 
 # Tasks that were proposed to the shard after they had been accepted on one disk.
 
-PROPOSED = [TasksKept((task("t"), task("other"))), TasksCopiedRecorded(("t",))]
+PROPOSED = [SnapshotsRecorded((task("t"), task("other"))), TasksCopiedRecorded(("t",))]
 
 
 def test_a_task_in_doubt_is_kept_if_the_shard_lacks_it():
@@ -132,7 +132,7 @@ def test_a_task_that_the_shard_had_and_has_forgotten_stays_gone():
 
 def test_a_task_that_went_on_unreplicated_after_all_is_read_as_that():
     certain = TasksCopiedRecorded(("t",), is_certain=True)
-    journal = [*PROPOSED, certain, TasksKept((task("t"),)), EndsRecorded(5, (ended("t"),))]
+    journal = [*PROPOSED, certain, SnapshotsRecorded((task("t"),)), EndsRecorded(5, (ended("t"),))]
     assert found(peer(A, tasks=journal)) == [("other", ""), ("t", "done")]
 
 

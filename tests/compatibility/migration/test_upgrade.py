@@ -21,7 +21,7 @@ from protocols.errors import ConfigurationError, StorageCorrupt
 from protocols.gossip.records import IncarnationsReserved
 from protocols.identity import text_id
 from protocols.tasks.ids import keyed_id
-from protocols.tasks.records import SpecRecorded, TasksKept
+from protocols.tasks.records import SnapshotsRecorded, SpecRecorded
 from protocols.tasks.skill_specs import SkillSpec
 from protocols.wire import encode
 from tests.support.releases.old_mesh import OldMesh, entry, replica, task
@@ -43,7 +43,7 @@ def old(tmp_path):
             index,
             custody=replica(old.ids[0], old.ids, entry(1, named("replicated"))),
             gossip=[IncarnationsReserved(7)],
-            tasks=[SPEC, TasksKept((named(name),))],
+            tasks=[SPEC, SnapshotsRecorded((named(name),))],
         )
     return old
 
@@ -137,7 +137,7 @@ def test_nothing_changes_while_a_peer_runs(old):
 def test_the_backup_can_be_put_back_and_migrated_again(old):
     migrate(old.folder)
     shutil.copytree(old.folder.backup / "peers", old.folder.path / "peers", dirs_exist_ok=True)
-    old.write(0, tasks=[TasksKept((named("after going back"),))])
+    old.write(0, tasks=[SnapshotsRecorded((named("after going back"),))])
     assert migrate(old.folder).tasks == 5
     assert len(list(old.folder.backup.glob("store-*/partitions.db"))) == 3
 

@@ -16,7 +16,14 @@ from protocols.identity import peer_of_text
 from protocols.partitions.storage.layout import read_replicas
 from protocols.partitions.storage.store import LAST_KEY
 from protocols.tasks.messages import CALL, NIL, OPEN
-from protocols.tasks.records import Accepted, End, Envelope, KeptStep, KeptTask, TasksKept
+from protocols.tasks.records import (
+    Accepted,
+    End,
+    Envelope,
+    SnapshotsRecorded,
+    StepSnapshot,
+    TaskSnapshot,
+)
 from protocols.wire import encode
 
 ENVELOPE = Envelope("work", "1", "", b"", 0, 0, 0, 0, 0, "", "", 0, "default", "")
@@ -27,7 +34,7 @@ def task(name, state=None, *, parent="", steps=(), askers=(), accepted=1, **more
     """A task that has ended in `state`, or has not. One with steps is a workflow."""
     envelope = msgspec.structs.replace(ENVELOPE, parent=parent, is_workflow=bool(steps))
     end = None if state is None else ended(name, state)
-    return KeptTask(
+    return TaskSnapshot(
         envelope, Accepted(name, INPUT, "", 0), accepted, b"", 0, 0, 0, (),
         accepted + 1 if end else 0, end, steps=tuple(steps), askers=tuple(askers), **more,
     )  # fmt: skip
@@ -38,12 +45,12 @@ def ended(name, state="done"):
 
 
 def call(place, child, state=OPEN):
-    return KeptStep(place, CALL, "work", state, child=child)
+    return StepSnapshot(place, CALL, "work", state, child=child)
 
 
 def entry(term, *tasks):
     """The log entry with which a leader stored these tasks."""
-    return Entry(term, DATA, encode([TasksKept(tasks)]))
+    return Entry(term, DATA, encode([SnapshotsRecorded(tasks)]))
 
 
 def replica(shard, voters, *entries, founded=1):

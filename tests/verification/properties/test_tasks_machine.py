@@ -13,7 +13,7 @@ from protocols.tasks import commands, events
 from protocols.tasks.messages import Outcome
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import TasksRecorded
-from protocols.tasks.state.task import SETTLED
+from protocols.tasks.state.task import FINISHED
 from tests.support.tasks.mesh import RECORD_DECODER, Mesh, Peer, skill, spec
 
 CUSTODIANS = ("a", "b")
@@ -223,7 +223,7 @@ class TasksMachine(RuleBasedStateMachine):
         self.note_ends()
         for task in sorted(tasks):
             assert task in self.ends, f"nobody was told how {task} ended"
-            assert self.mesh.view(task).state in SETTLED, f"{task} was accepted and has not ended"
+            assert self.mesh.view(task).state in FINISHED, f"{task} was accepted and has not ended"
         for peer in self.mesh.up():
             assert peer.running == {}, f"{peer.name} runs what nobody waits for"
         assert not self.mesh.lots, "slots are held for nothing"

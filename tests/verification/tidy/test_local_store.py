@@ -6,22 +6,22 @@ from pathlib import PurePosixPath
 from tests.support.tree import modules, parsed
 
 PACKAGE = "protocols.tasks.local_store"
-WIRING = {"Tasks", "Custodian", "Phases"}
-ENTRANCES = {"ClientSubmissions", "Forwarded"}
+WIRING = {"Tasks", "TaskLeader", "Phases"}
+ENTRANCES = {"ClientSubmissions", "ForwardedSubmissions"}
 
 EXCEPTIONS = {
     "A change goes either to the journal or to rows.": """
-        Task.__init__ TaskView.partition TaskStore.touch CustodianOutbox.touch
-        CustodianOutbox.record CustodianOutbox.record_batch CustodianOutbox.record_steps
+        Task.__init__ TaskView.partition ResidentTasks.touch CommitOutbox.touch
+        CommitOutbox.record CommitOutbox.record_batch CommitOutbox.record_steps
         Erasure._remove Leaders._disks LedPartitions.check Forks.fork
     """,
     "Only a partition has commits to wait for.": """
-        CustodianOutbox.ticket LedPartitions.confirm Leaders.was_confirmed
+        CommitOutbox.ticket LedPartitions.confirm Leaders.was_confirmed
         UncommittedSettlements.hold
     """,
     "Only rows are paged, or changed in portions.": """
         Backlog.turns_away LedPartitions.page_in_beside Redrives._page_in Preparation.go_on
-        Stopping._left_to_unwind TaskStore.postpones TaskStore.clear_steps
+        Stopping._left_to_unwind ResidentTasks.postpones ResidentTasks.clear_steps
     """,
     "Only a partition's tasks go on at another leader.": """
         Attempts._bind Attempts.inherit Attempts._would_know Checks.group Submissions.accept
@@ -30,7 +30,7 @@ EXCEPTIONS = {
         LedPartitions.page_in LedPartitions.resident KeyClaims._is_overtaken Surveys.listed
     """,
     "A frozen task is neither here nor in its partition.": """
-        TaskStore.__init__ TaskStore.may_lack LedPartitions.look_for Failover.step_down
+        ResidentTasks.__init__ ResidentTasks.may_lack LedPartitions.look_for Failover.step_down
     """,
 }
 """What still tells local tasks from others, and why. Use `LocalStore` instead of adding to it."""

@@ -459,7 +459,7 @@ class Views:
         Of a peer that did not say for whom it asked it is that peer's name alone.
 
         Args:
-            by: as `records.KeptStep` has it.
+            by: as `records.StepSnapshot` has it.
         """
         return person_of(by, self.name_of)
 

@@ -26,7 +26,7 @@ from protocols.blackboard.records import FloorKept, SegmentKept, WriterKnown
 from protocols.errors import ConfigurationError
 from protocols.identity import text_id
 from protocols.partitions.storage.store import Row
-from protocols.tasks.records import SpecRecorded, TasksErasedRecorded, TasksKept
+from protocols.tasks.records import SnapshotsRecorded, SpecRecorded, TasksErasedRecorded
 from protocols.versions import NEWEST_VERSION
 from simulations.world.keyrings import real_keyrings
 from simulations.world.replica_disks import image_of, replicas_in
@@ -258,7 +258,7 @@ def test_an_untrusted_peer_brings_only_tasks_of_its_own(saved, tmp_path):
     lies = [
         SpecRecorded(replace(spec, input_schema=b"{}")),
         TasksErasedRecorded((saved.alone.id,)),
-        TasksKept((own, forged)),
+        SnapshotsRecorded((own, forged)),
     ]
     liar, anna, sections = text_id(b"l" * 32), text_id(b"a" * 32), dict(SECTIONS)
     for peer, records in ((liar, lies), (anna, honest.records())):

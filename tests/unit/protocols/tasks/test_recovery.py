@@ -8,7 +8,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events, messages
 from protocols.tasks.ids import hint_for, with_hint
 from protocols.tasks.parameters import LOOKUPS_LIMIT
-from protocols.tasks.records import TasksKept
+from protocols.tasks.records import SnapshotsRecorded
 from tests.support.tasks.mesh import (
     Mesh,
     echo,
@@ -176,7 +176,10 @@ def test_a_snapshot_of_a_restored_custodian_is_the_same_again() -> None:
     made.start("a")
     compact(made, "a")
     assert made["a"].records == first
-    assert sum(len(r.tasks) for r in made["a"].tasks.snapshot() if isinstance(r, TasksKept)) == 600
+    assert (
+        sum(len(r.tasks) for r in made["a"].tasks.snapshot() if isinstance(r, SnapshotsRecorded))
+        == 600
+    )
 
 
 @in_local_store

@@ -10,7 +10,7 @@ import pytest
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks import commands
 from protocols.tasks.messages import ANEW, AWAY, Outcome
-from protocols.tasks.state.task import UNDECIDED
+from protocols.tasks.state.task import UNFINISHED
 from protocols.tasks.tasks import Tasks
 from tests.support.tasks.handlers import Handler, ask, call, note, timed, workflow
 from tests.support.tasks.mesh import (
@@ -27,10 +27,10 @@ from tests.support.tasks.stores import in_local_store
 def durable(machine: Tasks) -> dict[str, object]:
     """What a custodian must not lose of its tasks."""
     found: dict[str, object] = {}
-    for task in machine._custodian.store.tasks.values():  # noqa: SLF001
+    for task in machine._leader.store.tasks.values():  # noqa: SLF001
         steps = task.steps
         kept: object = None
-        if steps is not None and task.state in UNDECIDED:
+        if steps is not None and task.state in UNFINISHED:
             kept = (
                 [
                     (step.place, step.kind, step.label, step.state, step.value, step.child,
@@ -42,7 +42,7 @@ def durable(machine: Tasks) -> dict[str, object]:
             )  # fmt: skip
             if kept == ([], [], [], raw(None), ()):
                 kept = None
-        counts = (task.failures, task.losses, task.refusals) if task.state in UNDECIDED else ()
+        counts = (task.failures, task.losses, task.refusals) if task.state in UNFINISHED else ()
         found[task.id] = (
             task.state, task.value, task.error_kind, counts, task.tries, task.attempts, kept,
         )  # fmt: skip
@@ -75,7 +75,7 @@ class Life:
         return f"k{self.rng.randrange(3)}" if self.made.founders else ""
 
     def running(self) -> list[Handler]:
-        tasks = self.custodian.tasks._custodian.store.tasks.values()  # noqa: SLF001
+        tasks = self.custodian.tasks._leader.store.tasks.values()  # noqa: SLF001
         return [
             Handler(self.made, self.custodian, task.id) for task in tasks if task.state == "running"
         ]
@@ -103,7 +103,7 @@ class Life:
             self.custodian.command(commands.RedriveTasks(1))
         else:
             machine = self.custodian.tasks
-            open_steps = machine._custodian.open_steps  # noqa: SLF001
+            open_steps = machine._leader.open_steps  # noqa: SLF001
             open_steps.mail(
                 handler.task, f"m{rng.randrange(9)}", "news", raw(rng.random()),
                 now=self.made.clock(),
@@ -136,7 +136,7 @@ class Life:
             status = "ok"
         value: object = 7
         if status == AWAY:
-            store = self.custodian.tasks._custodian.store  # noqa: SLF001
+            store = self.custodian.tasks._leader.store  # noqa: SLF001
             steps = store.tasks[handler.task].steps
             value = [
                 *(steps.open if steps is not None else ()),

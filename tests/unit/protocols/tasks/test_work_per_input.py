@@ -20,8 +20,8 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.rows import tables
 from protocols.tasks.rows.partition import Partition
-from protocols.tasks.state.commit_outbox import CustodianOutbox
-from protocols.tasks.state.resident_tasks import TaskStore
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.tasks import Tasks
 from protocols.tasks.workflows import fork_plan
 from protocols.wire import encode
@@ -48,9 +48,9 @@ LIMITS = {
 COUNTED = (
     (LeaderRows, "get", "rows read", lambda given, result: 1),
     (LeaderRows, "scan", "rows read", lambda given, result: len(result)),
-    (CustodianOutbox, "commit", "rows written", lambda given, result: len(given[2])),
+    (CommitOutbox, "commit", "rows written", lambda given, result: len(given[2])),
     (fork_plan, "path_of", "steps planned", lambda given, result: 1),
-    (TaskStore, "add", "tasks built", lambda given, result: 1),
+    (ResidentTasks, "add", "tasks built", lambda given, result: 1),
     (Partition, "write_task", "tasks encoded", lambda given, result: 1),
 )
 
@@ -208,7 +208,7 @@ def test_a_new_leader_applies_or_discards_a_large_staged_change(most, is_complet
     rows = tuple((b"~/%d" % number, b"") for number in range(2 * CHILDREN))
     parts = (tables.Staged(rows[:CHILDREN], False), tables.Staged(rows[CHILDREN:], is_complete))
     staged = tuple((tables.STAGED + b"%08d" % n, encode(part)) for n, part in enumerate(parts))
-    made["a"].tasks._custodian.outbox.commit(0, staged)  # noqa: SLF001
+    made["a"].tasks._leader.outbox.commit(0, staged)  # noqa: SLF001
     made.submit("w", spec())
     made.lead("b")
     made.lead("c")

@@ -8,7 +8,7 @@ from protocols.tasks.commands import CancelTasks, EmptyLocalStore, SendToTask
 from protocols.tasks.events import CancelAnswered
 from protocols.tasks.local_store.interrupted import HOLD_NS
 from protocols.tasks.messages import ImportChunk
-from protocols.tasks.records import Frozen, TasksKept
+from protocols.tasks.records import Frozen, SnapshotsRecorded
 from protocols.wire import encode
 from tests.support.protocols.members import down
 from tests.support.tasks.founded_mesh import HOSTED, founded, keeping
@@ -271,7 +271,7 @@ def test_a_paused_learner_does_not_work_off_a_backlog_that_the_voter_has_finishe
 
 def import_of(made, task):
     """Return an import with which `b` could replace a task that is now in `a`'s local store."""
-    records = [each for each in made["a"].tasks.snapshot() if isinstance(each, TasksKept)]
+    records = [each for each in made["a"].tasks.snapshot() if isinstance(each, SnapshotsRecorded)]
     (kept,) = [each for record in records for each in record.tasks if each.accepted.task == task]
     twin = replace(kept, accepted=replace(kept.accepted, is_awaited=False), history=())
     data = encode([Frozen(twin)])

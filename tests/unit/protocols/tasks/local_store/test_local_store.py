@@ -7,7 +7,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks import commands, events
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import AWAY, RECEIVE, SLEEP, CancelJobs, ImportChunk, ImportProgress
-from protocols.tasks.records import Frozen, TasksKept
+from protocols.tasks.records import Frozen, SnapshotsRecorded
 from protocols.tasks.state import commit_outbox
 from protocols.wire import encode
 from tests.support.protocols.members import down
@@ -258,7 +258,7 @@ def test_an_import_is_refused_if_an_attempt_number_is_out_of_range(number, is_va
     (kept,) = [
         each
         for record in made["c"].tasks.snapshot()
-        if isinstance(record, TasksKept)
+        if isinstance(record, SnapshotsRecorded)
         for each in record.tasks
     ]
     history = (msgspec.structs.replace(kept.history[0], number=number),)

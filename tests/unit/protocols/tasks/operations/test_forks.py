@@ -8,7 +8,7 @@ from protocols.tasks.bounds import Terms
 from protocols.tasks.lifecycle import fork_groups
 from protocols.tasks.messages import EraseWanted, ForkWanted, RunAnswer
 from protocols.tasks.operations import fork as forks
-from protocols.tasks.records import KeptStep
+from protocols.tasks.records import StepSnapshot
 from protocols.tasks.workflows.fork_plan import is_repeatable
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.founded_mesh import founded
@@ -122,5 +122,5 @@ def test_a_fork_inherits_only_so_much(monkeypatch, limit):
 
 @pytest.mark.parametrize(("ended", "expected"), [(5, True), (6, False)])
 def test_a_function_of_an_earlier_release_is_unrepeatable_if_its_start_is_recorded(ended, expected):
-    step = KeptStep("1", "note", "f", "done", begun_wall_ns=5, ended_wall_ns=ended)
+    step = StepSnapshot("1", "note", "f", "done", begun_wall_ns=5, ended_wall_ns=ended)
     assert is_repeatable(step) is expected

@@ -27,7 +27,7 @@ from protocols.tasks.messages import (
 from protocols.tasks.operations.list_questions import LIST_BYTES
 from protocols.tasks.operations.signals_and_answers import ANSWERED
 from protocols.tasks.parameters import LOOKUPS_LIMIT
-from protocols.tasks.records import KeptStep
+from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state.questions import ABOUT_LIMIT, question_id
 from protocols.wire import Signed
 from tests.support.protocols.chains import make_chain
@@ -453,7 +453,7 @@ def test_a_peer_that_shows_another_question_than_was_asked_for_is_blamed() -> No
 def test_an_answer_for_what_is_no_question_is_refused() -> None:
     made, handler = asked(timed("1", "sleep", 60_000, "sleep"))
     task = SimpleNamespace(id=handler.task, steps=None, envelope=SimpleNamespace(is_workflow=True))
-    name = question_id(task, KeptStep("1", "sleep", "sleep", "open"))
+    name = question_id(task, StepSnapshot("1", "sleep", "sleep", "open"))
     made["a"].receive(made["b"], given(made, handler, question=name))
     made.run(SECOND_NS)
     (taken,) = [m for _, _, m in made.sent if isinstance(m, GivenTaken)]

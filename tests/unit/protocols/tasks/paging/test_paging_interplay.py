@@ -220,7 +220,7 @@ def test_a_family_is_found_whole_if_one_row_cannot_name_all_members(monkeypatch)
     flow.end()
     made.run(3 * SECOND_NS)
     assert in_memory(made) == 0
-    made["a"].tasks._custodian.partitions.page_in(children[3], 0, made.clock())  # noqa: SLF001
+    made["a"].tasks._leader.partitions.page_in(children[3], 0, made.clock())  # noqa: SLF001
     assert in_memory(made) == 7
 
 

@@ -12,7 +12,7 @@ from protocols.tasks.placement.breakers import Breakers
 from protocols.tasks.placement.queue import AGEING, STALE_LIMIT, Queue
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.records import Envelope
-from protocols.tasks.state.task import CANCELLED, RUNNING, SETTLED, Task
+from protocols.tasks.state.task import CANCELLED, FINISHED, RUNNING, Task
 from tests.support.tasks.mesh import Mesh, echo, skill, spec
 
 POOL = Pool(("work", "1", b"", (), ""), 4_000, Breakers())
@@ -135,7 +135,7 @@ def test_tasks_that_settled_while_they_waited_take_nobodys_turn() -> None:
     queue = filled(*gone, task("a", submitter="a"), task("b", submitter="b"))
     for each in gone:
         queue.forget(each)
-        each.state = SETTLED[0]
+        each.state = FINISHED[0]
     assert drained(queue) == ["a", "b"]
 
 
@@ -145,7 +145,7 @@ def test_a_sweep_keeps_lanes_and_turns() -> None:
     queue = filled(*gone, *kept, task("low", priority=-1))
     for each in gone:
         queue.forget(each)
-        each.state = SETTLED[0]
+        each.state = FINISHED[0]
     assert queue.kept <= 5
     assert drained(queue) == ["a-1", "b-1", "a-2", "low"]
 

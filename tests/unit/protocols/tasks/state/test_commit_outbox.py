@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from protocols.effects import Emit
 from protocols.tasks.events import CacheHit, TaskLimited, TasksResumed, TasksTimed, Timing
 from protocols.tasks.ids import LOCAL
-from protocols.tasks.state.commit_outbox import CustodianOutbox
+from protocols.tasks.state.commit_outbox import CommitOutbox
 
 
 class Said(msgspec.Struct):
@@ -28,27 +28,27 @@ class Said(msgspec.Struct):
     ],
 )
 def test_a_report_about_another_partition_leaves_once_it_is_committed(report):
-    outbox = CustodianOutbox(1, {})
+    outbox = CommitOutbox(1, {})
     for partition, task in enumerate(("gone", "kept")):
         outbox.commit(partition, ())
         outbox.emit(report(task))
         outbox.rests_on(0, partition)
-        outbox.end_step(0)
+        outbox.finish_input(0)
     outbox.lose(0)
-    assert outbox.end_step(0) == ()
+    assert outbox.finish_input(0) == ()
     outbox.committed(1, 1, 3, 0)
-    assert outbox.end_step(0) == (Emit(report("kept")),)
+    assert outbox.finish_input(0) == (Emit(report("kept")),)
 
 
 def test_an_effect_keeps_the_partitions_that_were_named_first():
-    outbox = CustodianOutbox(1, {})
+    outbox = CommitOutbox(1, {})
     outbox.commit(0, ())
-    outbox.end_step(0)
+    outbox.finish_input(0)
     outbox.emit(Said("replicated"))
     outbox.rests_on(0, 0)
     outbox.emit(Said("local"))
     outbox.rests_on(0, LOCAL)
-    assert outbox.end_step(0) == (Emit(Said("local")),)
+    assert outbox.finish_input(0) == (Emit(Said("local")),)
 
 
 PARTITIONS = st.integers(0, 2)
@@ -62,7 +62,7 @@ STEPS = st.tuples(
 
 @given(st.lists(STEPS, max_size=30))
 def test_effects_leave_in_order_exactly_when_all_commits_that_they_rest_on_have_succeeded(steps):
-    outbox = CustodianOutbox(1, {})
+    outbox = CommitOutbox(1, {})
     pending, succeeded, waiting, tickets = [], set(), {}, {}
     for at, (news, partition, bases, commits) in enumerate(steps):
         own = [each for each in pending if each[0] == partition]
@@ -84,7 +84,7 @@ def test_effects_leave_in_order_exactly_when_all_commits_that_they_rest_on_have_
             tickets[outbox.ticket(each)] = pending[-1]
         for index, basis in enumerate(bases):
             waiting[at, index] = {each for each in pending if basis is None or each[0] in basis}
-        left = [each.event.what for each in outbox.end_step(0) if type(each.event) is Said]
+        left = [each.event.what for each in outbox.finish_input(0) if type(each.event) is Said]
         assert left == [what for what, needed in waiting.items() if needed <= succeeded]
         waiting = {what: needed for what, needed in waiting.items() if what not in left}
         assert all(outbox.is_held(each) == (last in pending) for each, last in tickets.items())

@@ -8,7 +8,7 @@ from protocols.signals import RowsChanged
 from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import ResultsAck, SubmitAnswer
 from protocols.tasks.parameters import NEVER
-from protocols.tasks.state.commit_outbox import POSTPONED_NS, CustodianOutbox
+from protocols.tasks.state.commit_outbox import POSTPONED_NS, CommitOutbox
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.mesh import id_of, raw, spec
 
@@ -18,36 +18,36 @@ FIRST = Emit(RowsChanged(0, 1, CHANGES))
 
 @pytest.fixture
 def outbox():
-    outbox = CustodianOutbox(1, {})
+    outbox = CommitOutbox(1, {})
     outbox.may_postpone = True
     outbox.commit(0, CHANGES)
     outbox.send(PEER, SubmitAnswer(1, 3))
-    assert outbox.end_step(0) == ()
+    assert outbox.finish_input(0) == ()
     return outbox
 
 
 def test_it_leaves_when_its_time_is_up_and_is_acknowledged_once_committed(outbox):
     assert outbox.due == POSTPONED_NS
-    assert outbox.end_step(POSTPONED_NS - 1) == ()
-    assert outbox.end_step(POSTPONED_NS) == (FIRST,)
+    assert outbox.finish_input(POSTPONED_NS - 1) == ()
+    assert outbox.finish_input(POSTPONED_NS) == (FIRST,)
     outbox.committed(0, 1, 3, POSTPONED_NS)
-    assert [each.message for each in outbox.end_step(POSTPONED_NS)] == [SubmitAnswer(1, 3)]
+    assert [each.message for each in outbox.finish_input(POSTPONED_NS)] == [SubmitAnswer(1, 3)]
 
 
 def test_it_leaves_before_the_next_commit(outbox):
     outbox.commit(0, ())
-    assert outbox.end_step(1) == (FIRST, Emit(RowsChanged(0, 2, ())))
+    assert outbox.finish_input(1) == (FIRST, Emit(RowsChanged(0, 2, ())))
 
 
 def test_it_leaves_at_once_if_another_message_would_wait_for_it(outbox):
     outbox.send(PEER, ResultsAck((1,)))
-    assert outbox.end_step(1) == (FIRST,)
+    assert outbox.finish_input(1) == (FIRST,)
 
 
 def test_it_is_dropped_with_its_acknowledgement_when_the_leadership_ends(outbox):
     outbox.lose(0)
     assert outbox.due == NEVER
-    assert outbox.end_step(POSTPONED_NS) == ()
+    assert outbox.finish_input(POSTPONED_NS) == ()
 
 
 @pytest.mark.parametrize("after_ms", [0, 3, 9, 12])

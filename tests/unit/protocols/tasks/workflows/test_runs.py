@@ -353,7 +353,7 @@ def test_who_began_to_sleep_under_a_wrong_clock_wakes_in_time() -> None:
 
 def test_a_message_is_received_once_in_the_order_in_which_they_came() -> None:
     made, handler = begin(workflow())
-    own = made["a"].tasks._custodian.open_steps  # noqa: SLF001
+    own = made["a"].tasks._leader.open_steps  # noqa: SLF001
 
     def mail(message_id: str, value: int, name: str = "news") -> bool:
         return own.mail(handler.task, message_id, name, raw(value), now=made.clock())
@@ -405,7 +405,7 @@ def test_a_workflow_that_is_put_away_often_is_remembered_in_short() -> None:
         handler.keep(timed(str(number), "sleep", 1))
         handler.end("away", [str(number)])
         handler.again()
-    task = made["a"].tasks._custodian.store.tasks[handler.task]  # noqa: SLF001
+    task = made["a"].tasks._leader.store.tasks[handler.task]  # noqa: SLF001
     assert len(task.history) <= HISTORY_LIMIT + 1, "and the one that is out"
     assert (task.attempts, made["a"].view(handler.task).attempts) == (101, 1)
     handler.end("ok", 1)
@@ -628,7 +628,7 @@ def test_a_plain_handler_may_call_others_for_ever() -> None:
     made, handler = begin(parameters=TaskParameters(steps=20))
     for at in range(50):
         finish(made, child_of(handler.keep(call(str(at)))))
-    task = made["a"].tasks._custodian.store.tasks[handler.task]  # noqa: SLF001
+    task = made["a"].tasks._leader.store.tasks[handler.task]  # noqa: SLF001
     assert len(task.steps) <= 21
     told = handler.keep(*[call(f"b{at}") for at in range(21)])
     assert (told.refusal, told.retry_ms > 0) == ("Busy", True)
@@ -637,7 +637,7 @@ def test_a_plain_handler_may_call_others_for_ever() -> None:
 def test_steps_of_all_tasks_take_no_more_than_there_is_room_for() -> None:
     made, handler = begin(workflow(), parameters=TaskParameters(histories_bytes=1000))
     assert handler.keep(note("1", "x" * 1000)).refusal == "Busy"
-    open_steps = made["a"].tasks._custodian.open_steps  # noqa: SLF001
+    open_steps = made["a"].tasks._leader.open_steps  # noqa: SLF001
     with pytest.raises(Refused, match="Busy"):
         open_steps.mail(handler.task, "m", "news", raw("x" * 1000), now=made.clock())
 
