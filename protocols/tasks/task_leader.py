@@ -1,17 +1,7 @@
-"""The custodian: the leader's side of tasks, from acceptance to their end.
+"""Builds and connects the parts of the leader's side of tasks, from acceptance to their end.
 
-This module only builds and registers its parts. A task passes through these folders:
-
-    topics/       creates it, if it delivers an event
-    lifecycle/    accepts it, sends attempts, and ends or retries it
-    limits/       enforces its budgets, rate limits and start times
-    actors/       lets it wait for its actor's key, if it has one
-    placement/    chooses the slot that runs it
-    workflows/    records what its handler calls and waits for
-    replication/  stores what has changed as rows of its partition
-    paging/       takes it out of memory while it only waits, and after its end
-
-All of them work on what `state/` holds.
+Each part receives the parts that it uses, and none receives the `TaskLeader`. `phases.py` has the
+order in which they work, and docs/architecture.md describes their folders.
 """
 
 import random

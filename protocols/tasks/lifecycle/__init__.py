@@ -1,1 +1,1 @@
-"""The life of a task at its leader: accepted, attempted, ended, stopped and redriven."""
+"""The life of a task at its leader: accepted, attempted, retried, stopped and ended."""

@@ -1,1 +1,1 @@
-"""The limits that hold tasks back: budgets, rate limits, the cache and schedules."""
+"""The limits that hold tasks back: budgets, rate limits and the cache."""

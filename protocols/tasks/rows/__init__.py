@@ -1,1 +1,1 @@
-"""How the tasks of a partition are kept as its rows, and how local tasks get there."""
+"""How the tasks of a partition are kept as its rows."""

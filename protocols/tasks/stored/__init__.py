@@ -1,1 +1,1 @@
-"""Reads and searches the tasks that are paged out (`paging/`), without loading them."""
+"""Reads the tasks that are paged out (`paging/`), without loading them."""
