@@ -85,9 +85,10 @@ def most(monkeypatch):
     for machine in (Tasks, Partitions):  # `operations/test_portions.py` has the invariants checked.
         monkeypatch.setattr(machine, "check", lambda self: None)
     for constant in (
-        "replication.rows.PAGE_ROWS", "paging.pager.TASKS_PER_STEP", "paging.pager.MOVES_PER_WAKE",
-        "paging.expiry.FAMILIES_AT_ONCE", "lifecycle.queries.CHILDREN_LIMIT",
-        "state.waiting.STEPS_SHOWN", "stored.listing.CANDIDATES_LIMIT", "following.BATCH_LIMIT",
+        "rows.rows.PAGE_ROWS", "paging.pager.TASKS_PER_STEP", "paging.pager.MOVES_PER_WAKE",
+        "paging.expiry.FAMILIES_AT_ONCE", "operations.queries.CHILDREN_LIMIT",
+        "state.waiting.STEPS_SHOWN", "search.listing.CANDIDATES_LIMIT",
+        "routing.result_watches.BATCH_LIMIT",
     ):  # fmt: skip
         monkeypatch.setattr(f"protocols.tasks.{constant}", 8)
     never_open_breakers(monkeypatch)
