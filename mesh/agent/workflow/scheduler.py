@@ -45,6 +45,8 @@ AWAY_S = 10.0
 SETTLE_ROUNDS = 16
 LATE_S = 60.0
 """How long a replay waits for a task to ask for the step that ended next."""
+SHIELDED_S = 2.0
+"""How long a branch of a failed attempt may resist cancellation before its wait raises."""
 AT_ONCE = -1
 """The position of a wait that goes before all ends, in the order of asking."""
 
@@ -193,6 +195,8 @@ class Scheduler:
         """Branches that wait for something that is neither a step nor a branch, by place."""
         self._beside_tasks: dict[Branch, Callable[[], object] | None] = {}
         """What cancels each branch that is no task and may be waiting for one."""
+        self._splits: dict[Event, list[Branch]] = {}
+        """The branches of each open `split`, by the event that cancels them; outer ones first."""
         self._late = ""
         """The place of the step that a late task was last waited for at."""
         self._waits_for_late = True
@@ -645,6 +649,7 @@ class Scheduler:
             branch.parent, branch.follower = owner, follower
         owner.branches |= left
         self._busy.update(branches)
+        self._splits[stop] = branches
         if parent is None:
             self._has_own_tasks = True
         else:
@@ -662,6 +667,7 @@ class Scheduler:
             for branch in branches:
                 self._rest(branch)  # It may have been cancelled before it began.
                 del owner.branches[branch]
+            del self._splits[stop]
             self._busy.discard(stop)
             if parent is None:
                 self.dispatch()
@@ -887,16 +893,26 @@ class Scheduler:
             self._host.leave()
 
     def close(self, error: Exception, *, wakes: bool = False) -> None:
-        """The attempt cannot go on. With `wakes` nobody cancels the handler, so its waits raise."""
+        """The attempt cannot go on. With `wakes` nobody cancels the handler, so its waits raise.
+
+        Branches are cancelled instead. An error cannot reach a wait that is doing its work, so a
+        branch would be able to catch it in a replay, but not in the first run.
+        """
         if self.error is not None:
             return
         self.error = error
         self._end_turns_at_locks()
         if self.live is not None:
             self.live.stop(error if wakes else None)
+        cancelled: set[Branch] = set()
+        for stop, branches in self._splits.items() if wakes else ():
+            stop.set()
+            cancelled.update(branches)
         for wait in tuple(self.waits):
             if wait.cancel is not None:
                 wait.cancel()
+            elif wait.owner in cancelled and self._host.after is not None:
+                self._host.after(SHIELDED_S, partial(_wake, wait))
             elif wakes:
                 _wake(wait)
         cancels = [task.cancel for task in self.foreground()]

@@ -232,6 +232,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("sixteen-partitions", 1029000986649),
     # A child that was not asked for in time is asked for while it runs its undo steps.
     ("unclaimed", 143806945952),
+    # A refusal stops a strict run in one branch, while another branch waits for a child.
+    ("backlog", 6506203),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (

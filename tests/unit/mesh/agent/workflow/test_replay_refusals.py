@@ -106,3 +106,38 @@ def test_a_run_that_was_stopped_so_runs_its_undo_steps(mistake):
     with LocalMesh(agents=agent) as mesh, pytest.raises(TaskFailed, match=r"InStep|KeyConflict"):
         mesh.client.call("book")
     assert undone == ["seat"]
+
+
+@pytest.mark.parametrize("is_caught", [False, True])
+def test_other_branches_are_cancelled_and_see_the_refusal_in_no_attempt(is_caught):
+    agent, seen = Agent("a"), []
+
+    @agent.workflow(strict=True)
+    async def book(ctx: Context) -> None:
+        async def wrong():
+            with suppress(Refused if is_caught else ()):
+                await name_used_twice(ctx)
+
+        async def bystander():
+            try:
+                await ctx.ask("May I?")
+            except Refused as refusal:
+                seen.append(refusal.kind)
+
+        ctx.compensate(seen.append, "undone")
+        await ctx.gather(bystander(), ctx.gather(wrong(), bystander()))
+
+    with LocalMesh(agents=agent) as mesh, pytest.raises(TaskFailed, match="KeyConflict"):
+        mesh.client.call("book")
+    assert seen == ["undone"]
+
+
+async def test_a_branch_that_is_shielded_from_cancellation_gets_the_refusal(autojump_clock):
+    async def beside_a_shield(ctx):
+        async def shielded():
+            with trio.CancelScope(shield=True):
+                await ctx.step(one)
+
+        await ctx.gather(shielded(), deadline_around_question(ctx))
+
+    assert refusal_of(await swallowing(beside_a_shield, strict=True).attempt()) == "LoopTimeout"
