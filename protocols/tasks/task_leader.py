@@ -155,7 +155,7 @@ class TaskLeader:
         self.reclaiming = Reclaiming(store, catalogue, outbox)
         ids = Ids(me, boot, drawn)
         self.submissions = Submissions(
-            me, parameters, ids, leaders, store, partitions, pools, gate, outcomes, local,
+            parameters, ids, leaders, store, partitions, pools, gate, outcomes, local,
             timers, catalogue, outbox, may_submit, version,
         )  # fmt: skip
         self.fork_groups = fork_groups = ForkGroups(store, partitions, outcomes, version)

@@ -61,7 +61,6 @@ from protocols.tasks.rows.rows import RowsOf, StandbyHas
 from protocols.tasks.skill_specs import Compile, SkillSpec, fault_of
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
-from protocols.tasks.state.task import UNFINISHED
 from protocols.tasks.task_leader import TaskLeader
 from protocols.tasks.worker.board_claims import BoardClaims
 from protocols.tasks.worker.jobs import HeldJob, Occupancy
@@ -346,10 +345,7 @@ class Tasks:
     @property
     def undecided(self) -> int:
         """How many tasks of the local store have not ended."""
-        if not self._leaders.terms or not self._store.open_tasks:
-            return self._store.open_tasks
-        tasks = self._store.tasks.values()
-        return sum([task.partition == ANY_PARTITION and task.state in UNFINISHED for task in tasks])
+        return self._leader.local.count_open()
 
     @property
     def kept_undecided(self) -> int:

@@ -129,7 +129,6 @@ class Submissions:
 
     def __init__(
         self,
-        me: bytes,
         parameters: TaskParameters,
         ids: Ids,
         leaders: Leaders,
@@ -145,7 +144,6 @@ class Submissions:
         may_submit: Callable[[str], bool],
         version: ActiveVersion,
     ) -> None:
-        self._me = me
         self.ids = ids
         self._leaders = leaders
         self._store = store

@@ -156,7 +156,7 @@ class Promotion(Part):
             return False
         if task in self.interrupted and task.state in UNFINISHED:
             return False  # Once it is recorded, its twin could not replace it.
-        return self._partitions.paged_out(task.id, LOCAL) is None  # It would give way to its twin.
+        return self._partitions.paged_out(task.id, partition) is None  # Its twin would replace it.
 
     def is_held_back(self, task: Task) -> bool:
         """Return whether a task stays local for now, even if this peer leads its partition."""

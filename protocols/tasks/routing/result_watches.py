@@ -41,7 +41,7 @@ from protocols.tasks.state.task import CANCELLED, FAILED, FINISHED
 AWAITED_LIMIT = 262_144
 """Tasks that are followed here; beyond that, nothing more is submitted."""
 ASKED_AT_ONCE = 16_384
-"""Tasks that are asked for after one input. Further ones wait for the next wake."""
+"""Tasks that are asked for in one round. Further ones stay due for the next."""
 SPECS_BYTES = 64 * 1024 * 1024
 """Inputs that are kept so that calls on the fast path can be submitted again."""
 BUSY_RETRY_NS = 100 * MILLISECOND_NS

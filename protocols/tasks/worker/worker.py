@@ -103,7 +103,6 @@ class Worker(Part):
         outbox: TaskOutbox,
         step_client: StepClient,
     ) -> None:
-        self._me = me
         self._step_client = step_client
         self._boot = boot
         self._parameters = parameters
