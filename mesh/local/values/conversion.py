@@ -15,6 +15,7 @@ from typing import Any
 
 import msgspec
 
+from mesh.local.stable_sets import with_stable_sets
 from mesh.local.values.differences import Comparison
 from mesh.local.values.plain import Style, plain_of
 from mesh.local.values.pydantic_types import lifted, read_model, travel_schema
@@ -36,7 +37,6 @@ from mesh.local.values.shapes import (
     is_typed_dict,
     renamed_keys,
 )
-from mesh.local.values.stable_sets import with_stable_sets
 
 HINTS_REMEMBERED = 1024
 TYPED = Style(secrets="reveal", has_zones=True)
