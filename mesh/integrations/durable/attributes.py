@@ -44,8 +44,10 @@ _RECORDED_MODULES = {
     "mesh.agent.signatures.outputs": "mesh.agent.outputs",
     "mesh.agent.signatures.signature": "mesh.agent.signature",
     "mesh.local.ipc.codec": "mesh.local.codec",
+    "mesh.local.ipc.discovery": "mesh.local.discovery",
     "mesh.local.values.differences": "mesh.local.differences",
     "mesh.local.values.plain": "mesh.local.plain",
+    "mesh.local.workers.agent_files": "mesh.local.agent_files",
 }
 """The module names under which our internal errors are recorded. The values are stored data."""
 _HTTP_PACKAGES = ("httpx", "httpx2")

@@ -13,9 +13,12 @@ from mesh.agent.masking.egress import _HoldsSecret
 from mesh.agent.signatures.outputs import InvalidOutput
 from mesh.agent.signatures.signature import InvalidInput
 from mesh.integrations.durable.attributes import error_class, lineage_of
+from mesh.integrations.langgraph.records import StrictSerializer
 from mesh.local.ipc.codec import ProtocolError
+from mesh.local.ipc.discovery import NoMesh
 from mesh.local.values.differences import Changed
 from mesh.local.values.plain import HoldsSecret
+from mesh.local.workers.agent_files import BadAgentFile
 
 STORED = {
     "mesh.agent.combining": "Answer",
@@ -35,6 +38,7 @@ STORED = {
         "BatchRefused BudgetExceeded ConnectionLost Forbidden MeshError NoPeer RateLimited Refused "
         "TaskFailed Unauthorized _AccessRefused"
     ),
+    "mesh.local.stable_sets": "StableFrozenSet StableSet",
     "mesh.models.errors": "ModelFailed ModelRefused NoModel",
     "mesh.models.exchange": "Reply Usage",
 }
@@ -50,11 +54,13 @@ def test_a_stored_class_keeps_its_name(module):
 @pytest.mark.parametrize(
     ("kind", "recorded"),
     [
+        (BadAgentFile, "mesh.local.agent_files.BadAgentFile"),
         (Changed, "mesh.local.differences.Changed"),
         (HoldsSecret, "mesh.local.plain.HoldsSecret"),
         (InvalidInput, "mesh.agent.signature.InvalidInput"),
         (InvalidOutput, "mesh.agent.outputs.InvalidOutput"),
         (LeftEarly, "mesh.agent.streaming_steps.LeftEarly"),
+        (NoMesh, "mesh.local.discovery.NoMesh"),
         (ProtocolError, "mesh.local.codec.ProtocolError"),
         (_HoldsSecret, "mesh.agent.egress._HoldsSecret"),
     ],
@@ -63,3 +69,9 @@ def test_an_internal_error_that_has_moved_is_recorded_and_read_under_its_old_nam
     lineage = lineage_of(kind)
     assert lineage[-1] == recorded
     assert error_class(lineage) is kind
+
+
+def test_a_released_checkpoint_with_a_set_from_a_handlers_input_is_read_whole():
+    packed = b"\x81\xa1t\xc7%\x00\x93\xb6mesh.local.stable_sets\xa9StableSet\x91\xa1a"
+    serde = StrictSerializer([("mesh.local.stable_sets", "StableSet")])
+    assert serde.unpack(packed) == {"t": {"a"}}
