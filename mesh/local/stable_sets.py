@@ -14,7 +14,7 @@ from decimal import Decimal
 from typing import Any
 from uuid import UUID
 
-from mesh.local.values.record_fields import keys_of, set_field
+from mesh.local.record_fields import keys_of, set_field
 
 _SCALARS = frozenset((str, int, float, bool, type(None)))
 _SAME_HASHES: tuple[Any, ...] = (int.__hash__, float.__hash__, Decimal.__hash__, UUID.__hash__)

@@ -15,9 +15,9 @@ from mesh.agent.signatures.signature import is_sensitive_type
 from mesh.limits import SENSITIVE_PREFIX, NotAValue, check_value
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import encode_plain
+from mesh.local.record_fields import keys_of
 from mesh.local.values.conversion import HINTS_REMEMBERED, SENT
 from mesh.local.values.plain import HoldsSecret
-from mesh.local.values.record_fields import keys_of
 
 _WITHOUT_SECRETS = msgspec.structs.replace(SENT, secrets="refuse")
 

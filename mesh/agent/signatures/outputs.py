@@ -18,10 +18,10 @@ from mesh.limits import NotAValue, check_value
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import KEPT, SHARED, decode_value, encode_made
 from mesh.local.messages import INPUT_LIMIT
+from mesh.local.record_fields import has_post_init, is_model, is_secret, keys_of
 from mesh.local.values.conversion import TYPED, Converter, convert, schema_of
 from mesh.local.values.differences import Changed, Comparison
 from mesh.local.values.plain import SECRET_MASK, HoldsSecret, Style, plain_of
-from mesh.local.values.record_fields import has_post_init, is_model, is_secret, keys_of
 from mesh.local.values.repairs import holds_zones, without_zones
 from mesh.local.values.sensitive import INTERNAL, Marks, is_marked
 

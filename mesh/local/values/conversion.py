@@ -15,11 +15,11 @@ from typing import Any
 
 import msgspec
 
+from mesh.local.record_fields import has_post_init, is_model, keys_of, set_field
 from mesh.local.stable_sets import with_stable_sets
 from mesh.local.values.differences import Comparison
 from mesh.local.values.plain import Style, plain_of
 from mesh.local.values.pydantic_types import lifted, read_model, travel_schema
-from mesh.local.values.record_fields import has_post_init, is_model, keys_of, set_field
 from mesh.local.values.repairs import (
     Repair,
     holds_zones,

@@ -11,8 +11,8 @@ from collections import deque
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from mesh.local.record_fields import has_post_init, is_model, is_secret, keys_of
 from mesh.local.stable_sets import in_order
-from mesh.local.values.record_fields import has_post_init, is_model, is_secret, keys_of
 from mesh.local.values.shapes import Shape
 from mesh.local.values.time_zones import zone_name
 

@@ -22,8 +22,8 @@ from typing import Any, Literal
 import msgspec
 
 from mesh.local.errors import Refused
+from mesh.local.record_fields import has_post_init, is_model, is_secret, keys_of, set_field
 from mesh.local.stable_sets import in_order
-from mesh.local.values.record_fields import has_post_init, is_model, is_secret, keys_of, set_field
 from mesh.local.values.time_zones import check_time, datetime_text, is_text_of, native_datetime
 
 ARRAY_LIMIT = 100_000

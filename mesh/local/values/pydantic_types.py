@@ -13,7 +13,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.values.record_fields import is_secret
+from mesh.local.record_fields import is_secret
 from mesh.local.values.sensitive import KEY, USABLE, Sensitive, is_marked
 from mesh.local.values.shapes import accepted_keys, renamed_keys
 

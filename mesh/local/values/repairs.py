@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.values.record_fields import has_post_init, is_model, keys_of
+from mesh.local.record_fields import has_post_init, is_model, keys_of
 from mesh.local.values.shapes import Option, Shape, is_typed_dict, renamed_keys
 from mesh.local.values.time_zones import MARK, without_zone, zoned_datetime
 

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 from functools import cached_property
 from typing import Any, ClassVar, NamedTuple
 
-from mesh.local.values.record_fields import is_model, keys_of
+from mesh.local.record_fields import is_model, keys_of
 
 UNIONS = (types.UnionType, typing.Union)
 _WRAPPERS = ("Annotated", "Final", "Required", "NotRequired", "ReadOnly")
