@@ -8,6 +8,7 @@ work, and what is not urgent waits until the previous portion has been committed
 
 from collections import OrderedDict
 from collections.abc import Callable
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -248,7 +249,7 @@ class Pager(Part):
     def page_in(self, now: Now) -> None:
         """Load a step's worth of the tasks whose turn or time has come, and delete old ones."""
         left, wall = TASKS_PER_STEP, now.wall_ns
-        for lane in tuple(self._backlog.low):
+        for lane in tuple(islice(self._backlog.low, TASKS_PER_STEP)):
             most = left if self._backlog.room(lane, 1) > 0 else min(left, self._ahead)
             if most > 0 and self._moves > 0 and self._may_fill():
                 count = self._fill(lane, most, now)

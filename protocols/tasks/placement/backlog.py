@@ -10,6 +10,10 @@ It joins the lane's *overflow* when the step ends, and is paged out as soon as i
 window is refilled from the overflow and the disk together, so a task's place does not depend on
 where it waits.
 
+A task that turns out to wait for something that the rest of its lane does not, such as the limit of
+its customer, is *diverted* to a side lane for that cause. Side lanes work like the others, but
+their windows share a smaller allowance of their own.
+
 Invariants:
     windows-add-up: a window or an overflow has exactly the accepted tasks that refer to it.
 """
@@ -33,6 +37,10 @@ FULL_WINDOWS = 8
 """This many lanes can have windows of the full size. With more lanes, the windows shrink."""
 WINDOW_LEAST = 4
 """A window has room for this many tasks, however large they are and however many lanes exist."""
+SIDE_SHARE = 4
+"""The windows of side lanes are this many times smaller, and shrink down to one task."""
+SIDE_MARK = b"+"
+"""Separates the name of a lane from the digest of a cause, in the name of a side lane."""
 ASIDE = b""
 """Stands for a lane in the window of the tasks that were set aside."""
 
@@ -106,6 +114,7 @@ class Backlog(Part):
         self._store = store
         self._partitions = partitions
         self._windows: dict[bytes, Window] = {}
+        self._side_windows = 0
         self._long: dict[bytes, None] = {}
         """The lanes that may have tasks behind their windows."""
         self.turned_away: dict[Task, bytes] = {}
@@ -141,8 +150,37 @@ class Backlog(Part):
         if isinstance(task.window, Window) or not _has_lane(task):
             return False
         lane = self.lane_of(task)
-        if task.window is not None and task.window.lane == lane:
+        if task.window is not None and task.window.lane.startswith(lane):
             return True
+        return self._enter(task, lane)
+
+    def divert(self, task: Task, cause: str, keep: bool = False) -> bool:
+        """Move a task that the gate holds from its window into a side lane.
+
+        Returns:
+            Whether it is behind that lane's window, which `keep` prevents. It then comes to the
+                gate again in its turn. Otherwise the caller has to touch it when the cause ends.
+        """
+        if task.partition == LOCAL or not isinstance(task.window, Window):
+            return False
+        lane = self._side_lane(task, cause)
+        if task.window.lane == lane:
+            return False
+        task.leave_window()
+        if keep:
+            self.admit(task, lane)
+        return not keep and self._enter(task, lane)
+
+    def has_diverted(self, task: Task, cause: str) -> bool:
+        """Return whether a task would overtake others unless it is diverted too."""
+        return bool(self._long) and self._side_lane(task, cause) in self._long
+
+    def _side_lane(self, task: Task, cause: str) -> bytes:
+        digest = blake2b(cause.encode(), digest_size=8, person=b"mesh lane")
+        return self.lane_of(task) + SIDE_MARK + digest.hexdigest().encode()
+
+    def _enter(self, task: Task, lane: bytes) -> bool:
+        """Put a task into a lane, and return whether it is behind the window."""
         # The window may be waiting for what a task has reserved already.
         if (lane not in self._long and self.room(lane) > 0) or task.account.tab is not None:
             self.admit(task, lane)
@@ -170,6 +208,7 @@ class Backlog(Part):
             window = self._windows.get(lane)
             if window is None:
                 window = self._windows[lane] = Window(self, lane)
+                self._side_windows += SIDE_MARK in lane
             window.tasks += 1
             window.bytes += task.size
             task.window = window
@@ -191,11 +230,15 @@ class Backlog(Part):
         """Return how many more tasks fit into a lane's window, or into this much of it."""
         window, parameters = self._windows.get(lane), self._parameters
         tasks, size = (0, 0) if window is None else (window.tasks, window.bytes)
-        shares = 4 * max(FULL_WINDOWS, len(self._windows))
+        if SIDE_MARK in lane:
+            least, shares = 1, 4 * SIDE_SHARE * max(FULL_WINDOWS, self._side_windows)
+        else:
+            least = min(WINDOW_LEAST, parameters.resident_tasks)
+            shares = 4 * max(FULL_WINDOWS, len(self._windows) - self._side_windows)
         most = parameters.resident_tasks * FULL_WINDOWS * quarters // shares
         if size >= parameters.resident_bytes * FULL_WINDOWS * quarters // shares:
             most = 0
-        return max(most, min(WINDOW_LEAST, parameters.resident_tasks)) - tasks
+        return max(most, least) - tasks
 
     def has_more_behind(self, task: Task) -> bool:
         """Return whether further tasks may wait behind the window that a task is in."""
@@ -207,6 +250,7 @@ class Backlog(Part):
             self.mark_long(window.lane)
         if not window.tasks:
             del self._windows[window.lane]
+            self._side_windows -= SIDE_MARK in window.lane
 
     def mark_long(self, lane: bytes) -> None:
         """Note that tasks may wait behind a window. They are fetched once a quarter has gone."""
