@@ -146,6 +146,30 @@ class CredentialRenewed(msgspec.Struct, frozen=True, tag="gossip.credential-rene
     credential: bytes
 
 
+class LotBid(msgspec.Struct, frozen=True):
+    """A candidate's answer in a lot: the slots that it offered and won, and its first price."""
+
+    peer: bytes
+    outcome: str
+    units: int
+    slots: int
+    expected_us: int
+    cost: int
+    confidence: int
+    multiplier: int
+    delay_us: int
+
+
+class LotResult(msgspec.Struct, frozen=True):
+    """All answers in a lot, and how many of its slots were awarded."""
+
+    bids: tuple[LotBid, ...]
+    opened_wall_ns: int
+    cleared_wall_ns: int
+    units: int
+    awarded: int
+
+
 class SlotsWon(msgspec.Struct, frozen=True, tag="auction.slots-won"):
     """Issuer: slots of a lot are this peer's to fill until released or lost.
 
@@ -161,6 +185,7 @@ class SlotsWon(msgspec.Struct, frozen=True, tag="auction.slots-won"):
     """The bidder's claimed completion of one task, microseconds."""
     requires: tuple[str, ...] = ()
     """The labels that were asked for."""
+    result: LotResult | None = None
 
 
 class SlotsLost(msgspec.Struct, frozen=True, tag="auction.slots-lost"):

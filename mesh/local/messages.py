@@ -107,6 +107,8 @@ class Terms(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fiel
     ask: bool = False
     repeats: int = 0
     depth: int = 0
+    max_cost: int | msgspec.UnsetType = msgspec.UNSET
+    min_confidence: int | msgspec.UnsetType = msgspec.UNSET
 
 
 class Submit(LocalMessage, frozen=True, tag="submit"):

@@ -1,5 +1,6 @@
 """The options of a call to a skill, and how a caller names the skill."""
 
+import math
 import re
 import time
 from collections.abc import Callable, Iterable, Mapping
@@ -22,6 +23,7 @@ SECONDS_LIMIT = 1_000_000_000
 """The longest duration, about 31 years."""
 NUMBER_LIMIT = 1_000_000_000
 """The most retries, and the highest priority."""
+MILLION = 1_000_000
 GROWTH_MOST = 1000
 GROWN_MOST = 100
 """How often a wait grows."""
@@ -53,6 +55,8 @@ class Changes(TypedDict, total=False):
     repeats: int | None
     depth: int | None
     tags: Mapping[str, str | int] | None
+    max_cost: float | None
+    min_confidence: float | None
 
 
 class HandlerChanges(Changes, total=False):
@@ -139,6 +143,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         name: The name that identifies a step within its run. Only workflows have it.
         tags: Names and values by which tasks can be found later. Children inherit them. In
             ``options(…)`` they are a dict, which is merged over the tags that are already set.
+        max_cost: The highest cost that a host may bid for an attempt. Children do not inherit it.
+        min_confidence: The lowest confidence that a host may bid, from 0 to 1.
         undoes: The step that `Context.compensate` registers an undo step for: its `name`, or that
             of its function or skill. Forks use it to tell shared work from their own.
     """
@@ -170,6 +176,8 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     name: str = ""
     tags: Tags = ()
     undoes: str = ""
+    max_cost: float = math.inf
+    min_confidence: float = 0
 
     def over(self, others: "Options") -> "Options":
         """Returns these options, with the values of `others` wherever these have their defaults."""
@@ -210,6 +218,14 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         for name in ("repeats", "depth"):
             checked_count(name, given.get(name, 1))
         changed = msgspec.structs.replace(self, **given)
+        if not (0 <= changed.max_cost <= NUMBER_LIMIT or changed.max_cost == math.inf):
+            raise ValueError(
+                f"max_cost={changed.max_cost}: expected a number from 0 to {NUMBER_LIMIT}"
+            )
+        if not 0 <= changed.min_confidence <= 1:
+            raise ValueError(
+                f"min_confidence={changed.min_confidence}: expected a number from 0 to 1"
+            )
         if 0 < changed.deadline <= changed.delay:
             raise ValueError("a deadline counts from the submission: make it longer than the delay")
         return changed
@@ -217,11 +233,16 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def terms(self) -> Terms | None:
         """The budget, start time and call limits to send with a task, or None if none is set."""
-        if not (self.budget or self.delay or self.at or self.repeats or self.depth):
+        on_bids = {}
+        if self.max_cost < math.inf:
+            on_bids["max_cost"] = round(self.max_cost * MILLION)
+        if self.min_confidence:
+            on_bids["min_confidence"] = round(self.min_confidence * MILLION)
+        if not (self.budget or self.delay or self.at or self.repeats or self.depth or on_bids):
             return None
         limits, asks = self.budget or (None, False)
         delay_ms, at_ms = milliseconds(self.delay), milliseconds(self.at)
-        return Terms(delay_ms, at_ms, limits, asks, self.repeats, self.depth)
+        return Terms(delay_ms, at_ms, limits, asks, self.repeats, self.depth, **on_bids)
 
     def meant(self, skill: "SkillLike") -> tuple[str, str]:
         """Returns the name and the version of the skill to call. "" means the highest version.

@@ -41,7 +41,7 @@ from protocols.partitions.events import (
 from protocols.partitions.routes import peer_of
 from protocols.partitions.storage.checksum import DAMAGED
 from protocols.reloads import ReloadReceived
-from protocols.signals import CredentialRenewed
+from protocols.signals import CredentialRenewed, SlotsWon
 from protocols.tasks.events import (
     AttemptsFailed,
     AttemptsRan,
@@ -143,6 +143,11 @@ def _accepted(event: TasksAccepted) -> Event:
     if event.copies > 1:
         row["copies"] = event.copies
     return {**row, "count": len(event.tasks), "tasks": tasks}
+
+
+def _won(event: SlotsWon) -> Event:
+    """Leave out the bids, which ``auction.lot-cleared`` lists."""
+    return {it: _plain(getattr(event, it)) for it in event.__struct_fields__ if it != "result"}
 
 
 def _started(event: AttemptsStarted) -> Event:
@@ -257,6 +262,7 @@ _SHAPES: dict[type[msgspec.Struct], Callable[[Any], Event]] = {
     **dict.fromkeys((BlobCollected, BlobDamaged, BlobFetched, BlobKept, BlobNotFetched), _blob),
     TasksAccepted: _accepted,
     AttemptsStarted: _started,
+    SlotsWon: _won,
     AttemptsRan: _ran,
     AttemptsFailed: _failed,
     TasksSettled: _settled,

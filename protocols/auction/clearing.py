@@ -32,6 +32,8 @@ from protocols.auction.messages import (
     Unit,
     Winner,
 )
+from protocols.scores import MILLION as MILLION
+from protocols.scores import score_of
 from protocols.wire import encode
 
 COMMITMENT_DOMAIN = "stigmesh/auction.commitment/1"
@@ -39,9 +41,6 @@ TIE_BREAK_DOMAIN = b"stigmesh/auction.tie-break/1"
 NONCE_BYTES = 32
 SEED_BYTES = 32
 
-MILLION = 1_000_000
-CONFIDENCE_FLOOR = 10_000
-"""A confidence below one in a hundred counts as that: nothing is divided by zero."""
 SPREAD = 8
 """The i-th slot of one bidder (from 0) counts (SPREAD + i) / SPREAD times its score."""
 
@@ -69,8 +68,7 @@ def tie_break(seed: bytes, bidder: bytes) -> bytes:
 
 def score(unit: Unit, multiplier: int, delay_us: int = 0) -> int:
     """The expected microseconds to a success in this slot; less is better."""
-    expected = unit.completion_us * multiplier // MILLION + delay_us + unit.cost
-    return expected * MILLION // max(unit.confidence, CONFIDENCE_FLOOR)
+    return score_of(unit.completion_us, unit.cost, unit.confidence, multiplier, MILLION, delay_us)
 
 
 def scores(schedule: tuple[Unit, ...], multiplier: int, delay_us: int = 0) -> list[int] | None:

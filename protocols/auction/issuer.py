@@ -41,7 +41,14 @@ from protocols.auction.timers import Timers
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.signals import SlotsLost, SlotsRecalled, SlotsReturned, SlotsWanted, SlotsWon
+from protocols.signals import (
+    LotResult,
+    SlotsLost,
+    SlotsRecalled,
+    SlotsReturned,
+    SlotsWanted,
+    SlotsWon,
+)
 
 PAIR = 2
 Due = tuple[Literal["lot", "award"], str] | tuple[Literal["demand"], Key] | tuple[Literal["renew"]]
@@ -481,8 +488,9 @@ class Issuer:
         self.history.put(story)
         self._outbox.persist(LotRecord(story))
         self._tell(told or list(gains), lot.award)
+        result = lot.result(story)
         for bidder, gain in gains.items():
-            self._win(lot, bidder, gain, now)
+            self._win(lot, bidder, gain, result, now)
         self._outbox.emit(story)
         self._unsettled[lot.id] = lot
         lot.expires_at = now.monotonic_ns + self._parameters.lease_ns
@@ -493,14 +501,14 @@ class Issuer:
         for bidder in bidders:
             self._outbox.send(bidder, award)
 
-    def _win(self, lot: Lot, bidder: bytes, slots: int, now: Now) -> None:
+    def _win(self, lot: Lot, bidder: bytes, slots: int, result: LotResult, now: Now) -> None:
         self.holdings.add(lot.id, bidder, lot.key, slots)
         lot.unanswered[bidder] = None
         if RENEW not in self._timers:
             self._timers.put(RENEW, now.monotonic_ns + self._parameters.lease_ns // 3)
         claimed = lot.opened[bidder].schedule[0].completion_us
         skill, version, requires = lot.key
-        won = SlotsWon(lot.id, skill, version, bidder, slots, claimed, requires)
+        won = SlotsWon(lot.id, skill, version, bidder, slots, claimed, requires, result)
         self._outbox.emit(won)
 
     def on_accept(self, link: bytes, message: messages.Accept, now: Now) -> None:

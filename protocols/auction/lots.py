@@ -6,6 +6,7 @@ from collections.abc import Iterator
 from protocols.auction.events import BidSummary, LotCleared
 from protocols.auction.messages import Award, Candidate, Invite, Opened, Sealed
 from protocols.machine import Now
+from protocols.signals import LotBid, LotResult
 
 WON, LOST, SILENT, UNREVEALED, DECLINED = "won", "lost", "silent", "unrevealed", "declined: "
 
@@ -206,6 +207,19 @@ class Lot:
             self.opened_wall_ns,
             now.wall_ns,
             self.trace,
+        )
+
+    def result(self, story: LotCleared) -> LotResult:
+        """Return its story in the form that is stored with attempts."""
+        bids = [
+            LotBid(
+                bid.bidder, bid.outcome, bid.units, bid.slots_won, bid.first_completion_us,
+                bid.first_cost, bid.confidence, bid.multiplier, candidate.delay_us,
+            )
+            for bid, candidate in zip(story.bids, self.candidates, strict=True)
+        ]  # fmt: skip
+        return LotResult(
+            tuple(bids), story.opened_wall_ns, story.cleared_wall_ns, story.units, story.awarded
         )
 
     def _summary(self, candidate: Candidate, won: int) -> BidSummary:

@@ -8,6 +8,7 @@ import msgspec
 
 from mesh.limits import AMOUNT_LIMIT, DURATION_LIMIT_MS, LATEST_MS, UNITS
 from mesh.topic_format import Name, TopicEvent
+from protocols.scores import MILLION
 from protocols.tasks.fingerprints import canonical_input
 from protocols.wire import CountField, NameField
 
@@ -71,6 +72,22 @@ class Rate(msgspec.Struct, frozen=True, array_like=True):
     window_ms: Annotated[int, msgspec.Meta(ge=1, le=DURATION_LIMIT_MS)]
 
 
+Confidence = Annotated[int, msgspec.Meta(ge=0, le=MILLION)]
+
+
+class BidLimits(NamedTuple):
+    """The bids that a caller accepts, in millionths."""
+
+    max_cost: Amount | None = None
+    min_confidence: Confidence = 0
+
+    def objection(self, cost: int, confidence: int) -> str:
+        """Return which limit a bid breaks, or ""."""
+        if self.max_cost is not None and cost > self.max_cost:
+            return "over max_cost"
+        return "under min_confidence" if confidence < self.min_confidence else ""
+
+
 class Terms(msgspec.Struct, frozen=True):
     """The limits that a caller sets on a task. 0 means no limit.
 
@@ -81,6 +98,7 @@ class Terms(msgspec.Struct, frozen=True):
         ask: Whether people are asked for more when that budget is used up.
         repeats: The maximum number of identical calls among its descendants.
         depth: The maximum number of levels of calls below it.
+        max_cost, min_confidence: See `BidLimits`. A `max_cost` of 0 accepts only free hosts.
     """
 
     delay_ms: Duration = 0
@@ -89,6 +107,15 @@ class Terms(msgspec.Struct, frozen=True):
     ask: bool = False
     repeats: Amount = 0
     depth: Amount = 0
+    max_cost: Amount | msgspec.UnsetType = msgspec.UNSET
+    min_confidence: Confidence | msgspec.UnsetType = msgspec.UNSET
+
+    @property
+    def bid_limits(self) -> BidLimits | None:
+        """The limits on bids, or None if there are none."""
+        cost = None if self.max_cost is msgspec.UNSET else self.max_cost
+        limits = BidLimits(cost, self.min_confidence or 0)
+        return None if limits == BidLimits() else limits
 
 
 class SkillTerms(msgspec.Struct, frozen=True):

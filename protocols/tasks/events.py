@@ -4,7 +4,7 @@ import msgspec
 
 from mesh.limits import Tags
 from mesh.topic_format import TopicEvent
-from protocols.tasks.bounds import NOTHING, Amounts
+from protocols.tasks.bounds import NOTHING, Amounts, BidLimits
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
     NIL,
@@ -284,6 +284,7 @@ class AttemptView(msgspec.Struct, frozen=True):
     status: str
     message: str
     fencing_token: int = 0
+    award: bytes = b""
 
 
 class StepView(msgspec.Struct, frozen=True):
@@ -420,6 +421,7 @@ class TaskView(msgspec.Struct, frozen=True):
     undo_spent: Amounts = NOTHING
     sensitive: bytes = b""
     """The spans of its run's sensitive values in the input; see `mesh.sensitive_spans`."""
+    bid_limits: BidLimits | None = None
 
 
 class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):

@@ -17,7 +17,7 @@ import msgspec
 
 from mesh.limits import DURATION_LIMIT_MS, Tags, fault_of_tags
 from mesh.sensitive_spans import SPANS_BYTES
-from protocols.tasks.bounds import Bounds, Budget, Terms
+from protocols.tasks.bounds import BidLimits, Bounds, Budget, Terms
 from protocols.tasks.messages import KeyField, SpansField, TagsField, VersionField
 from protocols.tasks.parameters import EXCLUSIVE_LIMIT
 from protocols.tasks.skill_specs import LABEL_LIMIT, REQUIRES_LIMIT, fault_of_backoff
@@ -162,6 +162,7 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     """The mesh version in which a workflow's history began, or 0 if that was before version 9."""
     sensitive: bytes = b""
     """The spans of its run's sensitive values in the input; see `mesh.sensitive_spans`."""
+    bid_limits: BidLimits | None = None
 
 
 def version_of_new_history(version: ActiveVersion) -> int:
@@ -172,6 +173,23 @@ def version_of_new_history(version: ActiveVersion) -> int:
 def spans_of(spec: TaskSpec, version: ActiveVersion) -> bytes:
     """Return the `Envelope.sensitive` that may be sent and stored for a task."""
     return spec.sensitive if version.allows("protocols.tasks.options.Envelope:sensitive") else b""
+
+
+def fault_of_bid_limits(spec: TaskSpec, version: ActiveVersion) -> tuple[str, str] | None:
+    """Return the kind and message of the refusal if a task's limits on bids cannot be kept."""
+    if spec.terms is None or spec.terms.bid_limits is None:
+        return None
+    if not version.allows("protocols.tasks.options.Envelope:bid_limits"):
+        return "InvalidInput", (
+            "max_cost and min_confidence need a newer mesh version: upgrade all hosts, and run "
+            "`mesh upgrade finalize`"
+        )
+    if spec.strategy != "auction":
+        return "InvalidInput", (
+            "max_cost and min_confidence limit bids, which only an auction has: leave out `to` "
+            "and `strategy`"
+        )
+    return None
 
 
 def converter(source: type[msgspec.Struct], target: type[Target]) -> Callable[..., Target]:

@@ -44,6 +44,7 @@ class AttemptsRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.
     attempts: tuple[JobKey, ...]
     tokens: tuple[int, ...] = ()
     """The fencing token of each, where any has one; 0 for those that have none."""
+    award: bytes = b""
 
 
 class Ending(msgspec.Struct, frozen=True, array_like=True):
@@ -247,6 +248,7 @@ class AttemptSnapshot(msgspec.Struct, frozen=True, array_like=True):
     status: str
     message: str
     token: int = 0
+    award: bytes = b""
 
 
 class TaskSnapshot(msgspec.Struct, frozen=True, array_like=True):

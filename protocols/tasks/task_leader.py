@@ -138,7 +138,7 @@ class TaskLeader:
         )  # fmt: skip
         self.timers = timers = Timers()
         self.breakers = breakers = Breakers()
-        self.pools = pools = Pools(me, parameters, outbox, breakers, catalogue, rng)
+        self.pools = pools = Pools(me, parameters, outbox, breakers, catalogue, rng, version)
         self.exclusion = exclusion = Exclusion(me, boot, drawn, pools.dirty, outbox, store)
         self.gate = gate = Gate(exclusion, self.backlog, pools.dirty, outbox, local, store)
         self.outcomes = outcomes = Outcomes(

@@ -81,6 +81,14 @@ PriorityOption = Annotated[
     int | None,
     typer.Option("--priority", help="Tasks with a higher priority run first. Defaults to 0."),
 ]
+MaxCostOption = Annotated[
+    float | None,
+    typer.Option("--max-cost", help="Run only on a host that bids at most this cost."),
+]
+MinConfidenceOption = Annotated[
+    float | None,
+    typer.Option("--min-confidence", help="Run only on a host that bids at least this confidence."),
+]
 RequiresOption = Annotated[
     list[str] | None,
     typer.Option(
@@ -152,6 +160,8 @@ def call(
     retries: RetriesOption = None,
     priority: PriorityOption = None,
     requires: RequiresOption = None,
+    max_cost: MaxCostOption = None,
+    min_confidence: MinConfidenceOption = None,
     exclusive: ExclusiveOption = None,
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
@@ -178,6 +188,7 @@ def call(
             client,
             timeout=timeout, deadline=deadline, to=to, strategy=strategy, key=key,
             retries=retries, priority=priority, requires=requires,
+            max_cost=max_cost, min_confidence=min_confidence,
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
             exclusive=alone, tags=tags_given(tag),
             patience=None if wait is None else max(wait, SHORTEST_S),
@@ -284,6 +295,8 @@ def submit(
     retries: RetriesOption = None,
     priority: PriorityOption = None,
     requires: RequiresOption = None,
+    max_cost: MaxCostOption = None,
+    min_confidence: MinConfidenceOption = None,
     exclusive: ExclusiveOption = None,
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
@@ -320,6 +333,7 @@ def submit(
             client,
             timeout=timeout, deadline=deadline, to=to, strategy=strategy, key=key,
             retries=retries, priority=priority, requires=requires,
+            max_cost=max_cost, min_confidence=min_confidence,
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
             exclusive=alone, tags=tags_given(tag),
         )  # fmt: skip
@@ -356,6 +370,8 @@ def map_inputs(
     retries: RetriesOption = None,
     priority: PriorityOption = None,
     requires: RequiresOption = None,
+    max_cost: MaxCostOption = None,
+    min_confidence: MinConfidenceOption = None,
     exclusive: ExclusiveOption = None,
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
@@ -388,6 +404,7 @@ def map_inputs(
             client,
             timeout=timeout, deadline=deadline, to=to, strategy=strategy,
             retries=retries, priority=priority, requires=requires,
+            max_cost=max_cost, min_confidence=min_confidence,
             budget=budget_given(budget), principal=principal, delay=delay, at=at,
             exclusive=alone, tags=tags_given(tag),
         )  # fmt: skip

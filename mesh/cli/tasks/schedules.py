@@ -10,6 +10,8 @@ from mesh.cli.tasks.call_and_submit import (
     DeadlineOption,
     ExclusiveOption,
     InputsArgument,
+    MaxCostOption,
+    MinConfidenceOption,
     RequiresOption,
     RetriesOption,
     SkillArgument,
@@ -52,6 +54,8 @@ def add(
     deadline: DeadlineOption = None,
     retries: RetriesOption = None,
     requires: RequiresOption = None,
+    max_cost: MaxCostOption = None,
+    min_confidence: MinConfidenceOption = None,
     exclusive: ExclusiveOption = None,
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
@@ -66,6 +70,7 @@ def add(
     with Client(dir=folder) as client:
         view = with_options(
             client, timeout=timeout, deadline=deadline, retries=retries, requires=requires,
+            max_cost=max_cost, min_confidence=min_confidence,
             exclusive=exclusive_of(exclusive), budget=limits, principal=principal,
             tags=tags_given(tag),
         )  # fmt: skip
@@ -146,6 +151,8 @@ def edit(
     deadline: DeadlineOption = None,
     retries: RetriesOption = None,
     requires: RequiresOption = None,
+    max_cost: MaxCostOption = None,
+    min_confidence: MinConfidenceOption = None,
     exclusive: ExclusiveOption = None,
     budget: BudgetOption = None,
     principal: PrincipalOption = None,
@@ -166,6 +173,7 @@ def edit(
     with Client(dir=folder) as client:
         view = with_options(
             client, timeout=timeout, deadline=deadline, retries=retries, requires=requires,
+            max_cost=max_cost, min_confidence=min_confidence,
             exclusive=exclusive_of(exclusive), budget=limits, principal=principal,
             tags=tags_given(tag),
         )  # fmt: skip

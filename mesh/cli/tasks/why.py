@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from mesh.cli.tasks.bounds import bounds_lines, latency
+from mesh.local.wording.bids import bidder_of, figures_of
 from mesh.telemetry.step_titles import state_of, title_of
 
 DECISIONS = "decisions"
@@ -33,15 +34,20 @@ def task_lines(story: dict[str, Any]) -> list[str]:
         lines.append("            no auction: offered on the blackboard, to whoever claims it")
     if story.get("exclusive"):
         lines.append(f"            exclusive: under the lease 'tasks/{story['exclusive']}'")
+    lines += [
+        f"            accepts only bids within {name} {story[name]:g}"
+        for name in ("max_cost", "min_confidence")
+        if story.get(name) is not None
+    ]
     lots = {lot["lot"]: lot for lot in story["lots"]}
     claims = {each["lot"]: each for each in story.get("claims", ())}
-    told: list[str] = []
+    told: list[dict[str, Any]] = []
     for attempt in story["history"]:
         if attempt["lot"] in claims:
             lines += _claim_lines(claims.pop(attempt["lot"]))
-        lot = lots.get(attempt["lot"])
-        if lot is not None and lot["lot"] not in told:
-            told.append(lot["lot"])
+        lot = attempt.get("award") or lots.get(attempt["lot"])
+        if lot is not None and lot not in told:
+            told.append(lot)
             lines += _lot_lines(lot, begin)
         lines += _attempt_lines(attempt, begin)
     if story["settled"]:
@@ -75,14 +81,14 @@ def _lot_lines(lot: dict[str, Any], begin: float) -> list[str]:
         f"  {_since(begin, lot['opened'])}  lot {lot['lot']} opened for {lot['units']} slots; "
         f"{lot['awarded']} awarded at {_since(begin, lot['cleared']).strip()}"
     ]
+    if lot.get("kind") == "quote":
+        lines = [f"  {_since(begin, lot['opened'])}  hosts were asked to quote for this task"]
     for bid in lot["bids"]:
-        offer = (
-            f"offered {bid['units']} slots, first done in {bid['completion_ms']:.1f} ms"
-            if bid["units"]
-            else "no offer"
-        )
-        won = f", won {bid['slots']}" if bid["slots"] else ""
-        lines.append(f"             {bid['bidder']}: {offer}: {bid['outcome']}{won}")
+        offer = ", ".join(map(" ".join, figures_of(bid).items())) or "no offer"
+        slots = f" {bid['slots']} of {bid['units']} slots" if bid["slots"] > 1 else ""
+        lines.append(f"             {bidder_of(bid)}: {offer}: {bid['outcome']}{slots}")
+    if lot.get("reason"):
+        lines.append(f"             {lot['reason']}")
     return lines
 
 

@@ -262,6 +262,8 @@ class Calls(TopicCalls):
         at: datetime | str | float | None = None,
         repeats: int | None = None,
         depth: int | None = None,
+        max_cost: float | None = None,
+        min_confidence: float | None = None,
         tags: Mapping[str, str | int] | None = None,
     ) -> Self:
         """Returns a view of this client whose calls use the given options, such as a timeout.
@@ -304,6 +306,9 @@ class Calls(TopicCalls):
             at: The earliest start time, as a datetime, ISO 8601 text or seconds since 1970.
             repeats: The maximum number of calls of one skill with equal inputs below a task.
             depth: The maximum depth of nested calls below a task.
+            max_cost: The highest cost that a host may bid for an attempt. ``math.inf`` lifts the
+                limit. If no host is within the limits, the task ends with ``NoBidder``.
+            min_confidence: The lowest confidence that a host may bid, from 0 to 1.
             tags: Names and values by which `tasks` finds a task later, such as
                 ``{"ticket": "T-7"}``. They are added to those of earlier calls of `options`, and
                 a task's children inherit them.

@@ -23,10 +23,11 @@ from mesh.gateway.operations import (
 from mesh.gateway.problems import json_response, response_for
 from mesh.gateway.waiting import outcome_response, outcome_within, wait_of
 from mesh.local.errors import MeshError, Refused
-from mesh.local.options import SECONDS_LIMIT
+from mesh.local.options import NUMBER_LIMIT, SECONDS_LIMIT
 
 Seconds = Annotated[float, Meta(ge=0, le=SECONDS_LIMIT)]
 Deadline = Annotated[float, Meta(gt=0, le=SECONDS_LIMIT, description="Seconds until it expires.")]
+Cost = Annotated[float, Meta(ge=0, le=NUMBER_LIMIT, description="The highest bid to accept.")]
 STATE_S = 2.0
 """How long a 202 waits to learn the state of its task."""
 
@@ -37,6 +38,8 @@ class CallQuery(Fields):
     tag: list[shapes.Tag] = field(default_factory=list)
     deadline: Deadline | UnsetType = UNSET
     delay: Annotated[Seconds, Meta(description="Seconds until it may start.")] = 0
+    max_cost: Cost | UnsetType = UNSET
+    min_confidence: Annotated[float, Meta(ge=0, le=1, description="The lowest to accept.")] = 0
 
 
 async def skills_of(client: AsyncClient) -> list[dict[str, Any]]:
@@ -60,6 +63,8 @@ async def call(caller: Caller, skill: str, query: CallQuery, body: dict[str, Any
             tags=tags_in(query.tag),
             deadline=query.deadline or None,
             delay=query.delay or None,
+            max_cost=None if query.max_cost is UNSET else query.max_cost,
+            min_confidence=query.min_confidence,
         )
     with client.starting(skill, body, waits=wait_s > 0) as task:
         await task.accepted()

@@ -57,7 +57,9 @@ def schedule_changes(
     unset = _option_fields(Options())
     changes |= {k: v for k, v in _option_fields(options).items() if k not in unset or v != unset[k]}
     if "terms" in changes:
-        changes["terms"] = {name: value for name, value in changes["terms"].items() if value}
+        changes["terms"] = {
+            name: value for name, value in changes["terms"].items() if value or name == "max_cost"
+        }
         if options.budget:
             changes["terms"]["ask"] = options.budget[1]
     if skill is not None:

@@ -58,6 +58,7 @@ def _shown(request: Request, row: Row) -> Row:
         row[name] = row[name] and row[name].removeprefix(prefix_of(grant.principal))
     if "lots" in row and not grant.all_runs:
         row |= {"lots": [], "claims": [], "breakers": []}
+        row["history"] = [{**attempt, "award": None} for attempt in row["history"]]
     return row
 
 

@@ -2,6 +2,7 @@
 
 import asyncio
 import secrets
+from collections.abc import Iterator
 from typing import Any
 
 from nicegui import ui
@@ -9,6 +10,7 @@ from nicegui import ui
 from mesh.local.requests.schedules import SCHEDULE
 from mesh.local.requests.streams import PARTS, Restart, StreamReader
 from mesh.local.values.sensitive import MASK
+from mesh.local.wording.bids import bidder_of, figures_of
 from mesh.web.fields import fields_of
 from mesh.web.forms import confirm, dialog, form
 from mesh.web.viewer import AT_ONCE, Skill, Viewer
@@ -120,6 +122,8 @@ class Steering:
             client = (await self._viewer.client()).options(
                 requires=task["requires"] or None,
                 exclusive=task["exclusive"],
+                max_cost=task.get("max_cost"),
+                min_confidence=task.get("min_confidence"),
             )
             if self._viewer.grant is None:
                 client = client.options(budget=task["budget"] or None, principal=task["principal"])
@@ -160,6 +164,8 @@ class TaskCard:
             self._output = code().props("role=group aria-label=Output")
             text("Attempts", tag="h3")
             self._attempts = Table("Attempts", ("Attempt", "Outcome", "Started", "Took"))
+            self._bids_title = text("Bids", tag="h3")
+            self._bids = Table("Bids", ("Bidder", "Outcome", "Score"))
 
     async def show(self, task: dict[str, Any], is_top: bool, parent: dict[str, Any] | None) -> None:
         """Takes a task as `mesh why` has it, and its parent if that is shown too."""
@@ -189,6 +195,8 @@ class TaskCard:
         self._error.text = whole(error_of(task))
         self._input.text = NO_INPUT if task["input"] is None else whole(task["input"])
         self._attempts.show(map(_attempt, task["history"]), "No attempt has started.")
+        self._bids.show(row for attempt in task["history"] for row in _bids(attempt))
+        self._bids_title.visible = self._bids.visible
         if task["settled"] or not self._skill.streams:
             self._reader = None
             self._streaming.clear()
@@ -234,6 +242,24 @@ def is_workflow(task: dict[str, Any]) -> bool:
 
 def _link_to_actor(kind: str, key: str) -> dict[str, str]:
     return {"text": line(f"{kind} {key}"), "href": actor_url(kind, key)}
+
+
+def _bids(attempt: dict[str, Any]) -> Iterator[Row]:
+    award, number = attempt.get("award") or {}, attempt["attempt"]
+    for rank, bid in enumerate(award.get("bids", ())):
+        figures = figures_of(bid)
+        score = figures.pop("score", "")
+        yield (
+            f"{number}-{rank}",
+            (
+                {"text": line(bidder_of(bid)), "note": ", ".join(map(" ".join, figures.items()))},
+                {
+                    "text": line(f"attempt {number}: {bid['outcome']}"),
+                    "note": "" if rank else award["reason"],
+                },
+                score,
+            ),
+        )
 
 
 def _attempt(each: dict[str, Any]) -> Row:

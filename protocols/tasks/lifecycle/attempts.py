@@ -13,10 +13,17 @@ import msgspec
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import CompletionObserved
+from protocols.tasks.awards import AWARDS_LIMIT
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.events import AttemptsStarted, TaskProgressed
 from protocols.tasks.ids import LOCAL, drawn_hint
-from protocols.tasks.lifecycle.outcomes import LATE, Change, Outcomes, must_compensate
+from protocols.tasks.lifecycle.outcomes import (
+    LATE,
+    Change,
+    Outcomes,
+    had_usual_time,
+    must_compensate,
+)
 from protocols.tasks.lifecycle.redaction import redacted
 from protocols.tasks.lifecycle.stray_results import StrayResults
 from protocols.tasks.lifecycle.workflow_outcomes import WorkflowOutcomes
@@ -88,6 +95,8 @@ from protocols.tasks.state.timers import Timers
 JOB_BYTES = 248
 """An upper bound on the size of a job, apart from its input and tracestate."""
 OBSERVED_NS = 100 * MILLISECOND_NS
+JUDGED = (OK, "failed", "rejected", CRASHED)
+"""The statuses that show whether an agent's confidence was justified."""
 TOLD_TO_STOP = ("cancelled", "timeout")
 GIVEN_UP = (*TOLD_TO_STOP, LOST)
 """The statuses of attempts that a leader has abandoned, although they may still be running."""
@@ -181,6 +190,7 @@ class Attempts:
             task.attempts = number = task.attempts + 1
             attempt = Attempt(number, lot, peer, slots, mono, wall)
             attempt.patience, attempt.ticket = patience, ticket
+            attempt.award, attempt.claim = slots.award, slots.claim
             task.history += (attempt,)
             task.current = attempt
             task.move(RUNNING)
@@ -294,6 +304,8 @@ class Attempts:
 
     def _begin_again(self, task: Task, now: Now) -> int:
         """Prepare an attempt after the first. Return the bytes of state that it carries."""
+        for earlier in task.history[-2 * AWARDS_LIMIT : -AWARDS_LIMIT]:
+            earlier.award = b""
         if task.id in self._store.children:
             self.await_claims(task, now)
         if task.steps is None:
@@ -490,6 +502,19 @@ class Attempts:
         return fault_of(known.check_output if known is not None else None, outcome.value)
 
     def _decide(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
+        self._apply(task, attempt, outcome, now)
+        if attempt.claim is not None:
+            self._check_claim(task, attempt, attempt.claim, now)
+
+    def _check_claim(self, task: Task, attempt: Attempt, claim: tuple[str, int], now: Now) -> None:
+        """Add an attempt's end to its agent's track record, unless somebody else caused it."""
+        status, pool = attempt.status, task.pool
+        if status in JUDGED or (status == "timeout" and had_usual_time(task, attempt)):
+            self._pools.track_records.observe(
+                pool.skill, pool.version, attempt.peer, claim, status == OK, now.monotonic_ns
+            )
+
+    def _apply(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
         pool = task.pool
         self._dirty[pool] = None
         if outcome.status == LOST:

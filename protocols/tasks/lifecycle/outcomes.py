@@ -436,7 +436,7 @@ class Outcomes:
             state = DEAD if task.envelope.retries else FAILED
             self.end(task, state, kind, message, now, attempt)
             return
-        if status == "timeout" and not _had_usual_time(task, attempt):
+        if status == "timeout" and not had_usual_time(task, attempt):
             self._breakers.inconclusive(breaker)
         else:
             self._breakers.failed(breaker, status == CRASHED, attempt.started, now.monotonic_ns)
@@ -809,7 +809,7 @@ class Suspicions:
         return 0 <= now.wall_ns - task.current.started_wall <= self._parameters.poison_ns
 
 
-def _had_usual_time(task: Task, attempt: Attempt) -> bool:
+def had_usual_time(task: Task, attempt: Attempt) -> bool:
     """Return whether a skill has a timeout of its own, which the caller did not cut short."""
     known, envelope = task.pool.known, task.envelope
     usual_ms = 0 if known is None else known.spec.timeout_ms

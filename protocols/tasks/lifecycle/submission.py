@@ -50,6 +50,7 @@ from protocols.tasks.options import (
     TRACE_LIMIT,
     Call,
     envelope_of,
+    fault_of_bid_limits,
     fault_of_options,
     likeness_of,
     spans_of,
@@ -547,7 +548,7 @@ class Checks:
                 "TooDeep",
                 f"calls are nested {spec.depth} deep, and at most {most} levels are allowed",
             )
-        if fault := fault_of_options(spec):
+        if fault := fault_of_options(spec) or fault_of_bid_limits(spec, self._version):
             raise _refused(index, *fault)
         is_direct = spec.strategy == "direct"
         to = spec.to if is_direct else b""
@@ -674,6 +675,7 @@ class Checks:
             is_workflow=known.is_workflow,
             retention_ms=known.retention_ms,
             bounds=self._bounds(spec, known, now),
+            bid_limits=spec.terms and spec.terms.bid_limits,
             mesh_version=version_of_new_history(self._version),
             sensitive=spans_of(spec, self._version),
         )

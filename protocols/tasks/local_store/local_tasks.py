@@ -95,7 +95,9 @@ class LocalTasks(Part):
         first = tasks[0].history[-1]
         tokens = tuple([task.history[-1].token for task in tasks])
         tokens = tokens if any(tokens) else ()
-        self._outbox.persist(AttemptsRecorded(now.wall_ns, first.peer, first.lot, keys, tokens))
+        self._outbox.persist(
+            AttemptsRecorded(now.wall_ns, first.peer, first.lot, keys, tokens, first.award)
+        )
         self._promotion.sent(tasks, now.monotonic_ns)
 
     def ended(self, task: Task) -> None:

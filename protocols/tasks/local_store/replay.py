@@ -75,7 +75,7 @@ class JournalReplay:
                     if task is not None:
                         wall = record.wall_ns
                         self._recovery.start_attempt(
-                            task, key.attempt, record.lot, record.peer, wall, token
+                            task, key.attempt, record.lot, record.peer, wall, token, record.award
                         )
             case AttemptsEnded():
                 for ending in record.endings:

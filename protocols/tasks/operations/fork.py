@@ -233,6 +233,9 @@ def _spec(original: Task, envelope: Envelope, user: str) -> TaskSpec:
         repeats=bounds.repeats,
         depth=bounds.deepest and max(1, bounds.deepest - envelope.depth),
     )
+    if (limits := envelope.bid_limits) is not None:
+        cost = msgspec.UNSET if limits.max_cost is None else limits.max_cost
+        terms = replace(terms, max_cost=cost, min_confidence=limits.min_confidence)
     if len(marked := merged_tags(tags, ((FORKED_FROM, original.id),))) <= TAGS_LIMIT:
         tags = marked
     return _spec_of(

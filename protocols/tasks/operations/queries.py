@@ -134,6 +134,7 @@ class Queries:
             children=children,
             input=bytes(task.input) if has_input else b"",
             requires=task.envelope.requires,
+            bid_limits=task.envelope.bid_limits,
             breakers=tuple(views_of(self._breakers, view.skill, now.monotonic_ns)),
             claims=tuple([self._decisions[lot] for lot in lots if lot in self._decisions]),
         )
@@ -294,6 +295,7 @@ def _attempt_view(attempt: Attempt) -> AttemptView:
         status,
         attempt.message,
         attempt.token,
+        attempt.award,
     )
 
 

@@ -135,12 +135,13 @@ class Recovery:
                 self.put_steps(parent, ended_call(step, task, wall))
 
     def start_attempt(
-        self, task: Task, number: int, lot: str, peer: bytes, wall: int, token: int
+        self, task: Task, number: int, lot: str, peer: bytes, wall: int, token: int, award: bytes
     ) -> None:
         """Restore an attempt that is in flight."""
         if task.current is not None:
             self._outcomes.release(task)
         attempt = Attempt(number, lot, peer, None, self._now.monotonic_ns, wall)
+        attempt.award = award
         # Never send it again: whether or not it was acknowledged, it could run twice.
         attempt.is_resent = attempt.is_restored = True
         task.history += (attempt,)
@@ -175,7 +176,7 @@ class Recovery:
         elif task.history and not task.history[-1].status:
             last, task.history = task.history[-1], task.history[:-1]
             self.start_attempt(
-                task, last.number, last.lot, last.peer, last.started_wall, last.token
+                task, last.number, last.lot, last.peer, last.started_wall, last.token, last.award
             )
         elif is_between_steps(task) and task.history[-1].token:
             exclusion = self._exclusion

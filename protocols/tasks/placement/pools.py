@@ -31,6 +31,7 @@ from typing import NamedTuple
 
 from protocols.machine import Now
 from protocols.signals import SlotsLost, SlotsRecalled, SlotsReturned, SlotsWanted, SlotsWon
+from protocols.tasks import awards
 from protocols.tasks.commands import ClaimSeen
 from protocols.tasks.events import ClaimsDecided, OfferPosted
 from protocols.tasks.messages import BATCH_LIMIT
@@ -48,9 +49,11 @@ from protocols.tasks.placement.scheduler import (
     Slots,
     avoids,
 )
+from protocols.tasks.placement.track_records import TrackRecords
 from protocols.tasks.records import Envelope
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.task import FINISHED, WAITING, Task
+from protocols.versions import ActiveVersion
 
 MICROSECONDS = 1_000
 """The microseconds in a millisecond, which is the unit of advertised loads."""
@@ -73,8 +76,11 @@ class Pools(Part):
         breakers: Breakers,
         catalogue: Catalogue,
         rng: random.Random,
+        version: ActiveVersion,
     ) -> None:
         self._me = me
+        self._version = version
+        self.track_records = TrackRecords()
         self._parameters = parameters
         self._outbox = outbox
         self._breakers = breakers
@@ -157,6 +163,9 @@ class Pools(Part):
         pool = self.get(command.skill, command.version, b"", command.requires)
         if command.slots > 0:
             slots = pool.hold(command.lot, command.bidder, command.slots, command.completion_us)
+            if command.result is not None and self._version.allows(awards.FORMAT):
+                award = awards.award_of_lot(command.result, slots.peer, self._catalogue.name_of)
+                slots.award = award.encoded()
             breaker = slots.breaker
             if breaker.state == HALF_OPEN:
                 others = (each for each in pool.slots.values() if each is not slots)

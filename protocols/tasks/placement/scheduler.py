@@ -158,7 +158,9 @@ class Slots:
 
     __slots__ = (
         "answered_at",
+        "award",
         "breaker",
+        "claim",
         "claimed_us",
         "count",
         "heard_at",
@@ -184,6 +186,9 @@ class Slots:
         self.count = 0
         self.owed = 0
         self.claimed_us = claimed_us
+        self.award = b""
+        self.claim: tuple[str, int] | None = None
+        """The next attempts get these two; see `Attempt`."""
         self.pace = pace
         self.running: dict[Task, None] = {}
         self.told = 0

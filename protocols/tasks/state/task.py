@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
-from protocols.tasks.bounds import UNBOUND, UNUSED, Amounts, Bounds, TurnState
+from protocols.tasks.bounds import UNBOUND, UNUSED, Amounts, BidLimits, Bounds, TurnState
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import ANEW, CALL, NIL, SPENT, Outcome
 from protocols.tasks.parameters import LEASE_MARGIN_NS, LEASE_TTL_MS
@@ -96,6 +96,8 @@ class Attempt:
     """One attempt at a task. `slots` is None while it occupies no slot."""
 
     __slots__ = (
+        "award",
+        "claim",
         "ended_wall",
         "has_advanced",
         "is_heard",
@@ -130,6 +132,10 @@ class Attempt:
         self.lot = lot
         self.peer = peer
         self.slots = slots
+        self.award = b""
+        """The encoded `awards.Award` by which it was placed, if any."""
+        self.claim: tuple[str, int] | None = None
+        """The agent that has bid for it, and the confidence that it claimed."""
         self.started = now
         self.seen = now
         self.started_wall = wall
@@ -308,6 +314,11 @@ class Task:
         """The limits that apply to it."""
         return self.envelope.bounds or UNBOUND
 
+    @property
+    def bid_limits(self) -> BidLimits | None:
+        """The limits on the bids for its next attempt. They cannot block undo steps."""
+        return self.envelope.bid_limits if self.ending is None else None
+
     def bounds_of_new_work(self, version: ActiveVersion) -> Bounds:
         """Return the limits on its next attempt or call, which are wider for undo steps."""
         if self.ending is None or not version.allows("protocols.tasks.bounds.Budget:is_undoing"):
@@ -403,7 +414,7 @@ def restore_history(task: Task, kept: TaskSnapshot) -> None:
     for one in kept.history:
         attempt = Attempt(one.number, one.lot, one.peer, None, 0, one.started_wall_ns)
         attempt.ended_wall, attempt.status = one.ended_wall_ns, one.status
-        attempt.message, attempt.token = one.message, one.token
+        attempt.message, attempt.token, attempt.award = one.message, one.token, one.award
         task.history += (attempt,)
         task.attempts = max(task.attempts, one.number)
 

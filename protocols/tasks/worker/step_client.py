@@ -64,7 +64,7 @@ from protocols.tasks.messages import (
     StepTold,
     Withdrawal,
 )
-from protocols.tasks.options import Call, call_of, spans_of
+from protocols.tasks.options import Call, call_of, fault_of_bid_limits, spans_of
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Part
@@ -534,6 +534,8 @@ def _call_of(index: int, spec: TaskSpec, version: ActiveVersion) -> Call:
             "the reference of a blob"
         )
         raise InputRefused(index, "TooLarge", f"{text} instead")
+    if fault := fault_of_bid_limits(spec, version):  # An older leader would ignore them.
+        raise InputRefused(index, *fault)
     call = call_of(spec, input=NIL, sensitive=spans_of(spec, version))
     try:
         check_value(spec.input)

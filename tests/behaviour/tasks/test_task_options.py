@@ -49,12 +49,14 @@ EXAMPLES = {
         lambda task: seconds_after_acceptance(task, task.bounds.not_before_wall_ns) == 30,
     ),
     "at": (YEAR_2099, lambda task: task.bounds.not_before_wall_ns == YEAR_2099 * SECOND_NS),
+    "max_cost": (0, lambda task: task.bid_limits == (0, 0)),
+    "min_confidence": (0.8, lambda task: task.bid_limits == (None, 800_000)),
     "repeats": (6, lambda task: task.bounds.repeats == 6),
     "depth": (2, lambda task: task.bounds.deepest == task.envelope.depth + 2),
     "tags": ({"ticket": 7}, lambda task: task.envelope.tags == (("ticket", "7"),)),
 }
 """For each option, a value, and whether a stored task shows that value."""
-NOT_STORED = {"patience", "awaited", "fresh", "repeatable", "name"}
+NOT_STORED = {"patience", "awaited", "fresh", "repeatable", "name", "undoes"}
 """These options say how a task is submitted, and are not properties of the task."""
 NOT_TAKEN = {
     "client": set(),
@@ -145,7 +147,8 @@ PER_TASK = {"input", "key", "weight_us", "place", "fingerprint", "id", "attempt"
         ),
         (
             Envelope,
-            "deadline_wall_ns bounds is_workflow is_version_open retention_ms mesh_version",
+            "bid_limits deadline_wall_ns bounds "
+            "is_workflow is_version_open retention_ms mesh_version",
             "deadline_ms terms is_one_way " + " ".join(sorted(PER_TASK)),
         ),
         (

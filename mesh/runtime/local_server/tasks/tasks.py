@@ -610,7 +610,7 @@ class TaskService:
                 raise
             # It may be accepted already, and this peer may not have met that one since its start.
             to = NOBODY
-        terms = message.terms and checked(msgspec.structs.asdict(message.terms), Terms)
+        terms = message.terms and checked(msgspec.to_builtins(message.terms), Terms)
         alike = _spec_of(
             message, input=NIL, to=to, traceparent=traceparent, tracestate=tracestate, terms=terms,
             requires=tuple(message.requires), backoff=tuple(message.backoff),

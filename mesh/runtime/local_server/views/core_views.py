@@ -17,6 +17,7 @@ from mesh.core.peer import PeerCore
 from mesh.local.amounts import by_unit
 from mesh.local.requests.partition_status import kept
 from mesh.runtime.installed import installed_version
+from mesh.runtime.local_server.views.award_views import award_view
 from mesh.runtime.local_server.views.partition_rows import rough_row
 from mesh.runtime.local_server.views.step_masks import decoded, masked, without_inputs
 from protocols.auction.events import LotCleared
@@ -25,7 +26,7 @@ from protocols.errors import Malformed
 from protocols.gossip.messages import MemberRecord
 from protocols.identity import peer_of_text, text_id
 from protocols.machine import SECOND_NS
-from protocols.tasks.bounds import total
+from protocols.tasks.bounds import BidLimits, total
 from protocols.tasks.events import AttemptView, BreakerView, ClaimsDecided, StepView, TaskView
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import NOTE, SLEEP, StepTold
@@ -402,19 +403,26 @@ class Views:
     def why(self, view: TaskView) -> dict[str, Any]:
         """A task's story: its attempts, and how their slots were won.
 
-        Only the peer that held the auctions knows its lots; all else the leader tells.
+        If an attempt has no stored award, only the peer that held the auction knows its lot.
         """
         lots: dict[str, dict[str, Any]] = {}
+        history = []
         for attempt in view.history:
-            story = self._core.auction.lot_story(attempt.lot) if attempt.lot else None
-            if story is not None:
+            award = award_view(attempt, f"{view.skill}@{view.version}")
+            history.append({**self._attempt(attempt), "award": award})
+            if award is not None:
+                lots[attempt.lot] = award
+            elif (story := self._core.auction.lot_story(attempt.lot)) is not None:
                 lots[attempt.lot] = self._lot(story)
+        max_cost, min_confidence = view.bid_limits or BidLimits()
         schema = self._core.tasks.input_schema(view.skill, view.version) if view.input else b"{}"
         return {
             **self.task(view),
             "input": without_inputs(masked(decoded(msgspec.Raw(view.input)), schema), view),
             "requires": list(view.requires),
-            "history": [self._attempt(attempt) for attempt in view.history],
+            "max_cost": None if max_cost is None else max_cost / 1_000_000,
+            "min_confidence": min_confidence / 1_000_000 or None,
+            "history": history,
             "lots": list(lots.values()),
             "claims": [self._decision(decided) for decided in view.claims],
             "children": list(view.children),

@@ -1,0 +1,28 @@
+"""The parts of a bid in words, for `mesh why` and the web UI."""
+
+from typing import Any
+
+
+def bidder_of(bid: dict[str, Any]) -> str:
+    """Return the name of the agent, if the bid has one, and of its peer."""
+    return f"{bid['agent']} at {bid['bidder']}" if bid.get("agent") else str(bid["bidder"])
+
+
+def figures_of(bid: dict[str, Any]) -> dict[str, str]:
+    """Return a bid's numbers with their corrections, by name. A bid without a price has none."""
+    if bid.get("score", bid["units"] or None) is None:
+        return {}
+    figures = {
+        "cost": f"{bid['cost']:g}",
+        "confidence": f"{bid['confidence']:g}{_corrected(bid.get('correction', 1))}",
+        "expected time": f"{bid['completion_ms']:.1f} ms{_corrected(bid['multiplier'])}",
+    }
+    if bid.get("delay_ms"):
+        figures["expected time"] += f" + {bid['delay_ms']:.1f} ms delay"
+    if "score" in bid:  # The lots of earlier releases have none.
+        figures["score"] = f"{bid['score']:.4g}"
+    return figures
+
+
+def _corrected(factor: float) -> str:
+    return "" if round(factor, 2) == 1 else f" (corrected × {factor:.2f})"

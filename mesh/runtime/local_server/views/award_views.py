@@ -1,0 +1,87 @@
+"""The award of an attempt as `mesh why` and the web UI show it, with the reason in words."""
+
+from typing import Any
+
+from protocols.machine import SECOND_NS
+from protocols.scores import MILLION
+from protocols.tasks.awards import LOST, WON, Award, ScoredBid, decoded_award, score_of
+from protocols.tasks.events import AttemptView
+
+NAMED_MOST = 3
+"""How many better bidders a reason names."""
+
+
+def award_view(attempt: AttemptView, skill: str) -> dict[str, Any] | None:
+    """Return an attempt's award in the shape of a lot, or None if none is stored."""
+    award = decoded_award(attempt.award)
+    return award and {
+        "lot": attempt.lot,
+        "skill": skill,
+        "kind": award.kind,
+        "units": award.units,
+        "awarded": award.awarded,
+        "opened": award.opened_wall_ns / SECOND_NS,
+        "cleared": award.cleared_wall_ns / SECOND_NS,
+        "bids": [_bid_view(bid) for bid in award.bids],
+        "reason": reason_of(award),
+    }
+
+
+def _bid_view(bid: ScoredBid) -> dict[str, Any]:
+    return {
+        "bidder": bid.peer,
+        "agent": bid.agent or None,
+        "units": bid.units,
+        "completion_ms": bid.expected_us / 1000,
+        "cost": bid.cost / MILLION,
+        "confidence": bid.confidence / MILLION,
+        "multiplier": bid.multiplier / MILLION,
+        "correction": bid.correction / MILLION,
+        "delay_ms": bid.delay_us / 1000,
+        "score": bid.score / MILLION if bid.score >= 0 else None,
+        "slots": bid.slots,
+        "outcome": bid.outcome,
+    }
+
+
+def reason_of(award: Award) -> str:
+    """Say why the first bidder got the attempt."""
+    winner, *others = award.bids
+    priced = sorted((bid for bid in others if bid.score >= 0), key=lambda bid: bid.score)
+    if not priced:
+        return f"{winner.name} won because it made the only bid"
+    if better := [bid for bid in priced if bid.score < winner.score]:
+        if barred := [bid for bid in better if bid.outcome not in (WON, LOST)]:
+            told = ", ".join(f"{bid.name} ({bid.outcome})" for bid in barred[:NAMED_MOST])
+            return f"{winner.name} won because better bids could not be used: {told}"
+        return (
+            f"{winner.name} won because it had a slot free, and shares the work with "
+            f"{better[0].name} ({_scores(winner, better[0])})"
+        )
+    rival = priced[0]
+    if rival.score == winner.score:
+        return f"{winner.name} won a tie with {rival.name}"
+    return (
+        f"{winner.name} won because it had the best score: it beat {rival.name} mainly by "
+        f"{_advantage(winner, rival)} ({_scores(winner, rival)})"
+    )
+
+
+def _scores(winner: ScoredBid, rival: ScoredBid) -> str:
+    return f"score {winner.score / MILLION:.4g} against {rival.score / MILLION:.4g}"
+
+
+_ADVANTAGES = {
+    "cost": "a lower cost",
+    "confidence": "a higher confidence",
+    "correction": "a better record of success",
+    "expected_us": "a shorter expected time",
+    "multiplier": "a better record of speed",
+    "delay_us": "an earlier start",
+}
+
+
+def _advantage(winner: ScoredBid, rival: ScoredBid) -> str:
+    """Name the one number of the winner that would have improved the rival's score most."""
+    numbers = {name: getattr(rival, name) for name in _ADVANTAGES}
+    return _ADVANTAGES[min(numbers, key=lambda it: score_of(**numbers | {it: getattr(winner, it)}))]
