@@ -78,6 +78,7 @@ from simulations.clients.voting import VotingClients
 from simulations.faults.injector import Injector
 from simulations.faults.interruptions import Interruptions
 from simulations.handlers.hosting import Handlers
+from simulations.handlers.operators import Operators
 from simulations.handlers.remote_workers import RemoteWorkers
 from simulations.models.certificates import Electorate
 from simulations.plan import Plan, draw
@@ -338,6 +339,9 @@ class Run:
         erasers = Erasers(
             scenario.erasure, callers, random.Random(f"{scenario.name} {plan.seed} erasure")
         )
+        self.operators = Operators(
+            scenario.operators, random.Random(f"{scenario.name} {plan.seed} operators")
+        )
         searchers = Searchers(
             scenario.load.indexed, random.Random(f"{scenario.name} {plan.seed} searches")
         )
@@ -359,6 +363,7 @@ class Run:
                 self.writers,
                 self.queries,
                 erasers,
+                self.operators,
                 searchers,
                 self.archivers,
                 RunsAreArchivedOnce(self.archivers),
@@ -422,6 +427,7 @@ class Run:
         self.home_clients.begin(world, duration_ns)
         self.queries.begin(world, duration_ns)
         self.archivers.begin(world, duration_ns)
+        self.operators.begin(world, duration_ns)
         self.voters.begin(world, duration_ns)
         world.run(duration_ns)
         self.injector.make_peace(world)

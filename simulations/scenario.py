@@ -25,6 +25,7 @@ from simulations.clients.runs import RunLoad
 from simulations.clients.tasks import Load
 from simulations.clients.voting import VotingLoad
 from simulations.schedule import DiskKind, Fault, Milliseconds, Share
+from simulations.workloads.operators import OperatorLoad
 from simulations.world.keyrings import Signatures
 from simulations.world.modelled_agents import Behaviour
 from simulations.world.world import PARTITIONS
@@ -183,6 +184,7 @@ class Scenario(
     queries: QueryLoad = QueryLoad()
     archive: ArchiveLoad = ArchiveLoad()
     erasure: EraseLoad = EraseLoad()
+    operators: OperatorLoad = OperatorLoad()
     board: BoardLoad = BoardLoad()
     blobs: BlobLoad = BlobLoad()
     voting: VotingLoad = VotingLoad()

@@ -77,6 +77,16 @@ _ACTORS = _group(
     },
     default="ls",
 )
+_QUEUE = _group(
+    "Pause, resume and prioritise work. `mesh queue` is short for `mesh queue ls`.",
+    {
+        "ls": Verb("tasks.queue:ls", remote=True),
+        "pause": Verb("tasks.queue:pause", remote=True),
+        "resume": Verb("tasks.queue:resume", remote=True),
+        "priority": Verb("tasks.queue:priority", takes_numbers=True, remote=True),
+    },
+    default="ls",
+)
 _TOPICS = _group(
     "List and administer topics. `mesh topics [TOPIC]` is short for `mesh topics ls [TOPIC]`.",
     {
@@ -261,6 +271,7 @@ MESH = Group(
             "move": Verb("tasks.export_and_move:move"),
             "send": Verb("tasks.workflows:send", takes_numbers=True, remote=True),
             "budget": Verb("tasks.budgets:budget", remote=True),
+            "queue": _QUEUE,
             "actors": _ACTORS,
             "publish": Verb("data.topics:publish", remote=True),
             "topics": _TOPICS,

@@ -19,6 +19,7 @@ import msgspec
 from mesh import local
 from mesh.client.async_batches import submit_all
 from mesh.client.async_moves import UNSETTLED, AsyncMove, Progress
+from mesh.client.async_queue import AsyncQueueCalls
 from mesh.client.async_topics import AsyncTopicCalls
 from mesh.client.async_waiting import (
     AsyncCarrier,
@@ -209,7 +210,7 @@ class AsyncHandle(Generic[T]):
         self._client.give_up(self._entry)
 
 
-class AsyncCalls(AsyncTopicCalls):
+class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls):
     """The methods of `AsyncClient`, except those that open and close the connection."""
 
     _core: ClientCore

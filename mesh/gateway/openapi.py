@@ -15,7 +15,7 @@ from mesh.gateway.auth import Caller
 from mesh.gateway.components import PREFIX, Components, class_name
 from mesh.gateway.operations import KEY, KEY_PATTERN, LAST_EVENT, PREFER, TRACE, Operation
 from mesh.gateway.problems import JSON, PROBLEM, json_response
-from mesh.gateway.routes import backlog, blobs, questions, skills, streams, tasks, topics
+from mesh.gateway.routes import backlog, blobs, questions, queue, skills, streams, tasks, topics
 from mesh.local.values.sensitive import is_internal
 
 TEXT = {"type": "string"}
@@ -50,6 +50,7 @@ OPERATIONS = (
     *questions.OPERATIONS,
     *topics.OPERATIONS,
     *backlog.OPERATIONS,
+    *queue.OPERATIONS,
     *blobs.OPERATIONS,
     Operation("GET", "/openapi.json", get_openapi, {200: dict[str, Any]}),
 )

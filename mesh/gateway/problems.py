@@ -25,10 +25,11 @@ _KINDS = {
     400: "Malformed",
     401: "Unauthorized",
     403: "Forbidden NotAllowed NotAuthorised BudgetExceeded Reserved",
-    404: "NotFound UnknownSkill UnknownTask UnknownQuestion UnknownBlob NoHolder",
+    404: "NotFound UnknownSkill UnknownTask UnknownQuestion UnknownBlob NoHolder UnknownActor "
+    "UnknownSubscription",
     405: "MethodNotAllowed",
     408: "RequestTimeout",
-    409: "ActorBusy AnsweredAlready Ended MailboxClosed NotRedrivable QuestionEnded",
+    409: "ActorBusy AnsweredAlready Conflict Ended MailboxClosed NotRedrivable QuestionEnded",
     413: "TooLarge",
     415: "UnsupportedMediaType",
     429: "Busy RateLimited",

@@ -599,6 +599,8 @@ class KeptStep(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The number of attempts that the child task had."""
     fingerprint: str = ""
     is_withdrawn: bool = False
+    is_paused: bool = False
+    """An operator has paused the workflow, which should be suspended before its next step."""
 
 
 class Kept(LocalMessage, frozen=True, tag="kept"):

@@ -414,6 +414,9 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     subscription: CountField = 0
     redrive_nonce: NameField = ""
     undo_spent: Amounts = NOTHING
+    priority_changes: CountField = 0
+    """How often an operator has changed its priority, which was `priority_before` last time."""
+    priority_before: int = 0
 
     @property
     def spent(self) -> Amounts:

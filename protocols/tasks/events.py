@@ -422,6 +422,8 @@ class TaskView(msgspec.Struct, frozen=True):
     sensitive: bytes = b""
     """The spans of its run's sensitive values in the input; see `mesh.sensitive_spans`."""
     bid_limits: BidLimits | None = None
+    priority: int = 0
+    is_paused: bool = False
 
 
 class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):

@@ -14,6 +14,7 @@ from mesh.sensitive_spans import SPANS_BYTES
 from mesh.topic_format import TopicEvent
 from protocols.signals import LabelsField
 from protocols.tasks.bounds import Amount, Amounts, Duration
+from protocols.tasks.pause_table import PauseTable
 from protocols.tasks.rosters import ListWorkers, WorkersListed
 from protocols.trace_context import TRACESTATE_LIMIT
 from protocols.wire import (
@@ -534,6 +535,8 @@ class StepTold(msgspec.Struct, frozen=True, array_like=True):
     """The number of attempts that a call's child had."""
     fingerprint: FingerprintField = b""
     is_withdrawn: bool = False
+    is_paused: bool = False
+    """An operator has paused the workflow, which should be suspended before its next step."""
 
 
 class StepsTold(Message, frozen=True, array_like=True, tag="tasks.steps-told"):
@@ -890,6 +893,29 @@ class MoveWanted(Message, frozen=True, array_like=True, tag="tasks.move"):
     partition: AskedField = ANY_PARTITION
 
 
+class PriorityWanted(Message, frozen=True, array_like=True, tag="tasks.priority"):
+    """Asks to set a run's priority if that was changed `changes` times. A dry run only reads it."""
+
+    request: CountField
+    task: TaskId
+    priority: Annotated[int, msgspec.Meta(ge=-(2**40), le=2**40)] = 0
+    changes: CountField = 0
+    is_dry_run: bool = False
+    partition: AskedField = ANY_PARTITION
+
+
+class PausesTold(Message, frozen=True, array_like=True, tag="tasks.pauses"):
+    """A committed table of pauses, which a leader repeats until it gets `PausesStored`."""
+
+    table: PauseTable
+
+
+class PausesStored(Message, frozen=True, array_like=True, tag="tasks.pauses-stored"):
+    """The sender has this revision of the table of pauses on its disk."""
+
+    revision: CountField
+
+
 class DetailsWanted(Message, frozen=True, array_like=True, tag="tasks.details"):
     """Asks for the step at `place`, or else for the steps after the one that `after` names."""
 
@@ -1058,6 +1084,8 @@ class RunAnswer(Message, frozen=True, array_like=True, tag="tasks.run-answer"):
     details: DetailsPage | None = None
     fork: ForkTold | None = None
     erased: EraseTold | None = None
+    priority: tuple[int, CountField] | None = None
+    """The run's priority, and how often it has been changed."""
 
 
 # Tasks on their way into a partition: submissions, imports, and claims on keys.
@@ -1298,13 +1326,21 @@ class LeaderAnswer(Message, frozen=True, array_like=True, tag="tasks.leader-answ
     retry_ms: Annotated[int, msgspec.Meta(ge=-1, le=2**40)] = -1
 
 
-AboutRun = ExportWanted | DetailsWanted | MoveWanted | ForkWanted | EraseWanted
+AboutRun = ExportWanted | DetailsWanted | MoveWanted | ForkWanted | EraseWanted | PriorityWanted
 """Requests that `RunAnswer` answers."""
 AboutOne = FindTask | CancelTask | AboutRun | MessageGiven | AnswerGiven
 """Requests about one task, which go to its partition."""
 AboutAll = TasksWanted | RedriveWanted | QuestionsWanted | KeeperWanted
 """Requests that go to all members."""
-FROM_LEADERS = (ClaimKeys, ClaimsUnused, VerifyClaims, SwapAnswer, ChannelBatch, ChannelAck)
+FROM_LEADERS = (
+    PausesTold,
+    ClaimKeys,
+    ClaimsUnused,
+    VerifyClaims,
+    SwapAnswer,
+    ChannelBatch,
+    ChannelAck,
+)
 """Only a partition's leader sends these, so the sender must have the right to hold replicas."""
 
 KINDS = (
@@ -1313,7 +1349,7 @@ KINDS = (
     StepsWanted, HistoryWanted, StepsTold, FollowTasks, TasksEnded, ListWorkers, WorkersListed,
     QuestionsWanted, QuestionsFound, KeeperWanted, KeeperFound, AnswerGiven, MessageGiven,
     GivenTaken, TasksWanted, TasksTold, RedriveWanted, RedriveTold,
-    EndsWanted, EndsTold, LeaderRequest, LeaderAnswer,
+    EndsWanted, EndsTold, LeaderRequest, LeaderAnswer, PausesTold, PausesStored, PriorityWanted,
     CacheWanted, CacheTold, PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,

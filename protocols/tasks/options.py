@@ -163,6 +163,8 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     sensitive: bytes = b""
     """The spans of its run's sensitive values in the input; see `mesh.sensitive_spans`."""
     bid_limits: BidLimits | None = None
+    queue_age_ms: int = 0
+    """It expires if it has not started after waiting for this long."""
 
 
 def version_of_new_history(version: ActiveVersion) -> int:

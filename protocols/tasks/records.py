@@ -9,6 +9,7 @@ import msgspec
 from protocols.tasks.bounds import Account
 from protocols.tasks.messages import NIL, JobKey
 from protocols.tasks.options import Envelope as Envelope
+from protocols.tasks.pause_table import PauseTable
 from protocols.tasks.skill_specs import SkillSpec
 from protocols.wire import CountField
 
@@ -311,9 +312,15 @@ class TasksErasedRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tas
     tasks: tuple[str, ...]
 
 
+class PausesRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.pause-table"):
+    """The newest table of pauses that this peer has seen."""
+
+    table: PauseTable
+
+
 RECORDS = (
     TasksRecorded, AttemptsRecorded, AttemptsEnded, EndsRecorded, SpecRecorded, SnapshotsRecorded,
     LabelsRecorded,
     TasksRedrivenRecorded, StepsRecorded, QuestionsToldRecorded, TasksFrozen,
-    AccountsRecorded, TasksErasedRecorded,
+    AccountsRecorded, TasksErasedRecorded, PausesRecorded,
 )  # fmt: skip

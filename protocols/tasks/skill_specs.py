@@ -105,6 +105,7 @@ class KnownSkill:
         "input_names",
         "is_strict",
         "is_workflow",
+        "queue_age_ms",
         "retention_ms",
         "spec",
         "subscriptions",
@@ -128,6 +129,7 @@ class KnownSkill:
         parsed = json.loads(schema) if KIND in schema else None
         self.target_ms = target_of(parsed)
         self.retention_ms = _duration_of(parsed, "retention_ms")
+        self.queue_age_ms = _duration_of(parsed, "queue_age_ms")
         self.is_strict = _is_set(parsed, "strict")
         self.wants_index = _is_set(parsed, INDEX_TEXT)
         self.waits_for_workers = _is_set(parsed, WAIT_FOR_WORKERS)

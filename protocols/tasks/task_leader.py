@@ -46,10 +46,13 @@ from protocols.tasks.operations.cancel import Cancels
 from protocols.tasks.operations.erase import Erasure
 from protocols.tasks.operations.fork import Forks
 from protocols.tasks.operations.list_questions import AllQuestions
+from protocols.tasks.operations.pause import PauseReplication
+from protocols.tasks.operations.priority import Priorities
 from protocols.tasks.operations.queries import Queries
 from protocols.tasks.operations.redrive import Redrives
 from protocols.tasks.operations.run_requests import RunRequests
 from protocols.tasks.operations.signals_and_answers import SignalsAndAnswers
+from protocols.tasks.operations.wait_reasons import WaitReasons
 from protocols.tasks.paging.loading import Loader
 from protocols.tasks.paging.pager import Pager
 from protocols.tasks.paging.recovery import Recovery
@@ -159,14 +162,15 @@ class TaskLeader:
             timers, catalogue, outbox, may_submit, version,
         )  # fmt: skip
         self.fork_groups = fork_groups = ForkGroups(store, partitions, outcomes, version)
-        self.replies = replies = StepReplies(self.watchers, outbox)
+        self.replies = replies = StepReplies(self.watchers, gate.pauses, outbox)
         self.open_steps = open_steps = OpenSteps(
             parameters, store, outcomes, self.attempts, self.questions, replies, local, outbox
         )
         self.stopping = Stopping(parameters, store, self.attempts, self.watchers)
         self.task_timers = TaskTimers(
-            parameters, store, timers, pools, outcomes, self.attempts, self.stopping, outbox
-        )
+            parameters, store, timers, pools, outcomes, self.attempts, self.stopping, gate.pauses,
+            outbox,
+        )  # fmt: skip
         self.liveness = WorkerLiveness(parameters, pools, self.attempts, self.reclaiming)
         self.dispatcher = Dispatcher(
             store, timers, breakers, pools, gate, self.attempts, direct, self.reclaiming,
@@ -274,8 +278,9 @@ class TaskLeader:
         )
         self.indexer = Indexer(parameters, catalogue, leaders, partitions, outbox)
         self.lists = Lists(store, partitions, catalogue)
+        reasons = WaitReasons(me, catalogue, store, partitions, breakers, gate)
         self.queries = Queries(
-            me, store, partitions, self.lists, breakers, catalogue, pools.decisions
+            me, store, partitions, self.lists, breakers, reasons, pools.decisions
         )
         self.all_questions = AllQuestions(self.questions, partitions)
         self.answers = SignalsAndAnswers(keyring, trust, store, open_steps, compile_schema, outbox)
@@ -283,9 +288,14 @@ class TaskLeader:
             keyring, self.attempts, self.stopping, local, self.mailboxes, self.queries,
             outbox,
         )  # fmt: skip
+        priorities = Priorities(parameters, store, local, gate, self.versions, outbox)
+        self.pause_replication = PauseReplication(
+            me, parameters, catalogue, leaders, partitions, gate, self.deliveries, outbox, version
+        )
         self.lookup_handlers = LookupHandlers(
             leaders, store, partitions, self.actor_calls, self.schedules, self.loader, self.pager,
-            self.queries, self.answers, self.run_requests, self.erasure, cancels, outbox,
+            self.queries, self.answers, self.run_requests, self.erasure, cancels, priorities,
+            outbox,
         )  # fmt: skip
         self.survey_handlers = SurveyHandlers(
             leaders, local, partitions, self.queries, self.all_questions, self.redrives, outbox
@@ -296,7 +306,7 @@ class TaskLeader:
         token_registration = TokenRegistration(keyring, trust, leaders, self.token_expiry)
         self.partition_handlers = PartitionHandlers(
             me, catalogue, store, partitions, gate, self.cleaning, topic_requests,
-            token_registration, outbox,
+            token_registration, self.pause_replication, outbox,
         )  # fmt: skip
 
         # The upcalls: these parts call one that is built on top of them.
@@ -313,6 +323,7 @@ class TaskLeader:
             self.redrives, forks, self.indexer, self.mailboxes, self.cleaning, self.versions,
             self.topics, self.deliveries, self.retention, self.token_expiry, exclusion,
             self.stopping, promotion, self.interrupted, self.consequences, self.gatekeeper,
+            self.pause_replication,
             self.settlements, self.watchers, replies, self.questions, partitions, self.backlog,
             self.dispatcher, self.claims, self.channels, store.adoptions, outbox,
         )  # fmt: skip

@@ -49,7 +49,7 @@ from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Parts
 from protocols.tasks.phases import Phases
-from protocols.tasks.records import LabelsRecorded, SpecRecorded
+from protocols.tasks.records import LabelsRecorded, PausesRecorded, SpecRecorded
 from protocols.tasks.requests.leader_requests import LeaderRequests
 from protocols.tasks.requests.lookups import Lookups
 from protocols.tasks.requests.scatter_gather import Surveys
@@ -221,6 +221,7 @@ class Tasks:
             yield SpecRecorded(spec)
         if self._catalogue.labels_seen:
             yield LabelsRecorded(tuple(self._catalogue.labels_seen))
+        yield from self._leader.pause_replication.snapshot()
         yield from self._leader.local.snapshot()
 
     def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
@@ -233,6 +234,8 @@ class Tasks:
         for record in records:
             if isinstance(record, SpecRecorded):
                 self._catalogue.keep(record.spec)
+            elif isinstance(record, PausesRecorded):
+                leader.gate.pauses.replace(record.table)
             elif isinstance(record, LabelsRecorded):
                 self._catalogue.keep_labels(record.labels)
             else:
@@ -255,6 +258,10 @@ class Tasks:
     def view(self, task: str) -> TaskView | None:
         """Return the view of a task that this peer has, or None."""
         return self._leader.queries.view(task)
+
+    def live_peers(self) -> list[bytes]:
+        """Return this peer and the members that it takes to be alive."""
+        return list(self._catalogue.everybody())
 
     def away(self) -> list[bytes]:
         """Return the absent peers that may come back with tasks or replicas."""
@@ -646,6 +653,12 @@ class Tasks:
         ),
         messages.LeaderRequest: lambda of, link, message, now: of.partition_handlers.answer(
             link, message, now
+        ),
+        messages.PausesTold: lambda of, link, message, now: of.pause_replication.told(
+            link, message, now
+        ),
+        messages.PausesStored: lambda of, link, message, now: of.pause_replication.stored(
+            link, message
         ),
         messages.SwapWanted: lambda of, link, message, now: of.register_rows.wanted(
             link, message, now

@@ -24,6 +24,7 @@ from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.tasks.outcomes import OutcomeService
 from mesh.runtime.local_server.tasks.questions import QuestionService
+from mesh.runtime.local_server.tasks.queue import QueueService
 from mesh.runtime.local_server.tasks.runs import RunService
 from mesh.runtime.local_server.token_link import TokenLink
 from mesh.runtime.local_server.views.core_views import Views
@@ -78,7 +79,8 @@ class VirtualServices:
         signer = (world.issuer, decode_chain(peer.credential)[0].issuer)
         self._people = QuestionService(driver, views, lambda: peer.credential, waits)
         admin = TokenAdmin(self.tokens, lambda: signer, views.name_of(core.peer))
-        self._personal = self._people.verbs() | admin.verbs()
+        self.queue = queue = QueueService(core, leaders, driver, views.name_of, waits)
+        self._personal = self._people.verbs() | admin.verbs() | queue.verbs()
         self._verbs: dict[str, Callable[[Any], Any]] = {
             **BacklogService(core, driver, leaders).verbs(),
             **TopicService(core, leaders).verbs(),
@@ -87,6 +89,7 @@ class VirtualServices:
         }
         self._listeners: list[Callable[[msgspec.Struct], None]] = [
             self._people.notify,
+            queue.notify,
             leaders.notify,
         ]
         if files is None:
@@ -110,7 +113,7 @@ class VirtualServices:
         self._verbs["replay"] = VirtualReplays(peer, self._verbs).replay
         self._listeners = [
             board.notify, blobs.notify, self._people.notify, outcomes.notify, queries.notify,
-            runs.notify, registers.notify, self._notify_ballots, leaders.notify,
+            runs.notify, registers.notify, self._notify_ballots, leaders.notify, queue.notify,
         ]  # fmt: skip
 
         def begin() -> None:

@@ -22,6 +22,7 @@ from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import NOTE, Noted
 from simulations.executor.executor import HandlerExecutor, Job
 from simulations.executor.hosted_agents import HandlerSkill, HostedAgents
+from simulations.executor.services import VirtualServices
 from simulations.handlers import counters, plain, subscribers, workflows
 from simulations.handlers.attempt import ATTEMPT, Attempt
 from simulations.scenario import Scenario
@@ -96,6 +97,11 @@ class Executors:
     def handlings(self) -> Mapping[Key, object]:
         """The attempts that have not ended."""
         return ChainMap[Key, Any](self._modelled.handlings, self._real.handlings)
+
+    @property
+    def services(self) -> VirtualServices:
+        """What answers the requests of this peer's clients."""
+        return self._real.server.questions
 
     def execute(self, job: Any) -> None:
         """Takes what the core wants performed. Each side ignores attempts that it does not have."""

@@ -51,6 +51,7 @@ class Bounds(TypedDict, total=False):
     retention: float | str | timedelta | None
     index_text: bool
     wait_for_workers: bool
+    max_queue_age: float | None
 
 
 class Skill:
@@ -94,6 +95,7 @@ class Skill:
         retention: float | str | timedelta | None = None,
         index_text: bool = False,
         wait_for_workers: bool = False,
+        max_queue_age: float | None = None,
         actor: ActorTerms | None = None,
     ) -> None:
         try:
@@ -110,6 +112,8 @@ class Skill:
                 self._terms["index_text"] = True
             if typed("wait_for_workers", wait_for_workers, bool):
                 self._terms["wait_for_workers"] = True
+            if age := _duration("max_queue_age", max_queue_age):
+                self._terms["queue_age_ms"] = milliseconds(age)
             if is_workflow and reserve:
                 raise ValueError(
                     "a workflow cannot use reserve=: reserve around its steps with "
@@ -308,6 +312,8 @@ class Agent:
                 has ended: seconds, a `timedelta`, or a text such as ``"7d"``. ``index_text`` keeps
                 an index of the ended tasks' text, so that a search finds old ones quickly.
                 ``wait_for_workers`` lets calls wait while no worker can run them.
+                ``max_queue_age`` is the number of seconds after which a task that has not started
+                expires.
 
         Raises:
             ValueError: The agent already has this name and version, or a limit is invalid.

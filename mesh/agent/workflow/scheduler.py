@@ -298,8 +298,8 @@ class Scheduler:
             else:
                 branch.wait = outer
 
-    async def until_new_work(self, wait: Wait) -> None:
-        """Wait until new work may start, for a caller whose work is no step of its own."""
+    async def until_new_work(self, wait: Wait, first: Work) -> None:
+        """Wait until new work may start, for a caller whose work is no step, and do `first`."""
         await self._after_live_items(wait.owner)
         branch = self.current
         outer = None if branch is None else branch.wait
@@ -308,6 +308,7 @@ class Scheduler:
             self.dispatch()
             while not wait.is_started:
                 await self._sleep(wait)
+            await first(wait)
         finally:
             self._remove(wait)
             if branch is not None:

@@ -67,6 +67,8 @@ E = TypeVar("E", bound=BaseException)
 
 SHORT_SLEEP_S = 5.0
 """A handler that sleeps longer is suspended."""
+PAUSING_S = 30.0
+"""How long a step of a paused workflow waits for the other branches to come to rest."""
 IN_VAIN_S = 60.0
 """How long a replay waits for its handler to cancel a step that the first run cancelled."""
 WITHDRAWN_AT_ONCE = 2048
@@ -174,6 +176,7 @@ class StepRunner:
         self._chores_done: Event | None = None
         self._cancels: dict[str, Event] = {}
         """Children whose cancel no leader has confirmed yet, by id."""
+        self._is_paused = False
         self._is_reading = False
         self._deferred: DeferredSteps | None = None
 
@@ -457,6 +460,8 @@ class StepRunner:
             check_step(place, request.label)
 
         async def work(wait: Wait) -> None:
+            if self._is_paused:
+                await self._suspend_for_pause(wait, place)
             while place in self._making:  # An equal step under the same key is running.
                 made = self.host.parking.make_event()
                 self._making[place].append(made)
@@ -542,9 +547,37 @@ class StepRunner:
 
         await self.note(request, end)
 
-    async def until_new_work(self) -> None:
-        """For frameworks: wait until the replay has caught up, so that new work may start."""
-        await self.scheduler.until_new_work(self.waiting_for(()))
+    async def until_new_work(self, place: str) -> None:
+        """For frameworks: wait until the work of a new step may start, after the replay."""
+
+        async def heed_pause(wait: Wait) -> None:
+            if self._is_paused:
+                await self._suspend_for_pause(wait, place)
+
+        await self.scheduler.until_new_work(self.waiting_for(()), heed_pause)
+
+    async def _suspend_for_pause(self, wait: Wait, place: str) -> None:
+        """Let the handler be suspended before a step. If that does not happen, the step runs.
+
+        The step is not recorded, so the leader queues the workflow at once, and holds it there.
+        """
+        host = self.host
+        if STEP.get() or self._timeouts.running or self.has_deadline():
+            return
+        if host.after is None or host.leave is None or place in self.history.steps:
+            return
+        over = host.parking.make_event()
+        # The wait takes at most a tenth of the attempt's time.
+        host.after(min(PAUSING_S, self.job.timeout_ms / 10_000 or PAUSING_S), over.set)
+        wait.awaited = lambda: (place,)
+        self.scheduler.set_patience(wait, "long")
+        await over.wait()
+        wait.awaited = None
+        self.scheduler.set_patience(wait, "soon")
+        await host.parking.regain()
+        self._check_running()
+        if self.is_halted:
+            await self.scheduler.hang(wait)
 
     async def _step(self, request: Request, step: KeptStep | None, work: Work) -> KeptStep:
         place = request.place
@@ -616,6 +649,7 @@ class StepRunner:
         if not self.has_ended(place):
             self.history.steps[place] = step
         wait.needs_order = wait.needs_order or step.is_withdrawn
+        self._is_paused = step.is_paused
         return step
 
     async def refused(self, wait: Wait, error: Refused) -> None:

@@ -1,4 +1,4 @@
-"""The warning of `mesh doctor` while a restored mesh is still paused."""
+"""The warnings of `mesh doctor` while a restored mesh, or some of its work, is paused."""
 
 from collections.abc import Iterable, Iterator
 from pathlib import Path
@@ -10,21 +10,33 @@ ASK_S = 10.0
 
 
 def look(sockets: Iterable[Path]) -> Iterator[Finding]:
-    """Ask the first of these peers that answers which partitions are paused."""
+    """Ask the first of these peers that answers what is paused."""
+    from mesh.cli.tasks.queue import words_of
     from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 
     for socket in sockets:
         try:
-            paused = ask(socket, "restore.status", None, ASK_S)["paused"]
+            status = ask(socket, "restore.status", None, ASK_S)
         except NoAnswer:
             continue
         except QuestionRefused:
             return
-        if paused:
+        if paused := status["paused"]:
             yield Finding(
                 "restore", "mesh", "warning",
                 f"work is paused in {counted(len(paused), 'partition')}",
                 "the mesh was restored with --paused, so no task starts and no schedule fires",
                 "cancel the tasks that must not run again, and then run `mesh restore --resume`",
+            )  # fmt: skip
+        try:
+            # Without a leader for every partition, the list might take long to fail.
+            pauses = [] if status["missing"] else ask(socket, "queue.paused", None, ASK_S)
+        except (NoAnswer, QuestionRefused):
+            return
+        for row in pauses:
+            yield Finding(
+                "pauses", row["kind"], "warning", f"{words_of(row)} was paused by {row['by']}",
+                "its tasks are accepted, but do not start",
+                f"run `mesh queue resume {words_of(row)}` once the pause is no longer needed",
             )  # fmt: skip
         return

@@ -9,6 +9,7 @@ import typer
 
 from mesh.cli.tasks.bounds import bounds_lines, target_lines
 from mesh.cli.tasks.call_and_submit import say_failure, say_incomplete
+from mesh.cli.tasks.wait_chain import last_awaited
 from mesh.cli.tasks.why import (
     ballot_lines,
     ballot_of,
@@ -248,6 +249,7 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
     if is_remote():
         with connect(folder) as client:
             story = client.why(task_id)
+            story["awaited"] = last_awaited(story, client.why)
         _print_story(story, task_lines, as_json)
         return
     home = find_folder(folder)
@@ -258,6 +260,7 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
         story = client.why(task_id)
         if story["custodian"] != client.home:
             story = _from_leader(home, story)
+        story["awaited"] = last_awaited(story, client.why)
         name, _, version = story["skill"].partition("@")
         skill = client.ask("skill", {"skill": name, "version": version})
     story["lots"] = _lots(home, story)

@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from mesh.cli.tasks.bounds import bounds_lines, latency
+from mesh.cli.tasks.wait_chain import chain_line
 from mesh.local.wording.bids import bidder_of, figures_of
 from mesh.telemetry.step_titles import state_of, title_of
 
@@ -58,6 +59,10 @@ def task_lines(story: dict[str, Any]) -> list[str]:
             lines.append(f"  is running its undo steps, and will then end as {story['ends_as']}")
         if story.get("waits_for") or story["state"] == "accepted":
             lines.append(f"  waits for {story.get('waits_for') or 'a free slot'}")
+        if story.get("awaited"):
+            lines.append(chain_line(story["awaited"]))
+        if story.get("paused") and story["state"] == "running":
+            lines.append("  is paused, but its attempt had already been sent")
         if story.get("holds_key"):
             lines.append(f"  is suspended, and keeps the exclusive key {story['exclusive']!r}")
     lines += [f"  warning: {warning}" for warning in story.get("warnings", ())]

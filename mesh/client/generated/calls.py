@@ -20,6 +20,7 @@ from mesh import local
 from mesh.client.core import OUTCOME_UNKNOWN, Awaited, ClientCore, ClientTask, Question, Relay
 from mesh.client.generated.batches import submit_all
 from mesh.client.generated.moves import UNSETTLED, Move, Progress
+from mesh.client.generated.queue import QueueCalls
 from mesh.client.generated.topics import TopicCalls
 from mesh.client.generated.waiting import (
     Carrier,
@@ -202,7 +203,7 @@ class Handle(Generic[T]):
         self._client.give_up(self._entry)
 
 
-class Calls(TopicCalls):
+class Calls(TopicCalls, QueueCalls):
     """The methods of `Client`, except those that open and close the connection."""
 
     _core: ClientCore

@@ -236,7 +236,7 @@ async def _ended(
             await step_runner.answered(step.place)
             watch.skip(place.__eq__)
             return step, None
-        await step_runner.until_new_work()
+        await step_runner.until_new_work(place)
         raised: Exception | None = None
         try:
             with _running(own), watch.unit(place, label):

@@ -18,7 +18,20 @@ from mesh.topic_format import LABEL_LIMIT
 from protocols.errors import Refused
 from protocols.tasks.rows.tables import UNREADABLE
 
-LOGGED = ("task", "redriven", "id", "name", "topic", "offsets", "blob", "actor", "key")
+LOGGED = (
+    "task",
+    "redriven",
+    "id",
+    "name",
+    "topic",
+    "offsets",
+    "blob",
+    "actor",
+    "key",
+    "skill",
+    "subscription",
+    "priority",
+)
 """The arguments and results that say what a change was about. None of them is a user's value."""
 ON_A_HOST = "it can only be done on a peer's host, without a token"
 OPERATORS = "use a token that was created with --all-runs"
@@ -151,6 +164,11 @@ RULES = {
     ),
     # An actor's memory may hold what its caller owes.
     "actors.delete": Rule(_unchanged, "actor key space", writes=True, needs_all_runs=True),
+    # A caller could otherwise end an operator's pause, or overtake everybody else.
+    "queue.paused": Rule(_unchanged, "", needs_all_runs=True),
+    "queue.pause": Rule(_unchanged, None, writes=True, needs_all_runs=True),
+    "queue.resume": Rule(_unchanged, None, writes=True, needs_all_runs=True),
+    "queue.priority": Rule(_unchanged, "task priority", writes=True, needs_all_runs=True),
     "export": Rule(runs.export, "task after sensitive version", needs_all_runs=True),
     "certificates": Rule(masking.certificates, None, needs_all_runs=True),
     **dict.fromkeys(OPERATORS_VIEWS, Rule(_unchanged, None, needs_all_runs=True)),

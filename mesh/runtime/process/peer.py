@@ -74,6 +74,7 @@ from mesh.runtime.local_server.server import LocalServer
 from mesh.runtime.local_server.tasks.ended_runs import EndedRunService
 from mesh.runtime.local_server.tasks.key_hints import until_partitions_are_known
 from mesh.runtime.local_server.tasks.questions import QuestionService
+from mesh.runtime.local_server.tasks.queue import QueueService
 from mesh.runtime.local_server.unix_socket import keep_socket
 from mesh.runtime.local_server.views.core_views import Views
 from mesh.runtime.local_server.waits import TrioWaits
@@ -416,6 +417,7 @@ class PeerProcess:
         self._reports = PartitionService(self._core, self._driver, self._views)
         self._ended_runs = EndedRunService(self._core, self._driver, self._views)
         self._leaders = LeaderClient(self._core, self._driver)
+        self._queue = QueueService(self._core, self._leaders, self._driver, self._views.name_of)
         self._tokens = TokenService(
             TokenHost(
                 self._core.trust, self._keyring, self._leaders, self._clock.now, os.urandom,
@@ -478,6 +480,7 @@ class PeerProcess:
             self._draining, self._membership, self._invitations, self._ballots, self._board,
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
             self._teller, self._leaderships, self._departures, self._surveys, self._reports,
+            self._queue,
             self._activity, self._ended_runs, self._leaders, self._versions, self._reloads,
             self._listing,
             self._backup_source, self._backups, self._blobs.copies,
@@ -737,6 +740,7 @@ class PeerProcess:
             },
             people={
                 **self._questions.verbs(),
+                **self._queue.verbs(),
                 **tokens.verbs(),
                 "invite-workers": partial(invite_workers, tokens, self._doors),
             },

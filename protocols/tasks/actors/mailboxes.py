@@ -232,7 +232,17 @@ class Mailboxes(Part):
         if task.turn.ticket and is_old and task.ending is None and not task.expires_wall:
             self._end_deadlock(task, chain, now)
 
+    def _waits_for_pause(self, task: Task, now: Now) -> bool:
+        """Return whether the holder of the key that a turn waits for is paused."""
+        holder = self._load(self.actor_of(task).holder, task, now)
+        return self._gate.pauses.of(holder or task) is not None
+
     def _end_deadlock(self, task: Task, chain: tuple[Address, ...], now: Now) -> None:
+        if self._gate.pauses.by_target and self._waits_for_pause(task, now):
+            if task.turn.until_wall_ns:
+                self._gate.note_turn(task, until_wall_ns=now.wall_ns + DEADLOCK_NS)
+                self._gate.touch(task)
+            return
         path = " -> ".join([each.name for each in (*chain, turn_in(task).address)])
         text = (
             f"it waited {DEADLOCK_NS // SECOND_NS} s for a key that the task "

@@ -13,6 +13,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.operations.cancel import Cancels
 from protocols.tasks.operations.erase import Erasure
+from protocols.tasks.operations.priority import Priorities
 from protocols.tasks.operations.queries import Queries
 from protocols.tasks.operations.run_requests import RunRequests
 from protocols.tasks.operations.signals_and_answers import SignalsAndAnswers
@@ -46,6 +47,7 @@ class LookupHandlers:
         run_requests: RunRequests,
         erasure: Erasure,
         cancels: Cancels,
+        priorities: Priorities,
         outbox: CommitOutbox,
     ) -> None:
         self._store = store
@@ -59,6 +61,7 @@ class LookupHandlers:
         self._run_requests = run_requests
         self._erasure = erasure
         self._cancels = cancels
+        self._priorities = priorities
         self._outbox = outbox
         self._leaders = leaders
 
@@ -92,8 +95,10 @@ class LookupHandlers:
             return
         partitions.confirm(found.partition)
         self._carry_out(link, message, found, now)
-        # A message or an answer has its task replicated, and is acknowledged after that.
-        is_gift = isinstance(message, messages.MessageGiven | messages.AnswerGiven)
+        # These requests have their task replicated, and are acknowledged after that.
+        is_gift = isinstance(
+            message, messages.MessageGiven | messages.AnswerGiven | messages.PriorityWanted
+        )
         if is_gift and found.partition not in partitions.by_number:
             partitions.note_read(partitions.partition_of(found.id))
 
@@ -123,6 +128,9 @@ class LookupHandlers:
                 self._run_requests.answer(link, message, task, now)
             case messages.ForkWanted():
                 if not self._run_requests.fork(link, message, task, now):
+                    self._pager.pin(task, now)
+            case messages.PriorityWanted():
+                if not self._priorities.answer(link, message, task, now):
                     self._pager.pin(task, now)
             case messages.EraseWanted():
                 self._erasure.answer(link, message, task, now)

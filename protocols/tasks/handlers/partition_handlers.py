@@ -25,6 +25,13 @@ from protocols.tasks.messages import (
     LeaderRequest,
     Redirect,
 )
+from protocols.tasks.operations.pause import (
+    AwaitPauses,
+    ChangePause,
+    PauseReplication,
+    PauseTableRequest,
+    ReadPauses,
+)
 from protocols.tasks.placement import pause
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.rows.led_partitions import LedPartitions
@@ -50,6 +57,7 @@ Request = (
     | tokens.ListTokens
     | blob_readers.BlobAccess
     | pause.PauseRequest
+    | PauseTableRequest
     | ConfirmLeader
     | backlog_counts.CountBacklog
     | topics.Publish
@@ -74,6 +82,7 @@ class PartitionHandlers:
         cleaning: Cleaning,
         topic_requests: TopicRequests,
         token_registration: TokenRegistration,
+        pauses: PauseReplication,
         outbox: CommitOutbox,
     ) -> None:
         self._me = me
@@ -81,6 +90,7 @@ class PartitionHandlers:
         self._store = store
         self._partitions = partitions
         self._gate = gate
+        self._pauses = pauses
         self._cleaning = cleaning
         self._topic_requests = topic_requests
         self._token_registration = token_registration
@@ -98,7 +108,9 @@ class PartitionHandlers:
         try:
             request = _decoded(message.body)
             if isinstance(request, tokens.ADMINISTRATION):
-                tokens.require_administrator(self._catalogue, link)
+                tokens.require_administrator(self._catalogue, link, "administer tokens")
+            elif isinstance(request, ChangePause):
+                tokens.require_administrator(self._catalogue, link, "pause or resume work")
             answer = self._carry_out(partition, request, now)
         except Refused as refused:
             retry_ns, text = refused.retry_after_ns, refused.message[:TEXT_LIMIT]
@@ -132,6 +144,8 @@ class PartitionHandlers:
                 return blob_readers.blob_access(partition, request)
             case pause.PauseRequest():
                 return pause.answer(self._gate, partition, request)
+            case ReadPauses() | ChangePause() | AwaitPauses():
+                return self._pauses.answer(partition, request, now)
             case ConfirmLeader():
                 return ConfirmedLeader(self._me)
             case backlog_counts.CountBacklog():

@@ -48,7 +48,7 @@ class SurveyHandlers:
         asker: Task | None = None
         match message:
             case messages.TasksWanted():
-                answer = self._queries.listed(message)
+                answer = self._queries.listed(message, now)
             case messages.RedriveWanted():
                 answer = self._redrives.redrive(link, message, now)
                 is_miss = bool(message.shared)

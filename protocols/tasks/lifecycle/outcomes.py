@@ -488,6 +488,7 @@ class Outcomes:
     def refused(self, task: Task, reason: str, now: Now) -> None:
         """Queue a task again after a worker refused to run it."""
         attempt = self._ended(task, REFUSED, reason, now)
+        self._timers.queue_age(task, now)
         is_returned = reason == RETURNED
         if is_returned:
             task.attempts_before += 1

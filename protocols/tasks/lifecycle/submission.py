@@ -338,6 +338,8 @@ class Submissions:
             self._outcomes.put_to_people(task)
         else:
             self._gate.enter(task)
+        if task.envelope.queue_age_ms:
+            self._timers.queue_age(task, now)
         if task.expires_wall:
             self._set_deadline(task, now)
 
@@ -358,6 +360,7 @@ class Submissions:
 
     def resume(self, task: Task, now: Now) -> None:
         """Set the deadline of a restored or redriven task, and mark its pool for scheduling."""
+        self._timers.queue_age(task, now)
         if task.expires_wall:
             self._set_deadline(task, now)
         self._pools.touch(task.pool)
@@ -674,11 +677,21 @@ class Checks:
             backoff=spec.backoff or known.backoff,
             is_workflow=known.is_workflow,
             retention_ms=known.retention_ms,
+            queue_age_ms=known.queue_age_ms and self._queue_age_ms(known),
             bounds=self._bounds(spec, known, now),
             bid_limits=spec.terms and spec.terms.bid_limits,
             mesh_version=version_of_new_history(self._version),
             sensitive=spans_of(spec, self._version),
         )
+
+    def _queue_age_ms(self, known: KnownSkill) -> int:
+        if not self._version.allows("protocols.tasks.options.Envelope:queue_age_ms"):
+            raise Refused(
+                "OlderPeer",
+                f"{known.spec.name} has max_queue_age=, which works only once the upgrade of this "
+                "mesh is complete: upgrade all hosts, and run `mesh upgrade finalize`",
+            )
+        return known.queue_age_ms
 
     def _bounds(self, spec: TaskSpec, known: KnownSkill, now: Now) -> Bounds | None:
         """Return a task's limits, or None if it has none; the gatekeeper then never sees it."""

@@ -11,9 +11,10 @@ from protocols.tasks.parts import Part
 from protocols.tasks.placement.exclusive import waits_for
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.pauses import Pauses
 from protocols.tasks.state.resident_tasks import ResidentTasks
-from protocols.tasks.state.task import EXPIRED, RUNNING, WAITING, Task
-from protocols.tasks.state.timers import CLAIM, RETRY, Timers
+from protocols.tasks.state.task import DEAD, EXPIRED, RUNNING, WAITING, Task
+from protocols.tasks.state.timers import CLAIM, QUEUE_AGE, RETRY, Timers
 from protocols.tasks.state.waiting import awaits
 
 
@@ -29,6 +30,7 @@ class TaskTimers(Part):
         outcomes: Outcomes,
         attempts: Attempts,
         stopping: Stopping,
+        pauses: Pauses,
         outbox: CommitOutbox,
     ) -> None:
         self._parameters = parameters
@@ -38,6 +40,7 @@ class TaskTimers(Part):
         self._outcomes = outcomes
         self._attempts = attempts
         self._stopping = stopping
+        self._pauses = pauses
         self._outbox = outbox
         self.left = parameters.portion_tasks
         """How many more timers may run before the next wake."""
@@ -65,13 +68,22 @@ class TaskTimers(Part):
                 self._attempts.await_claims(task, now)
             elif what == CLAIM:
                 self._stopping.claimed(task, now)
+            elif what == QUEUE_AGE:
+                limit = f"max_queue_age of {task.envelope.queue_age_ms / 1000:g} s"
+                meanwhile = _meanwhile(task, self._pauses, self._outbox)
+                why = f"it never started: its skill's {limit} passed {meanwhile}"
+                # A delivery has no caller who could try again.
+                state = EXPIRED if task.bounds.event is None else DEAD
+                self._attempts.stop(task, state, "QueueTimeout", why, now)
             else:
-                why = f"its deadline passed {_meanwhile(task, self._outbox)}"
+                why = f"its deadline passed {_meanwhile(task, self._pauses, self._outbox)}"
                 self._attempts.stop(task, EXPIRED, "Expired", why, now)
 
 
-def _meanwhile(task: Task, outbox: CommitOutbox) -> str:
+def _meanwhile(task: Task, pauses: Pauses, outbox: CommitOutbox) -> str:
     """Describe what an undecided task is doing, for the message of its expiry."""
+    if task.current is None and (pause := pauses.of(task)) is not None:
+        return f"while {pause.title} was paused"
     if task.waits_for:
         return f"while it waited for {task.waits_for}"
     if task.current is not None and outbox.is_held(task.current.ticket):

@@ -22,6 +22,7 @@ from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.messages import DONE, SwapAnswer
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.parts import Part
+from protocols.tasks.pause_table import SKILL
 from protocols.tasks.placement.exclusive import is_between_steps
 from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.placement.pause import WAITS_FOR
@@ -129,6 +130,8 @@ class Gatekeeper(Part):
             if task in gate.held and task.state == ACCEPTED and self._admits(task, now):
                 self._versions.follow_host(task, now)
                 gate.open(task)
+            elif task.waits_for:
+                gate.backlog.note_held(task)
 
     def finish_input(self, now: Now) -> None:
         """Write the changed accounts, and send the swaps that are due."""
@@ -198,6 +201,8 @@ class Gatekeeper(Part):
         if self._gate.lingering.delays_undo_steps(task):
             return False
         self._note_digest(task)
+        if self._gate.pauses.by_target and self._is_paused(task):
+            return False
         # A result from the cache needs no slot, so it does not wait behind the backlog.
         if self._cached(task, now) is None and self._gate.backlog.turns_away(task):
             return False
@@ -211,6 +216,17 @@ class Gatekeeper(Part):
             and (not bounds.budgets or self._budgets.admits(task, now))
             and (rate is None or self._rates.admits(task, rate, now.monotonic_ns))
         )
+
+    def _is_paused(self, task: Task) -> bool:
+        """Return whether an operator's pause holds a task, and then let others overtake it."""
+        pause, backlog = self._gate.pauses.of(task), self._gate.backlog
+        if pause is not None:
+            task.waits_for = ""  # A lookup names the pause, which may end while this is on disk.
+            self._pools.touch(task.pool)  # It may have left a slot unused.
+            # The pause of a skill holds whole lanes, whose tasks can stay where they are.
+            if not backlog.turns_away(task) and pause.kind != SKILL:
+                backlog.divert(task, "/".join(pause.target))
+        return pause is not None
 
     def _waits_for_resume(self, task: Task) -> bool:
         if is_paused := self._gate.is_paused(task):

@@ -20,15 +20,14 @@ from protocols.tasks.events import (
 from protocols.tasks.lifecycle.redrive_plan import has_undo_left
 from protocols.tasks.messages import (
     ASK,
-    CALL,
     INPUT_LIMIT,
     NIL,
     UNDO,
     TasksTold,
     TasksWanted,
 )
+from protocols.tasks.operations.wait_reasons import WaitReasons
 from protocols.tasks.parameters import (
-    CALLS_CHECKED,
     CHILDREN_LIMIT,
     HISTORY_LIMIT,
     STEPS_SHOWN,
@@ -38,15 +37,14 @@ from protocols.tasks.placement.exclusive import waits_for
 from protocols.tasks.rows.index import PagedOut
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.search.lists import Lists
-from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.mailbox import summary_of
 from protocols.tasks.state.questions import question_id
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import current_schedule, is_schedule, state_of
 from protocols.tasks.state.selection import actor_around, actor_of
 from protocols.tasks.state.steps import size_of
-from protocols.tasks.state.task import ACCEPTED, DONE, UNFINISHED, Attempt, Task
-from protocols.tasks.state.waiting import AWAITED, awaited_steps, awaits
+from protocols.tasks.state.task import DONE, UNFINISHED, Attempt, Task
+from protocols.tasks.state.waiting import awaits
 from protocols.tasks.stored.reading import peek_anywhere
 
 VIEW_LIMIT = INPUT_LIMIT + 64 * 1024
@@ -65,7 +63,7 @@ class Queries:
         partitions: LedPartitions,
         lists: Lists,
         breakers: Breakers,
-        catalogue: Catalogue,
+        reasons: WaitReasons,
         decisions: Mapping[str, ClaimsDecided],
     ) -> None:
         """`decisions` holds the decisions on claims from the blackboard, by lot."""
@@ -74,17 +72,17 @@ class Queries:
         self._partitions = partitions
         self._lists = lists
         self._breakers = breakers
-        self._catalogue = catalogue
+        self._reasons = reasons
         self._decisions = decisions
 
-    def listed(self, message: TasksWanted) -> TasksTold:
+    def listed(self, message: TasksWanted, now: Now) -> TasksTold:
         """Return a page of this leader's tasks, newest first."""
         page, left, searched_to = self._lists.page(message)
         is_run = message.only is not None and bool(message.only.run)
         views: list[msgspec.Raw] = []
         size = 0
         for task, paged_out in page:
-            view = self._view(task, with_value=False, paged_out=paged_out)
+            view = self._view(task, now, with_value=False, paged_out=paged_out)
             history = view.history if message.histories else view.history[-1:]
             steps = _steps_of(task) if is_run else ()
             short = msgspec.structs.replace(view, history=history, children=(), steps=steps)
@@ -110,6 +108,8 @@ class Queries:
                 return None
             task, paged_out = peeked.task, peeked.paged_out
         view = _completed(view_of(task, self._me, self._partitions), paged_out)
+        if self._reasons.is_paused(task):
+            view = msgspec.structs.replace(view, is_paused=True, is_held=task.current is None)
         return msgspec.structs.replace(view, children=self._lists.children(task, CHILDREN_LIMIT))
 
     def shown(self, task: Task, now: Now, paged_out: PagedOut | None = None) -> bytes:
@@ -123,7 +123,7 @@ class Queries:
 
     def _whole(self, task: Task, now: Now, paged_out: PagedOut | None) -> TaskView:
         """Return the full view of a task, with its input and the details of its placement."""
-        view = self._view(task, paged_out=paged_out)
+        view = self._view(task, now, paged_out=paged_out)
         lots = dict.fromkeys(attempt.lot for attempt in view.history)
         children = self._lists.children(task, CHILDREN_LIMIT)
         for child in filter(None, map(self._store.tasks.get, children)):
@@ -140,35 +140,13 @@ class Queries:
         )
 
     def _view(
-        self, task: Task, with_value: bool = True, paged_out: PagedOut | None = None
+        self, task: Task, now: Now, with_value: bool = True, paged_out: PagedOut | None = None
     ) -> TaskView:
         view = _completed(view_of(task, self._me, self._partitions, with_value), paged_out)
-        if missing := self._missing_host(task):
-            view = msgspec.structs.replace(view, waits_for=missing)
-        return view
-
-    def _missing_host(self, task: Task) -> str:
-        """Describe the missing host that a task or one of its calls waits for, or return ""."""
-        called = [step.child for step in awaited_steps(task)[:CALLS_CHECKED] if step.child]
-        children = [self.read(child, with_steps=False) for child in called]
-        for each in filter(None, (task, *children)):
-            envelope = each.envelope
-            is_limited = each.is_aside and (each.waits_for or envelope.exclusive is not None)
-            if each.state != ACCEPTED or is_limited:
-                continue
-            hosts = self._catalogue.hosts(envelope.skill, envelope.version, envelope.requires)
-            if not hosts or (envelope.to and envelope.to not in hosts):
-                name = f"{envelope.skill}@{envelope.version}"
-                host = f"a peer that hosts {name}"
-                if envelope.to:
-                    is_own = envelope.to == self._me
-                    peer = "the peer it names" if is_own else self._catalogue.name_of(envelope.to)
-                    host = f"{peer} to be alive and to host {name}"
-                elif envelope.requires:
-                    host += f" and has the label {' and '.join(envelope.requires)}"
-                call = f"{AWAITED[CALL]} {envelope.skill}, which waits for "
-                return host if each is task else call + host
-        return ""
+        if task.state not in UNFINISHED:
+            return view
+        reason, is_paused = self._reasons.of(task, paged_out, now), self._reasons.is_paused(task)
+        return msgspec.structs.replace(view, waits_for=reason, is_paused=is_paused)
 
 
 def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool = True) -> TaskView:
@@ -228,6 +206,7 @@ def view_of(task: Task, me: bytes, partitions: LedPartitions, with_value: bool =
         holds_key=task.lease is not None and task.lease.is_suspended,
         has_undo_left=has_undo_left(task),
         tags=envelope.tags,
+        priority=envelope.priority,
         sensitive=envelope.sensitive,
         actor=actor_of(task),
         submitted_by=envelope.submitted_by,

@@ -114,7 +114,7 @@ def due_wall(family: list[Task]) -> int:
     times = [NEVER]
     for task in family:
         if task.state not in FINISHED:
-            times += (task.expires_wall, task.due_wall, task.turn.until_wall_ns)
+            times += (task.expires_wall, task.start_by_wall, task.due_wall, task.turn.until_wall_ns)
             waits_for_actor = task.turn.has_arrived or task.turn.joined or task.turn.is_forwarded
             if task.state == WAITING and not (task.attempts or waits_for_actor):
                 times.append(task.bounds.not_before_wall_ns)

@@ -48,15 +48,19 @@ ASIDE = b""
 class Window:
     """The first tasks of one lane, which are in memory and may start."""
 
-    __slots__ = ("_backlog", "bytes", "lane", "tasks")
+    __slots__ = ("_backlog", "bytes", "held", "lane", "tasks")
 
     def __init__(self, backlog: "Backlog", lane: bytes) -> None:
         self._backlog = backlog
         self.lane = lane
         self.tasks = self.bytes = 0
+        self.held: Task | None = None
+        """The task that the gate has held last. Those behind the window wait for the same."""
 
     def remove(self, task: Task) -> None:
         """Stop counting a task that has started, ended or left."""
+        if task is self.held:
+            self.held = None
         self.tasks -= 1
         self.bytes -= task.size
         self._backlog.has_shrunk(self)
@@ -239,6 +243,16 @@ class Backlog(Part):
         if size >= parameters.resident_bytes * FULL_WINDOWS * quarters // shares:
             most = 0
         return max(most, least) - tasks
+
+    def note_held(self, task: Task) -> None:
+        """Note that the gate holds a task."""
+        if isinstance(task.window, Window):
+            task.window.held = task
+
+    def held_in(self, lane: bytes) -> Task | None:
+        """Return the task of a lane's window that the gate has held last."""
+        window = self._windows.get(lane)
+        return None if window is None else window.held
 
     def has_more_behind(self, task: Task) -> bool:
         """Return whether further tasks may wait behind the window that a task is in."""

@@ -113,6 +113,11 @@ class Breakers(Part):
     def __iter__(self) -> Iterator[Breaker]:
         return iter(self._breakers.values())
 
+    def state_of(self, key: Key) -> str:
+        """Return the state of a breaker, without creating one."""
+        breaker = self._breakers.get(key)
+        return CLOSED if breaker is None else breaker.state
+
     def of(self, key: Key) -> Breaker:
         """Return the breaker of a skill at a peer, creating it if necessary."""
         breaker = self._breakers.get(key)

@@ -185,6 +185,14 @@ class Exclusion(TimedPart):
                 self._release(lease.name, lease.token, lease.task)
         return was_aside
 
+    def take_back(self, task: Task) -> None:
+        """Release the lease of a task that leaves its queue, unless its steps rely on the key."""
+        if task.lease is not None and task.lease.state == HELD and relies_on_key(task):
+            task.lease.is_suspended = True
+            self._suspended += 1
+        else:
+            self.leave(task)
+
     def may_run(self, task: Task, now: Now) -> bool:
         """Return whether a task may take a slot now. If its lease has expired, it waits again."""
         lease = task.lease

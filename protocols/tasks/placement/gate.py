@@ -24,6 +24,7 @@ from protocols.tasks.placement.lingering import Lingering
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
+from protocols.tasks.state.pauses import Pauses
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import ACCEPTED, UNFINISHED, WAITING, Task
 from protocols.wire import encode
@@ -37,6 +38,7 @@ class Gate:
         touched: The tasks that the gatekeeper has to check.
         turn_ends: For each task that has a turn under a rate limit, when that turn expires.
         paused: The partitions whose tasks all wait here (`pause.py`).
+        pauses: What operators have paused.
         is_stopping: Tasks are being cancelled or expired in portions.
         doomed: The tasks that wait here meanwhile, because they may be among those.
     """
@@ -54,6 +56,7 @@ class Gate:
         self._local = local
         self.paused: set[int] = set()
         self._store = store
+        self.pauses = Pauses(store)
         self.is_stopping = False
         self.doomed: list[Task] = []
         self.lingering = Lingering(store, self.touch)
@@ -71,9 +74,16 @@ class Gate:
         may_move = envelope.is_version_open and not task.is_resuming
         is_checked = envelope.bounds is not None or may_move or self.is_paused(task)
         is_checked = is_checked or (envelope.is_workflow and task.ending is not None)
+        is_checked = is_checked or bool(self.pauses.by_target and self.pauses.of(task))
         if not (is_checked or self._local.holds_back(task) or self.backlog.turns_away(task)):
             self._exclusion.enter(task, is_first)
             return
+        self._hold(task)
+        self.touched[task] = None
+
+    def take_back(self, task: Task) -> None:
+        """Have a task checked again that has just been taken out of its queue."""
+        self._exclusion.take_back(task)
         self._hold(task)
         self.touched[task] = None
 
@@ -136,6 +146,9 @@ class Gate:
             self.doomed.append(task)
             self._dirty[task.pool] = None
             return False
+        if self.pauses.by_target and self.pauses.of(task) is not None:
+            self.take_back(task)
+            return False
         if self.lingering.attempts and not task.lease and self.lingering.delays_undo_steps(task):
             self._hold(task)  # It was queued before its undo steps were due.
             self._dirty[task.pool] = None
@@ -155,6 +168,7 @@ class Gate:
         return any(
             each in store.unwinding
             or 0 < each.expires_wall <= now.wall_ns
+            or 0 < each.start_by_wall <= now.wall_ns
             or (each.envelope.parent and each.id not in store.askers)
             for each in store.lineage(task)
         )

@@ -19,6 +19,7 @@ from protocols.tasks.operations.signals_and_answers import ANSWERED
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import LOOKUPS_LIMIT, TaskParameters
 from protocols.tasks.parts import Part
+from protocols.tasks.pause_table import require_queue_control
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.locator import UNKNOWN_KEEPER, Locator, Search
 from protocols.tasks.routing.resender import (
@@ -118,6 +119,8 @@ class Lookups(Part):
                 message = command.wanted
                 if isinstance(message, messages.DetailsWanted) and message.is_for_unread:
                     require_version(self._version)
+                elif isinstance(message, messages.PriorityWanted):
+                    require_queue_control(self._version)
             case _:
                 assert isinstance(command, commands.SendToTask), "an answer needs `give_answer`"
                 _check_message(command)
@@ -296,7 +299,10 @@ class Lookups(Part):
 
 def _may_be_refused_and_done(asked: AboutOne) -> bool:
     """Return whether one copy of a request may be carried out although another is refused."""
-    if isinstance(asked, messages.MoveWanted | messages.ForkWanted | messages.EraseWanted):
+    if isinstance(
+        asked,
+        messages.MoveWanted | messages.ForkWanted | messages.EraseWanted | messages.PriorityWanted,
+    ):
         return not asked.is_dry_run
     return isinstance(asked, messages.MessageGiven)
 

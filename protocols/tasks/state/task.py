@@ -335,6 +335,19 @@ class Task:
         """When its leader ends it as expired, or 0. A stand-in leaves that to its turn's leader."""
         return 0 if self.envelope.stands_for else self.envelope.deadline_wall_ns
 
+    @property
+    def start_by_wall(self) -> int:
+        """When it expires for having been queued too long, or 0 if it has started or may wait."""
+        envelope = self.envelope
+        if not envelope.queue_age_ms or envelope.stands_for or self.redriven_wall:
+            return 0
+        if self.turn.joined or any(attempt.status != REFUSED for attempt in self.history):
+            return 0
+        if self.steps is not None and (self.steps.by_place or self.steps.state != NIL):
+            return 0  # It is a fork, or its first attempts have been trimmed from its history.
+        ready = max(self.accepted_wall, self.bounds.not_before_wall_ns)
+        return ready + envelope.queue_age_ms * MILLISECOND_NS
+
     def move(self, state: str) -> None:
         """Changes the state along `TRANSITIONS`."""
         assert (self.state, state) in TRANSITIONS, f"settled-stays: {self.state} to {state}"

@@ -1,4 +1,4 @@
-"""Timers for the few tasks that need one: retries, deadlines and claims.
+"""Timers for the few tasks that need one: retries, deadlines, queue ages and claims.
 
 A claim timer limits how long a new attempt has to ask for the children of earlier ones. The timers
 are a heap with lazy deletion: an entry is ignored if its task has moved on.
@@ -7,12 +7,13 @@ are a heap with lazy deletion: an entry is ignored if its task has moved on.
 import heapq
 from collections.abc import Iterator
 
+from protocols.machine import Now
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.state.task import RUNNING, UNFINISHED, WAITING, Task
 
-RETRY, DEADLINE, CLAIM = 0, 1, 2
+RETRY, DEADLINE, CLAIM, QUEUE_AGE = range(4)
 STALE_LIMIT = 1024
-_LIVE = {RETRY: (WAITING,), DEADLINE: UNFINISHED, CLAIM: (RUNNING,)}
+_LIVE = {RETRY: (WAITING,), DEADLINE: UNFINISHED, CLAIM: (RUNNING,), QUEUE_AGE: UNFINISHED}
 Entry = tuple[int, int, int, Task, int]
 """The due time, a tie-breaker, the kind of timer, the task, and its `_occasion` at the time."""
 
@@ -32,6 +33,11 @@ class Timers:
     def deadline(self, at: int, task: Task) -> None:
         """Schedule a task's expiry."""
         self._put(at, DEADLINE, task)
+
+    def queue_age(self, task: Task, now: Now) -> None:
+        """Schedule the expiry of a task that has to start by some time, if it has to."""
+        if task.envelope.queue_age_ms and (wall := task.start_by_wall):
+            self._put(now.monotonic_ns + max(0, wall - now.wall_ns), QUEUE_AGE, task)
 
     def claim(self, at: int, task: Task) -> None:
         """Schedule when to stop the children of earlier attempts that were not asked for again."""
@@ -55,7 +61,7 @@ class Timers:
         return heap[0][0] if heap else NEVER
 
     def due(self, now: int) -> Iterator[tuple[int, Task]]:
-        """Takes out all that is due: (RETRY, DEADLINE or CLAIM, task)."""
+        """Takes out all that is due: the kind of each timer, and its task."""
         while self.next() <= now:
             _, _, what, task, _ = heapq.heappop(self._heap)
             yield what, task
@@ -63,6 +69,8 @@ class Timers:
 
 def _occasion(what: int, task: Task) -> int:
     """Return a value that tells this timer from that of a later retry or of a redrive."""
+    if what == QUEUE_AGE:
+        return task.start_by_wall
     return task.due_wall if what == RETRY else task.redriven_wall
 
 

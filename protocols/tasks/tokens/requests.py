@@ -116,12 +116,12 @@ class TokenPage(msgspec.Struct, frozen=True, array_like=True):
 ADMINISTRATION = (ListTokens, RevokeTokens, ResumeTokens)
 
 
-def require_administrator(catalogue: Catalogue, sender: bytes) -> None:
-    """Refuse a request of `ADMINISTRATION`, unless its sender is known to have no hosting limit."""
+def require_administrator(catalogue: Catalogue, sender: bytes, what: str) -> None:
+    """Refuse a request to do `what`, unless its sender is known to have no hosting limit."""
     if not catalogue.is_here(sender):
         raise Refused("Unavailable", "the leader has not heard of this peer yet", SECOND_NS)
     if sender in catalogue.limits:
-        text = "a peer with a hosting limit may not administer tokens; use a peer without one"
+        text = f"a peer with a hosting limit may not {what}; use a peer without one"
         raise Refused("Forbidden", text)
 
 

@@ -126,6 +126,9 @@ class Deliveries(Part):
 
     def why_stalled(self, subscription: Subscription) -> str:
         """Return why a subscription, or one of its keys, cannot go on, or ""."""
+        names = (subscription.log.topic, subscription.name, subscription.progress.skill)
+        if (pause := self._gate.pauses.of_subscription(*names)) is not None:
+            return f"it waits for {pause.waits_for}"
         if (subscription.log.topic, subscription.name) not in self._topics.declared:
             return "no live peer hosts its subscriber"
         if subscription.progress.started >= STARTED_LIMIT:
@@ -177,6 +180,8 @@ class Deliveries(Part):
     def _serve(
         self, subscription: Subscription, skill: str, terms: SubscriptionTerms, now: Now
     ) -> None:
+        if self._gate.pauses.of_subscription(terms.topic, terms.name, skill) is not None:
+            return
         partition = subscription.partition
         room = min(WINDOW - subscription.recent, STARTED_LIMIT - subscription.progress.started)
         if (

@@ -7,11 +7,14 @@ Invariants:
 
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
 from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.messages import BATCH_LIMIT, OPEN, FollowTasks, StepsTold, StepTold
 from protocols.tasks.parameters import PAGE_BYTES
 from protocols.tasks.parts import Part
 from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.pauses import Pauses
 from protocols.tasks.state.steps import told_bytes, told_of
 from protocols.tasks.state.task import Task
 
@@ -19,8 +22,9 @@ from protocols.tasks.state.task import Task
 class StepReplies(Part):
     """Sends one leader's replies about steps."""
 
-    def __init__(self, watchers: ResultWatchers, outbox: CommitOutbox) -> None:
+    def __init__(self, watchers: ResultWatchers, pauses: Pauses, outbox: CommitOutbox) -> None:
         self._watchers = watchers
+        self._pauses = pauses
         self._outbox = outbox
         self._news: dict[Task, dict[str, None]] = {}
         """The places whose ends are still to be reported to each task's current attempt."""
@@ -53,6 +57,8 @@ class StepReplies(Part):
                     self.add(task, place)
             else:
                 told.append(told_of(step))
+        if self._pauses.by_target and self._pauses.of(task) is not None:
+            told = [replace(step, is_paused=True) for step in told]
         self._outbox.send_about(
             task, link, StepsTold(task.id, task.current.number, number, tuple(told))
         )

@@ -13,6 +13,7 @@ Invariants:
         the redrive of a workflow resumes.
 """
 
+import json
 from functools import partial
 
 import msgspec
@@ -176,6 +177,8 @@ class EndsHaveReasons:
         if world.turns.explains(settled):
             return
         if state == "expired":
+            if settled.error_kind == "QueueTimeout":
+                spec = msgspec.structs.replace(spec, deadline_ms=_queue_age_ms(world, spec.skill))
             early_ns = _early_ns(world, task, spec, asked_at)
             earliest = asked_at + spec.deadline_ms * MILLISECOND_NS - early_ns
             if not spec.deadline_ms or world.now < earliest:
@@ -203,6 +206,14 @@ class EndsHaveReasons:
         for task in self._due:
             if self._is_late(world, task) and not world.promises.may_repeat(task):
                 raise Violation(f"deadline-kept: {task} is still undecided")
+
+
+def _queue_age_ms(world: World, skill: str) -> int:
+    """Return the shortest `max_queue_age` that a host declares for a skill, or 0."""
+    specs = [each.spec() for peer in world.peers for each in peer.skills]
+    schemas = [json.loads(spec.input_schema) for spec in specs if spec.name == skill]
+    ages = [schema.get("x-mesh", {}).get("queue_age_ms", 0) for schema in schemas]
+    return min(filter(None, ages), default=0)
 
 
 def _early_ns(world: World, task: str, spec: TaskSpec, asked_at: Instant) -> int:

@@ -16,6 +16,7 @@ SOURCES = (
     "mesh/client/async_batches.py",
     "mesh/client/async_calls.py",
     "mesh/client/async_moves.py",
+    "mesh/client/async_queue.py",
     "mesh/client/async_topics.py",
     "mesh/client/async_waiting.py",
     "mesh/local/api/async_blobs.py",

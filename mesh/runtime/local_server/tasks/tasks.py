@@ -739,6 +739,7 @@ def _kept_step(step: StepTold) -> KeptStep:
         attempts=step.attempts,
         fingerprint=step.fingerprint.decode(errors="replace"),
         is_withdrawn=step.is_withdrawn,
+        is_paused=step.is_paused,
     )
 
 

@@ -332,6 +332,8 @@ class Views:
             "reason": _reason(view) if view.state == "dead" else None,
             "exclusive": _exclusive(view),
             "waits_for": view.waits_for or None,
+            "priority": view.priority,
+            "paused": view.is_paused,
             "peer": self._runs_at(view),
             "workflow": view.is_workflow,
             "steps": view.step_count,

@@ -1,0 +1,95 @@
+# Made of mesh/client/async_queue.py by `make unasync`: change that one.
+"""The client's methods that pause work and change its priority, for synchronous code."""
+
+from abc import ABC, abstractmethod
+from typing import Any
+
+from mesh.local.ipc.codec import encode_arguments
+from mesh.local.messages import Ask, LocalMessage
+
+
+class QueueCalls(ABC):
+    """The methods of `Client` for operators. A token needs the right to all runs for them."""
+
+    @abstractmethod
+    def _request(self, message: LocalMessage, *, is_repeatable: bool = True) -> Any: ...
+
+    def pause(
+        self,
+        task: str | None = None,
+        *,
+        skill: str | None = None,
+        actor: str | None = None,
+        key: str | int | None = None,
+        topic: str | None = None,
+        subscription: str | None = None,
+        reason: str = "",
+        force: bool = False,
+    ) -> dict[str, Any]:
+        """Pauses a run, a skill, an actor or a subscription in the whole mesh, until `resume`.
+
+        Tasks are still accepted, but do not start. Running functions finish, and running workflows
+        are suspended before their next step. Deadlines keep running.
+
+        Args:
+            task: The id of a run, which is paused with its descendants.
+            skill: The name of a skill or workflow, in all its versions.
+            actor: A type of actor. Its queries are still answered.
+            key: With `actor`, only the actor with this key.
+            topic: The topic of `subscription`.
+            subscription: The name of a subscription.
+            reason: A note for everybody who asks why one of these tasks waits.
+            force: Accept a name that the mesh does not know yet.
+
+        Returns:
+            The pause as `paused` lists it, and whether this call has ``changed`` anything.
+            ``missing`` and ``missing_peers`` list the partitions and peers that did not confirm
+            it. They follow as soon as they are reachable.
+
+        Raises:
+            Refused: The name is unknown, or the run has ``Ended``. After ``Unavailable`` or
+                ``OutcomeUnknown``, trying again is safe.
+        """
+        answer = self._ask_queue(
+            "pause", task=task, skill=skill, actor=actor, key=key, topic=topic,
+            subscription=subscription, reason=reason, force=force,
+        )  # fmt: skip
+        return dict(answer)
+
+    def resume(
+        self,
+        task: str | None = None,
+        *,
+        skill: str | None = None,
+        actor: str | None = None,
+        key: str | int | None = None,
+        topic: str | None = None,
+        subscription: str | None = None,
+    ) -> dict[str, Any]:
+        """Ends the pause that `pause` made with the same arguments, and returns as that does."""
+        answer = self._ask_queue(
+            "resume", task=task, skill=skill, actor=actor, key=key, topic=topic,
+            subscription=subscription,
+        )  # fmt: skip
+        return dict(answer)
+
+    def paused(self) -> list[dict[str, Any]]:
+        """Lists the pauses, each with its ``kind``, names, ``by``, ``reason`` and ``since``."""
+        return list(self._ask_queue("paused"))
+
+    def set_priority(self, task: str, priority: int) -> dict[str, Any]:
+        """Changes the priority of an open run, and of its descendants that had the same priority.
+
+        Returns:
+            A dict with the ``task``, its ``priority`` and its ``previous`` one.
+
+        Raises:
+            Refused: ``UnknownTask``, ``Ended``, or ``Conflict`` if somebody else changed it at the
+                same time. After ``Unavailable`` or ``OutcomeUnknown``, trying again is safe.
+        """
+        return dict(self._ask_queue("priority", task=task, priority=priority))
+
+    def _ask_queue(self, verb: str, **arguments: Any) -> Any:
+        given = {name: value for name, value in arguments.items() if value is not None}
+        ask = Ask(request=0, verb=f"queue.{verb}", arguments=encode_arguments(given))
+        return self._request(ask, is_repeatable=verb == "paused")

@@ -1,0 +1,216 @@
+"""The requests with which an operator pauses and resumes work, and changes a run's priority."""
+
+from collections.abc import Callable
+from functools import partial
+from typing import Annotated, Any
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.core.peer import PeerCore
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.leaders import LOOK_S, LeaderClient
+from mesh.runtime.local_server.tasks.runs import RunService
+from mesh.runtime.local_server.waits import TrioWaits, Waits
+from protocols.errors import Refused
+from protocols.tasks.events import RunAnswered
+from protocols.tasks.messages import PriorityWanted, TaskId
+from protocols.tasks.operations.pause import (
+    HOME,
+    AwaitPauses,
+    ChangePause,
+    PausesSpread,
+    ReadPauses,
+)
+from protocols.tasks.options import NUMBER_LIMIT
+from protocols.tasks.pause_table import (
+    ACTOR,
+    DETAIL_LIMIT,
+    REASON_LIMIT,
+    RUN,
+    SKILL,
+    SUBSCRIPTION,
+    Pause,
+    PauseTable,
+    require_queue_control,
+)
+from protocols.wire import NAME_LIMIT
+
+FIRST_REQUEST = 1 << 42
+"""No other service numbers its requests about runs from here on."""
+TRIES = 64
+"""How often a change of the table is tried while other changes overtake it."""
+SPREAD_S = 3.0
+"""How long to wait for live members to store a change."""
+FIELDS = {
+    RUN: ("task",),
+    SKILL: ("skill",),
+    ACTOR: ("actor", "key"),
+    SUBSCRIPTION: ("topic", "subscription"),
+}
+"""The arguments that hold the name and the detail of each kind of pause."""
+
+_Name = Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_LIMIT)]
+
+
+class _Target(msgspec.Struct, forbid_unknown_fields=True):
+    """The arguments of ``queue.resume``."""
+
+    task: TaskId | None = None
+    skill: _Name | None = None
+    actor: _Name | None = None
+    key: Annotated[str, msgspec.Meta(min_length=1, max_length=DETAIL_LIMIT)] | int | None = None
+    topic: _Name | None = None
+    subscription: _Name | None = None
+
+    def pause(self) -> Pause:
+        """Return a pause of this target."""
+        values = {name: getattr(self, name) for name in _Target.__struct_fields__}
+        given = {name: str(value) for name, value in values.items() if value is not None}
+        for kind, names in FIELDS.items():
+            if tuple(given) == names or (kind, *given) == (ACTOR, "actor"):
+                name, detail = (*given.values(), "")[:2]
+                return Pause(kind, name, detail)
+        raise Refused(
+            "InvalidInput",
+            "name exactly one of these: a task, a skill, an actor's type with or without a key, "
+            "or a topic together with a subscription",
+        )
+
+
+class _Pause(_Target):
+    """The arguments of ``queue.pause``; with `force`, the name need not be known."""
+
+    reason: Annotated[str, msgspec.Meta(max_length=REASON_LIMIT)] = ""
+    force: bool = False
+
+
+class _Priority(msgspec.Struct, forbid_unknown_fields=True):
+    """The arguments of ``queue.priority``."""
+
+    task: TaskId
+    priority: Annotated[int, msgspec.Meta(ge=-NUMBER_LIMIT, le=NUMBER_LIMIT)]
+
+
+class QueueService:
+    """Answers the ``queue.`` requests of one peer's clients."""
+
+    hears = (RunAnswered,)
+
+    def __init__(
+        self,
+        core: PeerCore,
+        leaders: LeaderClient,
+        driver: CommandSink,
+        name_of: Callable[[bytes], str],
+        waits: Waits | None = None,
+    ) -> None:
+        self._core = core
+        self._leaders = leaders
+        self._runs = RunService(driver, name_of, waits, FIRST_REQUEST)
+        self._name_of = name_of
+        self._waits = waits or TrioWaits()
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Take an event of the core."""
+        self._runs.notify(event)
+
+    def verbs(self) -> dict[str, Callable[[Any, str], Any]]:
+        """Return the handlers by verb. Each takes the arguments and the user who asks."""
+        return {
+            "queue.paused": self._paused,
+            "queue.pause": self._pause,
+            "queue.resume": self._resume,
+            "queue.priority": self._priority,
+        }
+
+    async def _paused(self, arguments: Any, user: str) -> list[dict[str, Any]]:
+        if not self._core.version.allows("tasks.pauses"):
+            return []
+        return [_row(pause) for pause in (await self._read()).pauses]
+
+    async def _pause(self, arguments: Any, user: str) -> dict[str, Any]:
+        asked = checked(arguments, _Pause)
+        pause = replace(asked.pause(), by=user[:NAME_LIMIT], reason=asked.reason)
+        if pause.kind == SKILL and "@" in pause.name:
+            raise Refused("InvalidInput", "a pause holds all versions of a skill: leave out the @")
+        table = await self._read()
+        if not asked.force and table.find(pause.target) is None:
+            await self._check_known(pause)
+        return await self._change(table, pause, is_paused=True)
+
+    async def _resume(self, arguments: Any, user: str) -> dict[str, Any]:
+        pause = checked(arguments, _Target).pause()
+        return await self._change(await self._read(), pause, is_paused=False)
+
+    async def _priority(self, arguments: Any, user: str) -> dict[str, Any]:
+        asked = checked(arguments, _Priority)
+        before, changes = await self._priority_of(asked.task)
+        await self._runs.ask(PriorityWanted(0, asked.task, asked.priority, changes))
+        return {"task": asked.task, "priority": asked.priority, "previous": before}
+
+    async def _priority_of(self, task: str) -> tuple[int, int]:
+        """Return a run's priority and how often it was changed. Only an open run has one."""
+        told = (await self._runs.ask(PriorityWanted(0, task, is_dry_run=True))).priority
+        if told is None:
+            raise Refused("Malformed", "the reply from the run's leader lacks its priority")
+        return told
+
+    async def _check_known(self, pause: Pause) -> None:
+        """Refuse a misspelt name, because its operator would believe that the work had stopped."""
+        tasks = self._core.tasks
+        if pause.kind == RUN:
+            await self._priority_of(pause.name)
+            return
+        if pause.kind == SKILL:
+            is_known = tasks.hosts_of_known(pause.name, "") is not None
+        elif pause.kind == ACTOR:
+            actors = map(tasks.actor_of, (*tasks.hosted_names, *tasks.waiting_skills))
+            is_known = any(actor is not None and actor.type == pause.name for actor in actors)
+        else:
+            is_known = (pause.name, pause.detail) in tasks.declared_subscriptions
+        if not is_known:
+            raise Refused(
+                f"Unknown{pause.kind.title()}",
+                f"no peer hosts {pause.title}: check the name, or force the pause if it is yet "
+                "to be deployed",
+            )
+
+    async def _read(self) -> PauseTable:
+        require_queue_control(self._core.version)
+        return await self._leaders.ask(HOME, ReadPauses(), PauseTable, is_write=False)
+
+    async def _change(self, table: PauseTable, pause: Pause, is_paused: bool) -> dict[str, Any]:
+        write = partial(self._leaders.ask, HOME, is_write=True)
+        for _ in range(TRIES):
+            before = table.find(pause.target)
+            table = await write(ChangePause(table.revision, pause, is_paused), PauseTable)
+            after = table.find(pause.target)
+            if (after is not None) == is_paused:
+                state = {"paused": is_paused, "changed": (before is not None) != is_paused}
+                return _row(after or before or pause) | state | await self._spread(table.revision)
+        raise Refused("Busy", "too many others are pausing or resuming work: try again")
+
+    async def _spread(self, revision: int) -> dict[str, Any]:
+        """Wait until a revision is everywhere, and return where it may not be yet."""
+        tasks, ends = self._core.tasks, self._waits.time() + SPREAD_S
+        while True:
+            answers, missing = await self._leaders.ask_each(AwaitPauses(revision), PausesSpread)
+            have = {peer for answer in answers.values() for peer in answer.peers}
+            behind = set(tasks.live_peers()) - have
+            if not behind or self._waits.time() >= ends:
+                names = sorted(map(self._name_of, {*behind, *tasks.away()} - have))
+                return {"missing": missing, "missing_peers": names}
+            await self._waits.sleep(LOOK_S)
+
+
+def _row(pause: Pause) -> dict[str, Any]:
+    target = zip(FIELDS.get(pause.kind, ()), (pause.name, pause.detail or None), strict=False)
+    return {
+        "kind": pause.kind,
+        **dict(target),
+        "by": pause.by or None,
+        "reason": pause.reason or None,
+        "since": pause.wall_ms / 1000 or None,
+    }

@@ -1,0 +1,238 @@
+"""Pauses and resumes work for an operator. See docs/protocols/pauses.md.
+
+1. The leader of partition `HOME` changes the table, if it still has the revision that the request
+   expects. So a repeated or late request changes nothing.
+2. After the commit, that leader sends the table to itself. A peer that receives a newer table
+   applies it, and stores it in its journal and in every partition that it leads.
+3. Leaders send their table to each member until that member has stored it.
+4. The operator's peer waits until every partition has committed the table.
+
+A new leader finds the table in its partition, before it starts any task. The copy in the journal
+serves the local store, which works without a leader.
+
+Invariants:
+    partitions-have-pauses: no partition that is led here has an older table than this peer.
+"""
+
+from collections.abc import Iterator
+from operator import attrgetter
+
+import msgspec
+from msgspec.structs import replace
+
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.signals import MemberDown, MemberUp
+from protocols.tasks.ids import LOCAL
+from protocols.tasks.messages import ANY_PARTITION, PausesStored, PausesTold
+from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.parts import Part
+from protocols.tasks.pause_table import PAUSES_LIMIT, Pause, PauseTable, require_queue_control
+from protocols.tasks.placement.backlog import Overflow
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.records import PausesRecorded
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.routing.registers import decoded
+from protocols.tasks.routing.resender import Pace, Request, Resender
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.partition import Partition
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.task import Task
+from protocols.tasks.topics.deliveries import Deliveries
+from protocols.versions import ActiveVersion
+from protocols.wire import CountField, encode
+
+HOME = 0
+"""The partition that orders the changes of the table."""
+REGISTER = "pauses"
+PACE = Pace(250 * MILLISECOND_NS, 4 * SECOND_NS)
+
+
+class ReadPauses(msgspec.Struct, frozen=True, array_like=True, tag="pauses.read"):
+    """Asks for a partition's `PauseTable`."""
+
+
+class ChangePause(msgspec.Struct, frozen=True, array_like=True, tag="pauses.change"):
+    """Adds or removes a pause if the table has this revision. The answer is the table."""
+
+    revision: CountField
+    pause: Pause
+    is_paused: bool
+
+
+class AwaitPauses(msgspec.Struct, frozen=True, array_like=True, tag="pauses.await"):
+    """Is answered with `PausesSpread` once the partition has committed this revision."""
+
+    revision: CountField
+
+
+class PausesSpread(msgspec.Struct, frozen=True):
+    """The peers that a leader knows to have stored a revision."""
+
+    peers: tuple[bytes, ...]
+
+
+PauseTableRequest = ReadPauses | ChangePause | AwaitPauses
+
+
+class _Member(Request):
+    """A live member, and the revision that it has stored."""
+
+    __slots__ = ("peer", "revision")
+
+    def __init__(self, peer: bytes) -> None:
+        super().__init__(ANY_PARTITION, PACE)
+        self.peer = peer
+        self.revision = 0
+
+
+class PauseReplication(Part):
+    """Changes, stores and spreads the table of pauses at one peer."""
+
+    def __init__(
+        self,
+        me: bytes,
+        parameters: TaskParameters,
+        catalogue: Catalogue,
+        leaders: Leaders,
+        partitions: LedPartitions,
+        gate: Gate,
+        deliveries: Deliveries,
+        outbox: CommitOutbox,
+        version: ActiveVersion,
+    ) -> None:
+        self._me = me
+        self._portion = parameters.portion_tasks
+        self._catalogue = catalogue
+        self._partitions = partitions
+        self._gate = gate
+        self._pauses = gate.pauses
+        self._deliveries = deliveries
+        self._outbox = outbox
+        self._version = version
+        self._members: dict[bytes, _Member] = {}
+        self._resender: Resender[_Member] = Resender(leaders, outbox)
+        self._unchecked: list[Task] = []
+        """The tasks at the gate that have yet to be checked against the table, oldest first."""
+
+    # An operator's requests.
+
+    def answer(
+        self, partition: Partition, request: PauseTableRequest, now: Now
+    ) -> msgspec.Struct | None:
+        """Answer a request, or return None if it has to be repeated."""
+        require_queue_control(self._version)
+        table = _table_of(partition)
+        if isinstance(request, AwaitPauses):
+            if self._pauses.table.revision < request.revision:
+                return None
+            have = [one.peer for one in self._members.values() if one.revision >= request.revision]
+            return PausesSpread((self._me, *have))
+        if isinstance(request, ChangePause) and request.revision == table.revision:
+            if partition.number != HOME:
+                raise Refused("InvalidInput", f"only partition {HOME} changes the table of pauses")
+            table = _changed(table, request, now.wall_ns // MILLISECOND_NS)
+            partition.set_register(REGISTER, encode(table))
+            self._outbox.send_for(HOME, self._me, PausesTold(table))
+        return table
+
+    # Spreading the table.
+
+    def told(self, link: bytes, message: PausesTold, now: Now) -> None:
+        """Take a committed table."""
+        self._adopt(message.table, now)
+        self._outbox.send_for(LOCAL, link, PausesStored(self._pauses.table.revision))
+
+    def stored(self, link: bytes, message: PausesStored) -> None:
+        """Note which revision a member has."""
+        if (member := self._members.get(link)) is not None:
+            member.revision = max(member.revision, message.revision)
+
+    def leadership_started(self, partition: int, now: Now) -> None:
+        """Take the partition's table if it is newer, and otherwise give it this peer's."""
+        self._adopt(_table_of(self._partitions.by_number[partition]), now)
+        self._spread()
+
+    def member_up(self, member: MemberUp, now: Now) -> None:
+        """Send the table to a member, which may have missed it or lost its disk."""
+        self._drop(member.peer)
+        if self._pauses.table.revision:
+            self._send_soon(member.peer)
+
+    def member_down(self, member: MemberDown, now: Now) -> None:
+        """Stop sending to a member."""
+        self._drop(member.peer)
+
+    def _drop(self, peer: bytes) -> None:
+        if (member := self._members.pop(peer, None)) is not None:
+            self._resender.finish(member)
+
+    def _send_soon(self, peer: bytes) -> None:
+        self._resender.schedule(self._members.setdefault(peer, _Member(peer)))
+
+    def _adopt(self, table: PauseTable, now: Now) -> None:
+        if table.revision > self._pauses.table.revision:
+            self._pauses.replace(table)
+            self._outbox.persist(PausesRecorded(table), sync=True)
+            self._unchecked = sorted(self._gate.held, key=attrgetter("accepted_wall"))
+            self._deliveries.hosts_changed(now)
+            self._spread()
+
+    def _spread(self) -> None:
+        table = self._pauses.table
+        if not table.revision:
+            return
+        for number, led in self._partitions.by_number.items():
+            if _table_of(led).revision < table.revision:
+                self._partitions.change(number).set_register(REGISTER, encode(table))
+        for peer in self._catalogue.members:
+            self._send_soon(peer)
+
+    def deadline(self) -> int:
+        """Return when to call `wake`."""
+        return 0 if self._unchecked else self._resender.due
+
+    def wake(self, now: Now) -> None:
+        """Have a portion of the held tasks checked, and send the table to those who lack it."""
+        if portion := self._unchecked[: self._portion]:
+            del self._unchecked[: self._portion]
+            self._gate.recheck([task for task in portion if not isinstance(task.window, Overflow)])
+        table = self._pauses.table
+        for member in self._resender.due_requests(now.monotonic_ns):
+            if self._partitions.by_number and member.revision < table.revision:
+                self._outbox.send_for(LOCAL, member.peer, PausesTold(table))
+                self._resender.await_answer(member, now.monotonic_ns)
+            else:
+                self._resender.finish(member)
+
+    def snapshot(self) -> Iterator[PausesRecorded]:
+        """Yield the journal's record of the table, if anything has ever been paused."""
+        if self._pauses.table.revision:
+            yield PausesRecorded(self._pauses.table)
+
+    def check(self) -> None:
+        """Check the invariant in the module docstring."""
+        for led in self._partitions.by_number.values():
+            is_current = _table_of(led).revision >= self._pauses.table.revision
+            assert is_current, f"partitions-have-pauses: partition {led.number} is behind"
+
+
+def _table_of(partition: Partition) -> PauseTable:
+    return decoded(partition.registers.get(REGISTER), PauseTable, PauseTable())
+
+
+def _changed(table: PauseTable, request: ChangePause, wall_ms: int) -> PauseTable:
+    pauses, target = table.pauses, request.pause.target
+    if not request.is_paused:
+        pauses = tuple([pause for pause in pauses if pause.target != target])
+    elif table.find(target) is None:
+        if len(pauses) >= PAUSES_LIMIT:
+            raise Refused(
+                "TooLarge",
+                f"there are {PAUSES_LIMIT} pauses already, which is the limit: resume some of "
+                "those that `mesh queue` lists, or pause a whole skill or type of actor instead",
+            )
+        pauses += (replace(request.pause, wall_ms=wall_ms),)
+    # The clock keeps revisions rising even if a recovery has lost the newest tables.
+    return PauseTable(max(table.revision + 1, wall_ms), pauses)

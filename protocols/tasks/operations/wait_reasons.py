@@ -1,0 +1,166 @@
+"""Says what a task is waiting for, for `mesh why` and for lists of tasks.
+
+A part that holds a task at the gate notes why in `Task.waits_for`. Every other reason is worked out
+here when somebody asks, because it can change while the task is queued or on disk. Each text
+continues the words "waits for".
+"""
+
+from protocols.machine import SECOND_NS, Now
+from protocols.tasks.messages import CALL, OUTDATED
+from protocols.tasks.parameters import CALLS_CHECKED
+from protocols.tasks.placement import exclusive
+from protocols.tasks.placement.breakers import CLOSED, Breakers
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.scheduler import avoids
+from protocols.tasks.rows.index import QUEUED, PagedOut
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import ACCEPTED, REFUSED, UNFINISHED, Attempt, Task
+from protocols.tasks.state.waiting import AWAITED, awaited_steps, awaits
+from protocols.tasks.stored.reading import peek_anywhere
+
+
+class WaitReasons:
+    """Explains the waits of one leader's tasks. It changes nothing, and pages nothing in."""
+
+    def __init__(
+        self,
+        me: bytes,
+        catalogue: Catalogue,
+        store: ResidentTasks,
+        partitions: LedPartitions,
+        breakers: Breakers,
+        gate: Gate,
+    ) -> None:
+        self._me = me
+        self._catalogue = catalogue
+        self._store = store
+        self._partitions = partitions
+        self._breakers = breakers
+        self._gate = gate
+
+    def of(self, task: Task, paged_out: PagedOut | None, now: Now) -> str:
+        """Return what a task waits for, or "" if it runs, has ended or only lacks a free slot."""
+        if task.state not in UNFINISHED:
+            return ""
+        if reason := self._obstacle(task, paged_out, now):
+            return reason
+        for step in awaited_steps(task)[:CALLS_CHECKED]:
+            child, stored = self._read(step.child) if step.child else (None, None)
+            if child is not None and (reason := self._obstacle(child, stored, now)):
+                return f"{AWAITED[CALL]} {child.envelope.skill}, which waits for {reason}"
+        return awaits(task) if paged_out is None else paged_out.waits_for
+
+    def is_paused(self, task: Task) -> bool:
+        """Return whether an operator's pause applies to an open task."""
+        return task.state in UNFINISHED and self._gate.pauses.of(task, self._find) is not None
+
+    def _read(self, task_id: str) -> tuple[Task | None, PagedOut | None]:
+        task = self._store.tasks.get(task_id)
+        peeked = None if task else peek_anywhere(self._partitions, task_id)
+        return (task, None) if peeked is None else (peeked.task, peeked.paged_out)
+
+    def _find(self, task_id: str) -> Task | None:
+        return self._read(task_id)[0]
+
+    def _obstacle(self, task: Task, paged_out: PagedOut | None, now: Now) -> str:
+        """Return what a task waits for, other than its own steps and a free slot."""
+        if task.state not in UNFINISHED:
+            return ""
+        if task.current is not None:
+            return task.waits_for or self._of_attempt(task, task.current)
+        if (pause := self._gate.pauses.of(task, self._find)) is not None:
+            return pause.waits_for
+        if task in self._store.dormant:
+            return "its new leader to finish taking over its run"
+        if paged_out is not None and paged_out.is_held and task.state != ACCEPTED:
+            return paged_out.waits_for + self._key_holder(task)
+        if task.state != ACCEPTED:
+            return task.waits_for + self._key_holder(task) or _of_retry(task, now)
+        # A task behind the window of its lane has not been checked, but waits for the same.
+        ahead = self._held_ahead(task, paged_out) or task
+        if ahead.is_aside and (reason := self._of_held(ahead)):
+            return reason
+        return self._of_hosts(task) or ("" if paged_out else _of_queued(task, now))
+
+    def _of_attempt(self, task: Task, attempt: Attempt) -> str:
+        if task.lease is not None and task.lease.pending is not None:
+            return "the electors to confirm that it held its lease until its result"
+        if attempt.queued_at == attempt.seen and not attempt.is_parked:
+            return f"a free slot at {self._name(attempt.peer)}, where its attempt is queued"
+        if attempt.is_restored and not attempt.is_heard:
+            return f"{self._name(attempt.peer)} to report its attempt to its new leader"
+        return ""
+
+    def _key_holder(self, task: Task) -> str:
+        """Say who holds the key if a turn is in its actor's mailbox."""
+        turn, led = task.bounds.turn, self._partitions.by_number.get(task.partition)
+        if turn is None or led is None or not task.turn.ticket or task.envelope.stands_for:
+            return ""
+        holder = self._find(led.actors.get(turn.address).holder)
+        if holder is None or not self.is_paused(holder):
+            return ""
+        return f", which the paused task {holder.id} holds"
+
+    def _held_ahead(self, task: Task, paged_out: PagedOut | None) -> Task | None:
+        """Return a held task in the window that this one waits behind, if there is one."""
+        backlog = self._gate.backlog
+        if paged_out is None:
+            is_behind = task.window is not None and task.is_aside and not task.waits_for
+            return backlog.held_in(task.window.lane) if task.window and is_behind else None
+        index = self._partitions.by_number[task.partition].index
+        head = (paged_out.head and index.paged_out(paged_out.head)) or paged_out
+        for entry in head.entries:
+            held = backlog.held_in(entry.partition(b"\0")[0]) if entry.startswith(QUEUED) else None
+            if held is not None and held.envelope.skill == task.envelope.skill:
+                return held
+        return None
+
+    def _of_held(self, task: Task) -> str:
+        return task.waits_for or ("" if task in self._gate.held else exclusive.waits_for(task))
+
+    def _of_hosts(self, task: Task) -> str:
+        """Return why no host can take a task, or "" if one can."""
+        envelope, catalogue = task.envelope, self._catalogue
+        wanted = (envelope.skill, envelope.version, envelope.requires)
+        name, hosts = f"{envelope.skill}@{envelope.version}", catalogue.hosts(*wanted)
+        if envelope.to:
+            peer = "the peer it names" if envelope.to == self._me else self._name(envelope.to)
+            return "" if envelope.to in hosts else f"{peer} to be alive and to host {name}"
+        if not hosts:
+            labels = f" and has the label {' and '.join(envelope.requires)}"
+            return f"a peer that hosts {name}{labels if envelope.requires else ''}"
+        if not (healthy := catalogue.able(*wanted)):
+            return f"a healthy host: the health check of {envelope.skill} fails at every host"
+        states = [self._breakers.state_of((*wanted[:2], host)) for host in healthy]
+        if CLOSED not in states:
+            return f"a circuit breaker to close: {envelope.skill} keeps failing at every host"
+        return ""
+
+    def _name(self, peer: bytes) -> str:
+        return "its leader's own peer" if peer == self._me else self._catalogue.name_of(peer)
+
+
+def _of_retry(task: Task, now: Now) -> str:
+    if not (task.due_wall and task.history):
+        return ""
+    last = task.history[-1]
+    when = f"in {max(0, task.due_wall - now.wall_ns) / SECOND_NS:.1f} s"
+    if last.status != REFUSED:
+        return f"its next retry, {when}"
+    if last.message == OUTDATED:
+        return f"a worker that is new enough to read its history; the next try is {when}"
+    return f"a host that does not refuse it; the next try is {when}"
+
+
+def _of_queued(task: Task, now: Now) -> str:
+    """Return why a queued task may be passed over although a slot is free."""
+    pool = task.pool
+    if pool.is_saturated and not task.envelope.depth:
+        return f"some of the {pool.parked} tasks of its skill that are waiting for their own calls"
+    if any(avoids(task, peer, now.monotonic_ns) for peer in task.avoid):
+        return "a free slot at another host than that of its last attempt"
+    if task.suspicions:
+        return "a free slot at a host without another task that is suspected of crashing workers"
+    return ""

@@ -1,0 +1,73 @@
+"""The table of what operators have paused, as peers send and store it."""
+
+from typing import Annotated
+
+import msgspec
+
+from protocols.errors import Refused
+from protocols.versions import ActiveVersion
+from protocols.wire import CountField, NameField
+
+RUN, SKILL, ACTOR, SUBSCRIPTION = "run", "skill", "actor", "subscription"
+PAUSES_LIMIT = 256
+"""Every peer holds the whole table, and receives it again after each change."""
+DETAIL_LIMIT, REASON_LIMIT = 1024, 200
+
+Target = tuple[str, str, str]
+"""The kind, name and detail of a `Pause`."""
+
+
+class Pause(msgspec.Struct, frozen=True, array_like=True):
+    """One pause.
+
+    Attributes:
+        name: The id of the run, the skill, the actor's type, or the subscription's topic.
+        detail: The actor's key ("" for all keys), or the subscription's name.
+        by: The user, on the word of the peer that took the request.
+    """
+
+    kind: Annotated[str, msgspec.Meta(max_length=16)]
+    name: NameField
+    detail: Annotated[str, msgspec.Meta(max_length=DETAIL_LIMIT)] = ""
+    by: NameField = ""
+    reason: Annotated[str, msgspec.Meta(max_length=REASON_LIMIT)] = ""
+    wall_ms: CountField = 0
+
+    @property
+    def target(self) -> Target:
+        """What is paused."""
+        return self.kind, self.name, self.detail
+
+    @property
+    def title(self) -> str:
+        """How messages refer to what is paused."""
+        if self.kind == SUBSCRIPTION:
+            return f"the subscription {self.detail} of the topic {self.name}"
+        return f"the {self.kind} {self.name}" + (f"({self.detail[:64]!r})" if self.detail else "")
+
+    @property
+    def waits_for(self) -> str:
+        """What the tasks that it holds are waiting for."""
+        reason = f": {self.reason}" if self.reason else ""
+        return f"`mesh queue resume`, because {self.title} is paused{reason}"
+
+
+class PauseTable(msgspec.Struct, frozen=True, array_like=True):
+    """All pauses, oldest first. Of two tables, the one with the higher revision holds."""
+
+    revision: CountField = 0
+    pauses: Annotated[tuple[Pause, ...], msgspec.Meta(max_length=PAUSES_LIMIT)] = ()
+
+    def find(self, target: Target) -> Pause | None:
+        """Return the pause of a target, if it has one."""
+        return next((pause for pause in self.pauses if pause.target == target), None)
+
+
+def require_queue_control(version: ActiveVersion) -> None:
+    """Refuse to pause work or to change a priority while a leader may not know these requests."""
+    if not version.allows("tasks.pauses"):
+        raise Refused(
+            "OlderPeer",
+            "work can be paused or given another priority only once the upgrade of this mesh is "
+            "complete: upgrade all hosts, and run `mesh upgrade finalize`",
+        )
