@@ -69,6 +69,10 @@ class TooMuchWork(ValueError):
     """A check that may take too long for a peer, which has others to answer meanwhile."""
 
 
+QUOTE_TIMEOUT_LIMIT_MS = 60_000
+QUOTE_INPUTS_LIMIT, QUOTE_NAME_LIMIT = 16, 64
+"""How many inputs a quote handler may name, and how long their names may be. Gossip has them."""
+
 UNDECODABLE = (msgspec.MsgspecError, RecursionError, UnicodeDecodeError)
 """All that msgspec raises for damaged bytes. Two of the three are not its own errors."""
 

@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
+from mesh.limits import QUOTE_INPUTS_LIMIT, QUOTE_NAME_LIMIT, QUOTE_TIMEOUT_LIMIT_MS
 from protocols.wire import CountField, NameField
 
 DEAD, LEFT, REVOKED = "dead", "left", "revoked"
@@ -27,7 +28,21 @@ LabelsField = Annotated[
     msgspec.Meta(max_length=LABELS_LIMIT),
 ]
 Group = Labels | None
-"""Whose slots are meant: the remote workers with exactly these labels, or None for a peer's own."""
+"""Whose slots are meant: the remote workers with exactly these labels, or None for a peer's own.
+
+An agent with a quote handler is a group by itself; see `protocols.quotes`.
+"""
+_InputNames = Annotated[
+    tuple[Annotated[str, msgspec.Meta(max_length=QUOTE_NAME_LIMIT)], ...],
+    msgspec.Meta(max_length=QUOTE_INPUTS_LIMIT),
+]
+
+
+class QuoteTerms(msgspec.Struct, frozen=True, array_like=True):
+    """The inputs that quote handlers take (None for all), and how long they may run."""
+
+    inputs: _InputNames | None
+    timeout_ms: Annotated[int, msgspec.Meta(ge=1, le=QUOTE_TIMEOUT_LIMIT_MS)]
 
 
 class SkillAdvert(msgspec.Struct, frozen=True, array_like=True):
@@ -40,6 +55,8 @@ class SkillAdvert(msgspec.Struct, frozen=True, array_like=True):
     """Its agent says that it cannot work now; the peer itself is well."""
     label_sets: tuple[LabelsField, ...] = ()
     """If remote workers run it, the labels of each group that does. They replace the peer's."""
+    quote: QuoteTerms | None = None
+    """What the quote handlers for it at this peer need, if there are any."""
 
     @property
     def key(self) -> tuple[str, str]:

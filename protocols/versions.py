@@ -15,6 +15,14 @@ OLDEST_VERSION = 7
 """The oldest version that this release can write."""
 NEWEST_VERSION = 9
 INTRODUCED: dict[str, int] = {
+    "auction.invite-quotes": 9,
+    "auction.reveal-quotes": 9,
+    "protocols.quotes.Load": 9,
+    "protocols.quotes.Quote": 9,
+    "protocols.quotes.QuoteRequest": 9,
+    "protocols.signals.QuoteTerms": 9,
+    "protocols.signals.SkillAdvert:quote": 9,
+    "protocols.tasks.bounds.Account:quoted": 9,
     "blobs.drop-copy": 8,
     "blobs.held:upload": 9,
     "blobs.removed": 9,

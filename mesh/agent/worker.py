@@ -20,6 +20,7 @@ import time
 import traceback
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Any, TypeVar
 
 import msgspec
@@ -77,6 +78,11 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 Runner = ThreadRunner | CoroutineRunner
 
+LATE_QUOTES_LIMIT = 128
+NO_QUOTES = (
+    "this peer's release does not know @agent.quote: upgrade every host, and then run "
+    "`mesh upgrade finalize`"
+)
 WAITING_S = 1.0
 """A coroutine job is reported to the peer, this often, once it has waited at least this long."""
 
@@ -104,6 +110,9 @@ class Worker:
         self._flush_posted = False
         self._draining = False
         self._runners: dict[tuple[str, str], Runner] = {}
+        self._quoting: dict[tuple[str, str, str], tuple[Runner, Runner]] = {}
+        """By skill, version and agent, the runners of a skill and of its quote handler."""
+        self._late_quotes: set[int] = set()
         self._runner_of: dict[int, Runner] = {}
         self._on_loop: dict[int, LocalJob] = {}
         self._parkings: dict[int, Parking] = {}
@@ -117,11 +126,14 @@ class Worker:
         self.labels = tuple(sorted({label for agent in agents for label in agent.labels}))
         for agent in agents:
             for key, skill in agent.skills.items():
-                self._runners[key] = (
-                    CoroutineRunner(skill, self._loop, self._coroutine_ended, self._context)
-                    if skill.is_async
-                    else ThreadRunner(skill, self._inbox, self._outbox, self._context, self._forget)
-                )
+                runner = self._runners[key] = self._runner(skill)
+                if skill.quote is not None:
+                    self._quoting[*key, agent.name] = (runner, self._runner(skill.quote))
+
+    def _runner(self, skill: Skill) -> Runner:
+        if skill.is_async:
+            return CoroutineRunner(skill, self._loop, self._coroutine_ended, self._context)
+        return ThreadRunner(skill, self._inbox, self._outbox, self._context, self._forget)
 
     def run(self) -> None:
         """Registers and serves; the process ends with the connection."""
@@ -137,12 +149,13 @@ class Worker:
             threading.Thread(target=self._register, args=(askings,), daemon=True).start()
         else:
             self._register(askings)
-        has_threads = any(isinstance(runner, ThreadRunner) for runner in self._runners.values())
+        runners = dict.fromkeys(chain(self._runners.values(), *self._quoting.values()))
+        has_threads = any(isinstance(runner, ThreadRunner) for runner in runners)
         loop_reads = not has_threads and self._loop.watch(
             self._descriptor, self._inbox.read_on_loop
         )
         self._inbox.start(behind_loop=loop_reads)
-        if on_loop := [each for each in self._runners.values() if type(each) is CoroutineRunner]:
+        if on_loop := [each for each in runners if type(each) is CoroutineRunner]:
             threading.Thread(
                 target=self._watch_loop, args=(on_loop,), name="mesh-waiting", daemon=True
             ).start()
@@ -260,7 +273,7 @@ class Worker:
         if self._loop.runs_here:
             # Nobody can take what this coroutine gave back: the loop waits with it.
             yield self._refuse_stuck
-        elif job not in self._runner_of:
+        elif job < 0 or job not in self._runner_of:
             yield lambda task: None  # what a handler left running
         else:
             self.run_on_loop(job, partial(self._begin_wait, job))
@@ -271,7 +284,7 @@ class Worker:
 
     def wait_on_loop(self, job: int) -> contextlib.AbstractAsyncContextManager[None]:
         """Gives a job's slot back while its coroutine waits."""
-        if job not in self._runner_of:
+        if job < 0 or job not in self._runner_of:
             return contextlib.nullcontext()  # what a handler left running has none
         return self.parking(job).waiting() if self._loop.runs_here else self._wait_elsewhere(job)
 
@@ -304,6 +317,10 @@ class Worker:
                 )
 
     def _context(self, job: LocalJob) -> Context:
+        if job.job < 0:
+            from mesh.agent.context.quote_port import QuotePort
+
+            return Context(job, QuotePort(self))
         return Context(job, self)
 
     # What the peer says, on the thread that reads, which may be the loop's.
@@ -336,12 +353,15 @@ class Worker:
             case Accepted() | Settled() | Refused() | Answer():
                 self._loop.want()
                 self._loop.post(self._tell_children, message)
+            case Welcome() if self._quoting and not message.quotes:
+                print(f"mesh worker: {NO_QUOTES}", file=sys.stderr)
+                lifetime.leave(EXIT_REFUSED)
             case Welcome():
                 self.peer, self._may_ask_to_retire = message.name, message.retires
                 self.labels = tuple(sorted({*self.labels, *message.labels}))
             case Goodbye():
                 self._draining = True
-                if not self._runner_of:
+                if self._has_no_attempts():
                     self._finish()
             case _:
                 pass  # answers that nobody waits for
@@ -352,6 +372,8 @@ class Worker:
             key = (jobs[first].skill, jobs[first].version)
             end = first + 1
             while end < len(jobs) and (jobs[end].skill, jobs[end].version) == key:
+                if jobs[end].agent or jobs[first].agent:
+                    break
                 end += 1
             batch = jobs if first == 0 and end == len(jobs) else jobs[first:end]
             self._start_batch(key, batch)
@@ -359,6 +381,8 @@ class Worker:
 
     def _start_batch(self, key: tuple[str, str], jobs: list[LocalJob]) -> None:
         runner = self._runners.get(key)
+        if jobs[0].agent:
+            runner = self._quoting.get((*key, jobs[0].agent), (None, None))[jobs[0].job < 0]
         if runner is None:
             for job in jobs:
                 text = f"this worker has no skill {key[0]}@{key[1]}"
@@ -392,8 +416,19 @@ class Worker:
                     self._forget(end.job)
                 self._outbox.flush()
 
+    def _give_up_quote(self, job: int) -> None:
+        """Have this process replaced before hanging quote handlers take all their slots."""
+        self._late_quotes = {each for each in (*self._late_quotes, job) if each in self._runner_of}
+        if self._may_ask_to_retire and len(self._late_quotes) >= LATE_QUOTES_LIMIT:
+            self._may_ask_to_retire = False
+            self._outbox.send(Alive(retire=True))
+        if self._draining and self._has_no_attempts():
+            self._finish()
+
     def _stop(self, job: int, reason: str) -> None:
         runner = self._runner_of.get(job)
+        if job < 0:
+            self._give_up_quote(job)
         if isinstance(runner, ThreadRunner):
             runner.stop(job, reason)
             if self._scopes.get(job):
@@ -413,7 +448,7 @@ class Worker:
         for job in message.abandoned:
             if isinstance(runner := runners.get(job), ThreadRunner):
                 runner.abandon(job)
-        others = runners.keys() - set(message.jobs)
+        others = runners.keys() - set(message.jobs) - self._late_quotes
         in_threads = {job for job in others if isinstance(runners[job], ThreadRunner)}
         if in_threads - set(self._need_loop) or self._loop.running_context().get(JOB, 0) in others:
             self._outbox.send(Alive())
@@ -487,8 +522,12 @@ class Worker:
         parking = self._parkings.pop(job, None)
         if parking is not None and parking.state != "running":
             runner.slot_changed(False)
-        if self._draining and not self._runner_of:
+        if self._draining and self._has_no_attempts():
             self._finish()
+
+    def _has_no_attempts(self) -> bool:
+        """Nobody waits for a quote handler that has been told to stop."""
+        return self._runner_of.copy().keys() <= self._late_quotes
 
     def _finish(self) -> None:
         self._outbox.drain()
@@ -502,15 +541,19 @@ def _load(targets: list[str], chosen: str) -> tuple[list[Agent], Loop]:
         for agent in found:
             _check_interpreter(agent, target, chosen)
         agents += found
-    taken: set[tuple[str, str]] = set()
+    taken: dict[tuple[str, str], set[str]] = {}
     for agent in agents:
-        for name, version in agent.skills:
-            if (name, version) in taken:
+        for (name, version), skill in agent.skills.items():
+            rivals, bidder = (
+                taken.setdefault((name, version), set()),
+                agent.name * bool(skill.quote),
+            )
+            if rivals and (not bidder or rivals & {"", bidder}):
                 raise BadAgentFile(
                     f"two agents have a skill {name}@{version}: rename one of the two, or give it "
-                    "another version"
+                    "another version, or let both quote for it under different names"
                 )
-            taken.add((name, version))
+            rivals.add(bidder)
         for skill in agent.skills.values():
             skill.declaration()
     loops = sorted({agent.loop for agent in agents})

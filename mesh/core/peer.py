@@ -70,9 +70,10 @@ from protocols.gossip.messages import MemberRecord
 from protocols.identity import Keyring
 from protocols.machine import NEVER, Instant, Now
 from protocols.partitions.storage.store import Store
+from protocols.quotes import QUOTES_FORMAT
 from protocols.signals import CredentialRenewed, MemberDown, MemberForgotten, MemberUp, SkillAdvert
 from protocols.tasks.commands import HostSkills, StopStartingJobs
-from protocols.tasks.skills.adverts import advertised
+from protocols.tasks.skills.adverts import advertised, without_quoting_agents
 from protocols.versions import ActiveVersion, Software
 from protocols.voting.disclosure import WITH_INPUT, may_disclose
 from protocols.wire import decode_frame, tag_of
@@ -158,6 +159,8 @@ class PeerCore:
         self._queue: deque[tuple[str, bool, Any]] = deque()
         self._announced = Announce("", "")
         self._skills: tuple[SkillAdvert, ...] = ()
+        self._withheld: HostSkills | None = None
+        """What this peer hosts once the mesh version allows quotes."""
         self.labels: tuple[str, ...] = ()
         self._orders: dict[bytes, FrameOrder] = {}
         self._bulk = BulkTraffic(boot)
@@ -225,6 +228,8 @@ class PeerCore:
                 self._advertise()
             case ShowSoftware():
                 self._barrier.change(command.software)
+                if self._withheld is not None:
+                    self._host(self._withheld)
                 self._enqueue([(BLOBS, CheckCopies())])
                 self._advertise()
             case HostSkills():
@@ -555,6 +560,9 @@ class PeerCore:
     # What this peer says of itself.
 
     def _host(self, command: HostSkills) -> None:
+        self._withheld = None
+        if not self.version.allows(QUOTES_FORMAT) and any(each.quote for each in command.groups):
+            self._withheld, command = command, without_quoting_agents(command)
         self._skills, self.labels = advertised(command), command.labels
         self._enqueue([(TASKS, command)])
         self._enqueue((name, self._myself()) for name in (AUCTION, PARTITIONS, BLOBS))

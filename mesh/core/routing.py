@@ -33,6 +33,7 @@ from protocols.partitions.commands import Commit
 from protocols.partitions.messages import KINDS as PARTITION_KINDS
 from protocols.partitions.routes import peer_of
 from protocols.partitions.storage.store import Change
+from protocols.quotes import QuotesAsked, QuotesMade, QuotesOpened, QuotesWanted
 from protocols.reloads import KINDS as RELOAD_KINDS
 from protocols.reloads import SendReload
 from protocols.signals import (
@@ -187,6 +188,10 @@ TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
     CapacityChanged: (AUCTION,),
     CompletionObserved: (AUCTION,),
     PeerBarred: (AUCTION,),
+    QuotesWanted: (AUCTION,),
+    QuotesMade: (AUCTION,),
+    QuotesAsked: (TASKS,),
+    QuotesOpened: (TASKS,),
     SlotsWon: (TASKS,),
     SlotsLost: (TASKS,),
     SlotsRecalled: (TASKS,),
@@ -252,6 +257,10 @@ INTERNAL = frozenset(
         SlotsWanted,
         SlotsReturned,
         WorkObserved,
+        QuotesWanted,
+        QuotesAsked,
+        QuotesMade,
+        QuotesOpened,
         RowsChanged,
         SpaceReported,
         task_events.LoadObserved,

@@ -72,6 +72,8 @@ class Welcome(LocalMessage, frozen=True, tag="welcome"):
     """What the token in `Hello` grants. An older peer ignores the token, and leaves this out."""
     retires: bool = False
     """It knows `Alive`. An older peer would close the connection."""
+    quotes: bool = False
+    """It asks for quotes. An older peer would send an agent the tasks that it abstains from."""
 
 
 class Refused(LocalMessage, frozen=True, tag="refused"):
@@ -287,6 +289,17 @@ class Pong(LocalMessage, frozen=True, tag="pong"):
 # Workers.
 
 
+QUOTE_VERBS = frozenset(("board.get", "board.scan", "board.search", "blob.fetch", "blob.read"))
+"""The requests that a quote handler may make."""
+
+
+class QuoteDeclaration(msgspec.Struct, frozen=True, kw_only=True):
+    """The inputs that a quote handler takes (None for all), and how long it may run."""
+
+    inputs: list[str] | None = None
+    timeout_ms: int = 2000
+
+
 class SkillDeclaration(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The description of one skill, which a worker sends to its peer to register the skill.
 
@@ -305,6 +318,8 @@ class SkillDeclaration(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=
     """Whether the peer may run the skill in its own process."""
     requires: list[str] = []
     """The labels that a peer must have to run the skill."""
+    quote: QuoteDeclaration | None = None
+    """Set if the agent bids for each task. It is asked by a job with a negative number."""
 
 
 class Register(LocalMessage, frozen=True, tag="register"):
@@ -435,6 +450,8 @@ class LocalJob(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """When it was accepted, since 1970, if it has a caller's idempotency key."""
     sensitive: bytes = b""
     """The spans of its run's sensitive values in the input; see `mesh.sensitive_spans`."""
+    agent: str = ""
+    """The agent that is meant, if it has a quote handler for the skill."""
 
 
 class Run(LocalMessage, frozen=True, tag="run"):

@@ -21,6 +21,7 @@ MODULES: tuple[ModuleType, ...] = (
     invitation_events, partition_events, signals, task_events, voting_events,
 )  # fmt: skip
 OWN = (
+    "agent.quote-failed",
     "agent.bid-failed", "agent.bid-refused", "agent.bid-restored", "agent.kept", "agent.log",
     "agent.replaced", "agent.sick", "agent.skill-forbidden",
     "agent.well", "core.blamed", "credential.not-renewed",

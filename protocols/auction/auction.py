@@ -34,9 +34,11 @@ from protocols.auction.issuer import Issuer
 from protocols.auction.parameters import AuctionParameters
 from protocols.auction.records import LotRecord
 from protocols.auction.reputation import Reputation
+from protocols.auction.task_lots import TaskBidder, TaskIssuer
 from protocols.effects import Effect
 from protocols.machine import Instant, Now
 from protocols.outbox import Outbox
+from protocols.quotes import QuotesMade, QuotesWanted
 from protocols.signals import (
     CapacityChanged,
     CompletionObserved,
@@ -103,6 +105,8 @@ class Auction:
             self._bidder.supply.hosts,
             self._outbox,
         )
+        self._task_issuer = TaskIssuer(me, boot, self._outbox)
+        self._task_bidder = TaskBidder(me, entropy, self._bidder.supply, self._outbox)
 
     # The interface of a machine.
 
@@ -117,6 +121,10 @@ class Auction:
                 self._issuer.seek(command, now)
             case SlotsReturned():
                 self._issuer.release(command, now)
+            case QuotesWanted():
+                self._task_issuer.open(command, now)
+            case QuotesMade():
+                self._task_bidder.seal(command)
             case CapacityChanged():
                 self._set_capacity(command, now)
             case WorkObserved():
@@ -149,6 +157,9 @@ class Auction:
         self, link: bytes, author: bytes, message: msgspec.Struct, now: Now
     ) -> tuple[Effect, ...]:
         """Takes a remote message; what does not fit is dropped."""
+        if messages.is_task_lot(getattr(message, "lot", "")):
+            self._receive_for_task(link, message, now)
+            return self._outbox.take()
         kind = type(message)
         if kind in _TO_BIDDER:
             _TO_BIDDER[kind](self._bidder, link, message, now)
@@ -156,15 +167,33 @@ class Auction:
             _TO_ISSUER[kind](self._issuer, link, message, now)
         return self._outbox.take()
 
+    def _receive_for_task(self, link: bytes, message: msgspec.Struct, now: Now) -> None:
+        if isinstance(message, messages.InviteQuotes):
+            self._task_bidder.on_invite(link, message, now)
+        elif isinstance(message, messages.Book):
+            self._task_bidder.on_book(link, message)
+        elif isinstance(message, messages.ToTaskIssuer):
+            self._task_issuer.receive(link, message, now)
+
     def wake(self, now: Now) -> tuple[Effect, ...]:
         """Closes windows, renews leases, tries again: whatever is due."""
         self._issuer.wake(now)
         self._bidder.wake(now)
+        self._task_issuer.wake(now)
+        self._task_bidder.wake(now)
         return self._outbox.take()
 
     def deadline(self) -> Instant | None:
         """The least instant of both halves; None when nothing is sought, held or granted."""
         issuer, bidder = self._issuer.deadline(), self._bidder.deadline()
+        if self._task_issuer.lots or self._task_bidder.sealed:
+            dues = (
+                issuer,
+                bidder,
+                self._task_issuer.timers.next(),
+                self._task_bidder.timers.next(),
+            )
+            return min([due for due in dues if due is not None])
         if issuer is None or bidder is None:
             return bidder if issuer is None else issuer
         return min(issuer, bidder)
@@ -184,6 +213,8 @@ class Auction:
         self._candidates.check()
         self._issuer.check()
         self._bidder.check()
+        self._task_issuer.check()
+        self._task_bidder.check()
 
     # Queries.
 
@@ -258,3 +289,5 @@ class Auction:
         self._candidates.remove(command.peer)
         self._issuer.gone(command.peer, command.reason, is_back=False, now=now)
         self._bidder.gone(command.peer, None, now)
+        self._task_issuer.gone(command.peer, now)
+        self._task_bidder.gone(command.peer)

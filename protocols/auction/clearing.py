@@ -32,6 +32,7 @@ from protocols.auction.messages import (
     Unit,
     Winner,
 )
+from protocols.quotes import Quote
 from protocols.scores import MILLION as MILLION
 from protocols.scores import score_of
 from protocols.wire import encode
@@ -45,7 +46,7 @@ SPREAD = 8
 """The i-th slot of one bidder (from 0) counts (SPREAD + i) / SPREAD times its score."""
 
 
-def commitment(lot: str, bidder: bytes, nonce: bytes, schedule: tuple[Unit, ...]) -> bytes:
+def commitment(lot: str, bidder: bytes, nonce: bytes, schedule: tuple[Unit | Quote, ...]) -> bytes:
     """The 32 bytes that seal a schedule.
 
     SHA-256 over the canonical encoding of (domain, lot, bidder, nonce, schedule). The lot's

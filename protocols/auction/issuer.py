@@ -1,6 +1,6 @@
 """The issuer's half: demand becomes lots, lots become slots that are held.
 
-States of a lot: COMMITTING, REVEALING, AWARDED (`lots.Phase`), then forgotten. The
+States of a lot: COMMITTING, REVEALING, AWARDED (`sealed_bids.Phase`), then forgotten. The
 methods stand in the order in which a lot passes them.
 Invariants: at most one open lot per demand; held slots add up; tables are bounded.
 What the rules are, and why: docs/protocols/auction.md, "Phases of a lot".
@@ -15,9 +15,6 @@ from protocols.auction import events, messages
 from protocols.auction.candidates import Candidates
 from protocols.auction.clearing import MILLION, SEED_BYTES, clear, delays_of, multipliers_of, opens
 from protocols.auction.lots import (
-    AWARDED,
-    COMMITTING,
-    REVEALING,
     Demand,
     Holding,
     Holdings,
@@ -37,6 +34,7 @@ from protocols.auction.parameters import (
 )
 from protocols.auction.records import History, LotRecord
 from protocols.auction.reputation import Reputations
+from protocols.auction.sealed_bids import AWARDED, COMMITTING
 from protocols.auction.timers import Timers
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, Instant, Now
@@ -305,9 +303,7 @@ class Issuer:
                 self.reputations.set_distant(link, link != self._me)
                 self._outbox.send(link, messages.Release(message.lot, ALL))
             return
-        if lot.phase is not COMMITTING or not lot.is_invited(link):
-            return
-        if link in lot.commitments or link in lot.declines:
+        if not lot.awaits_answer(link):
             return
         lot.commitments[link] = message.commitment
         if not lot.is_extended:
@@ -376,10 +372,7 @@ class Issuer:
         if not lot.commitments or self._short(demand) <= 0:
             self._abandon(lot, demand, now)
             return
-        lot.sealed = tuple(
-            messages.Sealed(bidder, lot.commitments[bidder]) for bidder in sorted(lot.commitments)
-        )
-        lot.phase = REVEALING
+        lot.close_book()
         window_ns = WINDOW_MOST_NS if lot.is_extended else self._parameters.reveal_window_ns
         self._timers.put(("lot", lot.id), now.monotonic_ns + window_ns)
         book = messages.Book(lot.id, lot.sealed)
@@ -415,9 +408,7 @@ class Issuer:
     def on_reveal(self, link: bytes, message: messages.Reveal, now: Now) -> None:
         """An opened bid. One that does not match its commitment is no bid, and is blamed."""
         lot = self._lots.get(message.lot)
-        if lot is None or lot.phase is not REVEALING or link not in lot.commitments:
-            return
-        if link in lot.opened or link in lot.mismatched:
+        if lot is None or not lot.awaits_reveal(link):
             return
         opened = messages.Opened(link, message.nonce, message.schedule)
         if len(message.schedule) <= messages.UNITS_PER_BID_LIMIT and opens(

@@ -1,10 +1,10 @@
 """An issuer's data: what it wants, the lots that are open for it, and the slots that it holds."""
 
-import enum
 from collections.abc import Iterator
 
 from protocols.auction.events import BidSummary, LotCleared
-from protocols.auction.messages import Award, Candidate, Invite, Opened, Sealed
+from protocols.auction.messages import Award, Candidate, Invite, Opened
+from protocols.auction.sealed_bids import SealedBids
 from protocols.machine import Now
 from protocols.signals import LotBid, LotResult
 
@@ -13,18 +13,6 @@ WON, LOST, SILENT, UNREVEALED, DECLINED = "won", "lost", "silent", "unrevealed",
 
 Key = tuple[str, str, tuple[str, ...]]
 """A demand: skill, version, required labels."""
-
-
-class Phase(enum.Enum):
-    """Where a lot stands; see the picture in docs/protocols/auction.md."""
-
-    COMMITTING = enum.auto()
-    REVEALING = enum.auto()
-    AWARDED = enum.auto()
-
-
-COMMITTING, REVEALING, AWARDED = Phase
-"""By themselves: Python 3.11 takes ten times as long to find one in its class."""
 
 
 class Demand:
@@ -100,12 +88,10 @@ class Shared:
         self.rests_until = 0
 
 
-class Lot:
+class Lot(SealedBids[Opened]):
     """One lot, from its invitation until every winner has answered.
 
     Attributes:
-        commitments, declines, opened: by bidder, in order of arrival.
-        mismatched: bidders whose reveal did not match.
         winners: slots awarded by bidder; never falls, whatever is lost later.
         unanswered: winners whose `Accept` is awaited.
         limits: how many units count of bidders that forfeited some.
@@ -116,20 +102,13 @@ class Lot:
 
     __slots__ = (
         "award",
-        "commitments",
-        "declines",
         "expires_at",
         "invite",
-        "invited",
         "is_extended",
         "is_pair",
         "key",
         "limits",
-        "mismatched",
-        "opened",
         "opened_wall_ns",
-        "phase",
-        "sealed",
         "trace",
         "unanswered",
         "unasked",
@@ -137,18 +116,13 @@ class Lot:
     )
 
     def __init__(self, me: bytes, invite: Invite, key: Key, trace: str, now: Now) -> None:
+        super().__init__()
         self.unasked: tuple[bytes, ...] = ()
         self.put(me, invite)
         self.key = key
         self.trace = trace
         self.opened_wall_ns = now.wall_ns
-        self.phase = COMMITTING
         self.is_extended = False
-        self.commitments: dict[bytes, bytes] = {}
-        self.declines: dict[bytes, str] = {}
-        self.sealed: tuple[Sealed, ...] = ()
-        self.opened: dict[bytes, Opened] = {}
-        self.mismatched: dict[bytes, None] = {}
         self.winners: dict[bytes, int] = {}
         self.unanswered: dict[bytes, None] = {}
         self.limits: dict[bytes, int] = {}
@@ -173,22 +147,10 @@ class Lot:
         """Who was invited."""
         return self.invite.candidates
 
-    def is_invited(self, peer: bytes) -> bool:
-        """Whether the peer is a candidate of this lot."""
-        return peer in self.invited
-
     def silent(self) -> list[bytes]:
         """Return the candidates that were asked, and have neither bid nor declined."""
         asked = (each.peer for each in self.candidates if each.peer not in self.unasked)
         return [it for it in asked if it not in self.commitments and it not in self.declines]
-
-    def all_answered(self) -> bool:
-        """Whether nobody is left to wait for before the book."""
-        return len(self.commitments) + len(self.declines) == len(self.candidates)
-
-    def all_revealed(self) -> bool:
-        """Whether nobody is left to wait for before clearing."""
-        return len(self.opened) + len(self.mismatched) == len(self.sealed)
 
     def story(self, now: Now) -> LotCleared:
         """The whole story of the lot so far: what the latest award says."""

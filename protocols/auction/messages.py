@@ -6,6 +6,7 @@ from typing import Annotated
 import msgspec
 
 from protocols.identity import text_id
+from protocols.quotes import QUOTES_PER_PEER_LIMIT, Quote, QuoteRequest
 from protocols.signals import LabelsField
 from protocols.wire import CountField, Message, NameField, PeerIdField
 
@@ -16,6 +17,9 @@ ISSUER_BYTES = 10
 """Bytes of the issuer's id inside the name of a lot: 80 bits, too many to find a second key for."""
 PREFIXES_LIMIT = 1024
 """Issuers whose prefix is kept computed."""
+
+TASK_LOT = "-task"
+"""How the name of a lot for one task ends."""
 
 LotId = Annotated[str, msgspec.Meta(max_length=64)]
 HashField = Annotated[bytes, msgspec.Meta(min_length=32, max_length=32)]
@@ -101,6 +105,25 @@ class Reveal(Message, frozen=True, array_like=True, tag="auction.reveal"):
     lot: LotId
     nonce: HashField
     schedule: Schedule
+
+
+class InviteQuotes(Message, frozen=True, array_like=True, tag="auction.invite-quotes"):
+    """An issuer opens a lot for one task, and waits this long for the quote handlers."""
+
+    lot: LotId
+    timeout_ms: CountField
+    request: QuoteRequest
+
+
+class RevealQuotes(Message, frozen=True, array_like=True, tag="auction.reveal-quotes"):
+    """A bidder opens the answers of its agents, to the issuer only."""
+
+    lot: LotId
+    nonce: HashField
+    quotes: Annotated[tuple[Quote, ...], msgspec.Meta(max_length=QUOTES_PER_PEER_LIMIT)]
+
+
+ToTaskIssuer = Commit | Decline | RevealQuotes
 
 
 class Opened(msgspec.Struct, frozen=True, array_like=True):
@@ -206,6 +229,11 @@ def lot_boot(lot: str, issuer: bytes) -> int | None:
     return int(boot)
 
 
+def is_task_lot(lot: str) -> bool:
+    """Return whether a name is that of a lot for one task, and not for slots."""
+    return lot.endswith(TASK_LOT)
+
+
 def _is_number(text: str) -> bool:
     return text.isascii() and text.isdigit() and len(text) <= 20
 
@@ -216,6 +244,8 @@ KINDS = (
     Decline,
     Book,
     Reveal,
+    InviteQuotes,
+    RevealQuotes,
     Award,
     Accept,
     Forfeit,

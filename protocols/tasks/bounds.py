@@ -392,6 +392,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
         subscription: The number of the subscription that waits for this delivery to end, or 0.
         redrive_nonce: The nonce of its last redrive, by which a repetition is recognised.
         undo_spent: The part of its spending that undo steps have caused under a budget.
+        quoted: The part of its spending that the quotes for it have caused.
     """
 
     spent_by: tuple[tuple[str, Amounts], ...] = ()
@@ -417,6 +418,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     priority_changes: CountField = 0
     """How often an operator has changed its priority, which was `priority_before` last time."""
     priority_before: int = 0
+    quoted: Amounts = NOTHING
 
     @property
     def spent(self) -> Amounts:

@@ -3,7 +3,8 @@
 import msgspec
 
 from protocols.identity import PEER_ID_BYTES
-from protocols.tasks.bounds import ActorPrefixes
+from protocols.quotes import Answer
+from protocols.tasks.bounds import ActorPrefixes, Amounts
 from protocols.tasks.messages import (
     QUESTIONS_LIMIT,
     AboutRun,
@@ -167,6 +168,16 @@ class HostSkills(msgspec.Struct, frozen=True):
     """This peer's labels, which tasks and skills can require."""
     groups: tuple[SlotGroup, ...] = ()
     """The slots of remote workers. A skill that only they run has no slots in `skills`."""
+
+
+class QuoteGiven(msgspec.Struct, frozen=True):
+    """The answer to a `RunQuote`. `price` is a bid's duration, cost and confidence."""
+
+    number: int
+    answer: Answer
+    reason: str = ""
+    price: tuple[int, int, int] = (0, 0, 1_000_000)
+    spent: Amounts | None = None
 
 
 class WaitingSkillsSeen(msgspec.Struct, frozen=True):

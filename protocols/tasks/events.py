@@ -4,6 +4,7 @@ import msgspec
 
 from mesh.limits import Tags
 from mesh.topic_format import TopicEvent
+from protocols.quotes import QuoteRequest
 from protocols.tasks.bounds import NOTHING, Amounts, BidLimits
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
@@ -714,6 +715,21 @@ class RunJob(msgspec.Struct, frozen=True):
     group: tuple[str, ...] | None = None
     """The labels of the remote workers that are to run it, or None for the peer's own agents."""
     sensitive: bytes = b""
+
+
+class RunQuote(msgspec.Struct, frozen=True, tag="tasks.run-quote"):
+    """A `Perform`: call the quote handler of a group's agent. Its answer comes as `QuoteGiven`."""
+
+    number: int
+    group: tuple[str, ...]
+    request: QuoteRequest
+    timeout_ms: int
+
+
+class StopQuote(msgspec.Struct, frozen=True, tag="tasks.stop-quote"):
+    """A `Perform`: stop a quote handler whose time is up."""
+
+    number: int
 
 
 class RunJobs(msgspec.Struct, frozen=True, tag="tasks.run-jobs"):

@@ -18,6 +18,7 @@ import msgspec
 from mesh.limits import DURATION_LIMIT_MS, NotAValue, TooMuchWork, check_value
 from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
 from protocols.hosting import HostingLimit, allows_actor, allows_skill, allows_subscription
+from protocols.signals import QuoteTerms
 from protocols.tasks.bounds import NO_SKILL_TERMS, ActorTerms, SkillTerms, SubscriptionTerms
 from protocols.wire import encode
 
@@ -63,6 +64,8 @@ class SlotGroup(msgspec.Struct, frozen=True):
     version: str
     labels: tuple[str, ...]
     slots: int
+    quote: QuoteTerms | None = None
+    """If set, the group is one agent, which may be the peer's own; see `protocols.quotes`."""
 
 
 VERSIONS_REMEMBERED = 1024

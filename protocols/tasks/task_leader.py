@@ -25,6 +25,7 @@ from protocols.tasks.lifecycle.direct import DirectTasks
 from protocols.tasks.lifecycle.dispatcher import Dispatcher
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.lifecycle.reclaiming import Reclaiming
 from protocols.tasks.lifecycle.result_watchers import ResultWatchers
 from protocols.tasks.lifecycle.stopping import Stopping
@@ -62,6 +63,7 @@ from protocols.tasks.parameters import (
     TaskParameters,
 )
 from protocols.tasks.parts import Part
+from protocols.tasks.placement.absent_hosts import AbsentHosts
 from protocols.tasks.placement.backlog import Backlog
 from protocols.tasks.placement.breakers import Breakers
 from protocols.tasks.placement.exclusive import Exclusion
@@ -172,9 +174,13 @@ class TaskLeader:
             outbox,
         )  # fmt: skip
         self.liveness = WorkerLiveness(parameters, pools, self.attempts, self.reclaiming)
+        absent = AbsentHosts(me, boot, catalogue, leaders)
+        self.quoted = QuotedTasks(
+            catalogue, pools, gate, absent, self.attempts, outcomes, outbox, rng, version
+        )
         self.dispatcher = Dispatcher(
-            store, timers, breakers, pools, gate, self.attempts, direct, self.reclaiming,
-            self.stopping, self.task_timers, outbox,
+            store, timers, breakers, pools, gate, self.attempts, direct, self.quoted,
+            self.reclaiming, self.stopping, self.task_timers, outbox,
         )  # fmt: skip
         self.channels = Channels(leaders, partitions, outbox)
         self.cleaning = Cleaning(partitions, outbox)
@@ -313,11 +319,12 @@ class TaskLeader:
         partitions.load_family = self.loader.page_in
         self.attempts.actor_memory = turn_steps
         self.mailboxes.report_wait = self.actor_calls.report_wait
-        self.actor_calls.budgets = self.budgets
+        self.actor_calls.budgets = self.quoted.budgets = self.budgets
         self.unloading.forget_idle = self.pager.forget
         self.pager.is_needed = self.redrives.need
 
         self.parts: tuple[Part, ...] = (
+            absent, self.quoted,
             self.task_timers, open_steps, self.step_requests, self.register_rows, fork_groups,
             self.liveness, store, local, direct, breakers, pools, self.pager, self.loader,
             self.redrives, forks, self.indexer, self.mailboxes, self.cleaning, self.versions,

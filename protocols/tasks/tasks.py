@@ -16,6 +16,7 @@ from protocols.effects import Effect
 from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.machine import Instant, Now
+from protocols.quotes import QuotesAsked, QuotesOpened
 from protocols.signals import (
     DepartureLearned,
     DrainsKnown,
@@ -64,6 +65,7 @@ from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.task_leader import TaskLeader
 from protocols.tasks.worker.board_claims import BoardClaims
 from protocols.tasks.worker.jobs import HeldJob, Occupancy
+from protocols.tasks.worker.quoting import Quoting
 from protocols.tasks.worker.step_client import STOPPED, StepClient
 from protocols.tasks.worker.streams import Streams
 from protocols.tasks.worker.worker import Worker
@@ -71,7 +73,14 @@ from protocols.trust import Trust
 from protocols.versions import NEWEST_VERSION, ActiveVersion
 
 FOR_THE_WORKER = frozenset(
-    (messages.Assign, messages.ResultsAck, messages.StepsTold, commands.KeepStep)
+    (
+        messages.Assign,
+        messages.ResultsAck,
+        messages.StepsTold,
+        commands.KeepStep,
+        QuotesAsked,
+        commands.QuoteGiven,
+    )
 )
 """These occur for every task or step and concern only the worker, so they skip the leader."""
 
@@ -113,6 +122,7 @@ class Tasks:
         self._watches = watches = ResultWatches(parameters, catalogue, leaders, outbox)
         self._step_client = StepClient(boot, parameters, outbox, watches, version)
         self._worker = Worker(me, boot, parameters, outbox, self._step_client)
+        self._quoting = Quoting(self._worker, outbox)
         self._cache = Cache(me, boot, catalogue, outbox)
         self._leader = leader = TaskLeader(
             keyring, trust, boot, parameters, catalogue, leaders, watches, self._cache,
@@ -146,7 +156,7 @@ class Tasks:
         self._parts.register(
             catalogue, self._worker, self._failover, *leader.parts, self._board_claims,
             self._step_client, self._cache, self._streams, leaders, watches, self._lookups,
-            self._requests, self._surveys, self._submissions, self._imports,
+            self._requests, self._surveys, self._submissions, self._imports, self._quoting,
         )  # fmt: skip
         self._phases = Phases(
             interrupted=leader.interrupted, pager=leader.pager, timers=leader.timers,
@@ -457,6 +467,7 @@ class Tasks:
     def _on_host_skills(self, command: commands.HostSkills, now: Now) -> None:
         self._catalogue.host(command)
         self._worker.host(command, now)
+        self._quoting.host(command, now)
         self._parts.specs_changed(now)
         self._leader.pools.touch_spread()
 
@@ -575,6 +586,9 @@ class Tasks:
         commands.JobsWaiting: lambda self, command, now: self._worker.waiting(command),
         commands.WorkerOutdated: lambda self, command, now: self._worker.outdated(command),
         commands.JobProgress: lambda self, command, now: self._worker.progress(command),
+        commands.QuoteGiven: lambda self, command, now: self._quoting.given(command, now),
+        QuotesAsked: lambda self, command, now: self._quoting.asked(command, now),
+        QuotesOpened: lambda self, command, now: self._leader.quoted.opened(command, now),
         SlotsWon: _on_slots_held,
         SlotsLost: _on_slots_gone,
         SlotsRecalled: _on_slots_recalled,

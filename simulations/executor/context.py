@@ -7,6 +7,7 @@ from functools import partial
 from typing import Any, Protocol
 
 from mesh.agent.context.context import Context, Port
+from mesh.agent.context.quote_port import QuotePort
 from mesh.agent.context.steps import NOT_STARTED
 from mesh.agent.jobs.children import Event
 from mesh.agent.workflow.scheduler import Function
@@ -43,7 +44,7 @@ class VirtualContext(Context):
         functions: StepFunctions,
     ) -> None:
         """Takes the attempt, its port to the peer, its script, the clock and the step runner."""
-        super().__init__(job, port, clock=clock)
+        super().__init__(job, QuotePort(port) if job.job < 0 else port, clock=clock)
         self._virtual = port
         self._script = script
         self._functions = functions

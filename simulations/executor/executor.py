@@ -29,7 +29,9 @@ from mesh.agent.process.execution import (
 from mesh.local.messages import Ask, Cancel, JobEnd, Keep, Log, Park, Part, Progress, Recall, Submit
 from mesh.runtime.local_server.connection import InsideLink
 from mesh.runtime.workers.attempts import RunningJob, local_job, outcome_of, stop_status
+from mesh.runtime.workers.quote_jobs import answer_in, quote_job
 from protocols.machine import MICROSECOND_NS, SECOND_NS
+from protocols.quotes import agent_of
 from protocols.tasks.commands import JobParked, JobProgress, JobsEnded
 from protocols.tasks.events import (
     QuestionOpened,
@@ -37,7 +39,9 @@ from protocols.tasks.events import (
     ReturnJobs,
     RunJob,
     RunJobs,
+    RunQuote,
     StopJobs,
+    StopQuote,
     TasksAccepted,
 )
 from protocols.tasks.messages import RETURNED
@@ -70,6 +74,7 @@ class Job:
         self.key: Key = (run.custodian, run.task, run.attempt)
         self.skill = hosted.skill
         self.agent = hosted.agent
+        self.queue = hosted.key
         self.port: JobPort | None = None
         self.script: Script | None = None
         self.context: Context | None = None
@@ -145,8 +150,10 @@ class HandlerExecutor:
         self._peer = peer
         self._core = peer.core
         self._rng = rng
-        self._hosted = {(s.name, s.skill.version): s for s in agents.skills[peer.name]}
-        self._waiting: dict[tuple[str, str], deque[Job]] = {key: deque() for key in self._hosted}
+        self._hosted = {s.key: s for s in agents.skills[peer.name]}
+        self._waiting: dict[tuple[str, str, str], deque[Job]] = {
+            key: deque() for key in self._hosted
+        }
         self._running = dict.fromkeys(self._hosted, 0)
         self._numbers: dict[int, Job] = {}
         self._number = 0
@@ -183,9 +190,13 @@ class HandlerExecutor:
             case RunJobs():
                 for run in job.jobs:
                     self._take(run)
+            case RunQuote():
+                self._quote(job)
+            case StopQuote() if -job.number in self._numbers:
+                self._stop(self._numbers[-job.number], "timeout")
             case StopJobs():
                 for key in job.jobs:
-                    self._stop(key, job.reason)
+                    self._stop(self.handlings.get(key), job.reason)
             case ReturnJobs():
                 for key in job.jobs:
                     self._give_back(key)
@@ -198,13 +209,26 @@ class HandlerExecutor:
 
     def _take(self, run: RunJob) -> None:
         self._number += 1
-        job = Job(self._number, run, self._hosted[run.skill, run.version])
+        job = Job(self._number, run, self._hosted[run.skill, run.version, agent_of(run.group)])
         self._numbers[job.number] = self.handlings[job.key] = job
         self._world.observe(self._peer, JobHanded(*job.key, run.skill, run.fencing_token))
-        self._waiting[run.skill, run.version].append(job)
-        self._fill((run.skill, run.version))
+        self._waiting[job.queue].append(job)
+        self._fill(job.queue)
 
-    def _fill(self, skill: tuple[str, str]) -> None:
+    def _quote(self, asked: RunQuote) -> None:
+        """Run a quote handler as a job that is no attempt, and needs no slot."""
+        local = quote_job(asked)
+        run = RunJob(
+            b"", local.task, 0, 0, local.skill, local.version, local.input, local.timeout_ms, 0, 0,
+            "", "", local.space, local.principal, budget=local.budget, sensitive=local.sensitive,
+        )  # fmt: skip
+        job = Job(local.job, run, self._hosted[local.skill, local.version, local.agent])
+        assert job.skill.quote is not None, "only an agent that quotes is asked"
+        job.skill = job.skill.quote
+        self._numbers[job.number] = job
+        self.soon(job, partial(self._begin, job))
+
+    def _fill(self, skill: tuple[str, str, str]) -> None:
         waiting, slots = self._waiting[skill], self._hosted[skill].slots
         while waiting and self._running[skill] < slots:
             job = waiting.popleft()
@@ -215,19 +239,18 @@ class HandlerExecutor:
     def _give_back(self, key: Key) -> None:
         """What has not begun may run elsewhere."""
         job = self.handlings.get(key)
-        if job is not None and job in (waiting := self._waiting[job.run.skill, job.run.version]):
+        if job is not None and job in (waiting := self._waiting[job.queue]):
             waiting.remove(job)
             self._finish(job, JobEnd(job=job.number, status=RETURNED))
 
-    def _stop(self, key: Key, reason: str) -> None:
-        job = self.handlings.get(key)
+    def _stop(self, job: Job | None, reason: str) -> None:
         if job is None or job.stopped:
             return
         job.stopped = reason
         self._world.coverage[f"a handler is stopped: {reason}"] += 1
         script = job.script
         if script is None or job.is_over or not job.has_begun:
-            waiting = self._waiting[job.run.skill, job.run.version]
+            waiting = self._waiting[job.queue]
             if job in waiting:
                 waiting.remove(job)
             self._finish(job, end_stopped(job.number, 0, reason))
@@ -253,9 +276,7 @@ class HandlerExecutor:
 
     def later(self, delay_ns: int, job: Job, action: Callable[[], None]) -> None:
         """Calls `action` after `delay_ns`, unless the job has ended by then."""
-        self._unless_dead(
-            delay_ns, lambda: action() if self.handlings.get(job.key) is job else None
-        )
+        self._unless_dead(delay_ns, lambda: action() if job.number in self._numbers else None)
 
     def after(self, seconds: float, action: Callable[[], None]) -> None:
         """Calls `action` after `seconds` virtual seconds, unless the peer is dead by then."""
@@ -387,7 +408,7 @@ class HandlerExecutor:
         script = job.script
         assert script is not None, "it has just ended"
         self.agents.scripts.pop(script, None)
-        if self.handlings.get(job.key) is not job or job.is_over:
+        if job.number not in self._numbers or job.is_over:
             return
         if job.stopped:
             self._finish(job, end_stopped(job.number, 0, job.stopped))
@@ -410,7 +431,7 @@ class HandlerExecutor:
     def _over(self, job: Job, end: JobEnd, seconds: float = 0.0) -> None:
         """The handler has ended; its end is told after the time that it takes."""
         job.is_over = True
-        stated = self.agents.takes(job.skill, self._rng)
+        stated = None if job.number < 0 else self.agents.takes(job.skill, self._rng)
         taken = (seconds if stated is None else stated) / self._peer.speed
         self.later(round(taken * SECOND_NS), job, lambda: self._note_and_finish(job, end, seconds))
 
@@ -426,11 +447,15 @@ class HandlerExecutor:
 
     def _finish(self, job: Job, end: JobEnd) -> None:
         """The job is no more; its peer is told of its end."""
-        del self.handlings[job.key], self._numbers[job.number]
+        del self._numbers[job.number]
         job.is_over = True
         self._vacate(job)
         if job.port is not None:
             self.server.forget(job.port.link)
+        if job.number < 0:
+            self._unless_dead(SOCKET_NS, partial(self._tell, answer_in(metered(end, job.context))))
+            return
+        del self.handlings[job.key]
         elapsed = self.agents.clock() - job.begun if job.has_begun else 0.0
         end = msgspec.structs.replace(end, elapsed_us=round(elapsed * 1_000_000))
         outcome = outcome_of(RunningJob(job.number, job.run), metered(end, job.context))
@@ -449,14 +474,15 @@ class HandlerExecutor:
     def _vacate(self, job: Job) -> None:
         if job.has_slot:
             job.has_slot = False
-            skill = (job.run.skill, job.run.version)
+            skill = job.queue
             self._running[skill] -= 1
             self._fill(skill)
 
     def _asked(self, job: Job) -> Asked:
         run = job.run
         inputs = msgspec.msgpack.decode(run.input)
-        return Asked(run.skill, run.version, inputs, self.agents.call(run.task))
+        version = f"{run.version} of {job.agent.name}" if job.number < 0 else run.version
+        return Asked(job.skill.name, version, inputs, self.agents.call(run.task))
 
     # What ports pass on.
 
@@ -497,7 +523,7 @@ class HandlerExecutor:
             self._vacate(job)
         else:
             job.has_slot = True
-            self._running[job.run.skill, job.run.version] += 1
+            self._running[job.queue] += 1
 
     def wall(self) -> float:
         """What the peer's wall clock says, in seconds since 1970."""

@@ -13,8 +13,9 @@ from mesh.agent.context.streaming_steps import GENERATOR
 from mesh.local.errors import MeshError
 from mesh.local.messages import SkillDeclaration
 from mesh.local.options import SkillLike, skill_named
-from mesh.runtime.workers.hosted_skills import skill_spec
-from protocols.tasks.skill_specs import SkillSpec
+from mesh.runtime.workers.hosted_skills import quote_terms, skill_spec
+from protocols.quotes import own_group
+from protocols.tasks.skill_specs import SkillSpec, SlotGroup
 from simulations.executor.foreign_awaits import RefusingLoop
 from simulations.executor.queries import EventFiles
 from simulations.executor.real_loops import RealLoops
@@ -72,6 +73,17 @@ class HandlerSkill:
     def slots(self) -> int:
         """How many attempts may run at once."""
         return self.skill.slots
+
+    @property
+    def group(self) -> SlotGroup | None:
+        """The group that its agent is by itself, if that quotes."""
+        terms, group = quote_terms(self.declaration), own_group(self.agent.name, "")
+        return SlotGroup(self.name, self.skill.version, group, self.slots, terms) if terms else None
+
+    @property
+    def key(self) -> tuple[str, str, str]:
+        """Its name and version, and its agent's name if that quotes."""
+        return self.name, self.skill.version, self.agent.name if self.skill.quote else ""
 
     def spec(self) -> SkillSpec:
         """The skill as peers advertise it."""
@@ -249,10 +261,11 @@ def _agents(agents: Agent | Iterable[Agent]) -> list[Agent]:
 
 
 def _skills(agents: list[Agent]) -> list[HandlerSkill]:
-    found: dict[tuple[str, str], HandlerSkill] = {}
+    found: dict[tuple[str, str, str], HandlerSkill] = {}
     for agent in agents:
-        for key, skill in agent.skills.items():
-            if key in found:
+        for skill in agent.skills.values():
+            hosted = HandlerSkill(agent, skill)
+            if (key := hosted.key) in found:
                 raise ValueError(f"two agents of one peer have a skill {key[0]}@{key[1]}")
-            found[key] = HandlerSkill(agent, skill)
+            found[key] = hosted
     return list(found.values())

@@ -16,6 +16,7 @@ import msgspec
 from mesh.local.messages import Price, Register, SkillDeclaration, SkillPrice
 from mesh.runtime.workers.fleet import Fleet
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.quotes import is_own
 from protocols.tasks.commands import HostSkills, JobsEnded
 from protocols.tasks.events import RunJob, RunJobs
 from protocols.tasks.messages import NIL, RETURNED, Outcome
@@ -79,7 +80,7 @@ class _Host:
         if not isinstance(job, RunJobs):
             for each in (self._own, *self.workers):
                 each.execute(job)
-        elif (group := job.jobs[0].group) is None:
+        elif (group := job.jobs[0].group) is None or is_own(group):
             self._own.execute(job)
         else:
             for run in job.jobs:

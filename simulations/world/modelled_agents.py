@@ -14,7 +14,7 @@ from protocols.machine import MICROSECOND_NS, MILLISECOND_NS
 from protocols.tasks.commands import JobsEnded
 from protocols.tasks.events import ReturnJobs, RunJob, RunJobs, StopJobs
 from protocols.tasks.messages import RETURNED, Outcome
-from protocols.tasks.skill_specs import SkillSpec
+from protocols.tasks.skill_specs import SkillSpec, SlotGroup
 from simulations.schedule import Share
 from simulations.workloads.programs import RUN_SKILLS
 from simulations.world.observations import JobFinished, JobHanded, WrongAnswer
@@ -73,6 +73,10 @@ class HostedSkill(Protocol):
     def slots(self) -> int:
         """How many attempts may run at once."""
 
+    @property
+    def group(self) -> SlotGroup | None:
+        """The group that its agent is by itself, if that quotes."""
+
     def spec(self) -> SkillSpec:
         """The skill as peers advertise it."""
 
@@ -103,6 +107,11 @@ class ModelledSkill(msgspec.Struct, frozen=True):
     timeout_ms: int = 2_000
     behaviour: Behaviour = Behaviour()
     is_indexed: bool = False
+
+    @property
+    def group(self) -> SlotGroup | None:
+        """None, because modelled agents do not quote."""
+        return None
 
     def spec(self) -> SkillSpec:
         """The skill as peers advertise it."""

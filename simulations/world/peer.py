@@ -28,6 +28,7 @@ from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Instant
 from protocols.partitions.commands import ProposeCommits, RetireReplicas
 from protocols.partitions.storage.store import Write
 from protocols.tasks.commands import FreezeLocalStore, HostSkills
+from protocols.tasks.skill_specs import SkillSpec
 from protocols.voting.commands import AskVoter
 from simulations.world.adversary import Adversary
 from simulations.world.blob_files import BlobFiles
@@ -182,8 +183,13 @@ class SimulatedPeer:
 
     def host(self) -> None:
         """Tells the core what its agents offer, and whether they can work."""
-        skills = tuple((s.spec(), s.slots) for s in self.skills)
-        command = self.with_remote_workers(HostSkills(skills, self.sick, self.labels))
+        by_key: dict[tuple[str, str], tuple[SkillSpec, int]] = {}
+        for each in sorted(self.skills, key=lambda each: each.group is not None):
+            spec = each.spec()
+            by_key.setdefault((spec.name, spec.version), (spec, 0 if each.group else each.slots))
+        skills = tuple(by_key.values())
+        groups = tuple(filter(None, [each.group for each in self.skills]))
+        command = self.with_remote_workers(HostSkills(skills, self.sick, self.labels, groups))
         self.most_remote_slots = max(self.most_remote_slots, sum(g.slots for g in command.groups))
         self.submit(command)
         self._world.observe(self, AgentsTold())

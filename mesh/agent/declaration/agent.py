@@ -16,16 +16,25 @@ from mesh.agent.declaration.actor import Actor, as_turn, check_key
 from mesh.agent.declaration.adapters import description_of, handler_of, name_of
 from mesh.agent.declaration.generator_handlers import STREAMS, collecting, yields
 from mesh.agent.declaration.pricing import EVERY_S, HEALTH_TIMEOUT_S, TIMEOUT_S, Handler, asked
+from mesh.agent.declaration.quotes import (
+    QUOTE_SLOTS,
+    QUOTE_TIMEOUT_S,
+    inputs_named_by,
+    quote_signature,
+)
 from mesh.agent.declaration.subscriptions import subscription_of
 from mesh.agent.signatures.signature import Signature, compile_signature
+from mesh.limits import QUOTE_TIMEOUT_LIMIT_MS
 from mesh.local.amounts import REQUESTS, amounts_of, rate_of
-from mesh.local.messages import SkillDeclaration
+from mesh.local.messages import QuoteDeclaration, SkillDeclaration
 from mesh.local.options import (
     Backoff,
+    SkillLike,
     backoff_of,
     checked_count,
     checked_seconds,
     milliseconds,
+    skill_named,
     typed,
 )
 from mesh.local.options import labels as checked_labels
@@ -70,6 +79,7 @@ class Skill:
         target: The latency target of a task in seconds, or None if there is none.
         actor: The actor that the skill is a handler or a query of, or None.
         subscriptions: The subscriptions that deliver to it, by topic and name.
+        quote: The handler that bids for each of its tasks, or None.
     """
 
     def __init__(
@@ -154,6 +164,7 @@ class Skill:
                 "a plain function as a step, use `await ctx.step(function, …)`"
             )
         self.actor = actor
+        self.quote: QuoteHandler | None = None
         self.subscriptions: dict[tuple[str, str], dict[str, Any]] = {}
         if actor is not None:
             self.function = as_turn(function, actor, lambda: self.signature)
@@ -188,7 +199,8 @@ class Skill:
             timeout_ms=milliseconds(self.timeout or 0),
             retries=self.retries,
             description=self.description,
-            inline=self.inline,
+            inline=self.inline and self.quote is None,
+            quote=None if self.quote is None else self.quote.terms,
             requires=list(self.requires),
         )
 
@@ -212,6 +224,34 @@ class Skill:
         if not known:
             return schema
         return json.dumps({**json.loads(schema), "x-mesh": known}, separators=(",", ":"))
+
+
+class QuoteHandler(Skill):
+    """The quote handler of a skill. A worker runs it as it runs a skill, in slots of its own."""
+
+    def __init__(self, function: Callable[..., Any], skill: Skill, timeout: float) -> None:
+        if yields(function):
+            raise TypeError(f"quote for {skill.name}: return a Bid or None, and do not yield")
+        super().__init__(
+            function, name=f"{skill.name} (quote)", version=skill.version, timeout=timeout,
+            retries=0, slots=QUOTE_SLOTS, inline=False, description="",
+        )  # fmt: skip
+        self._skill = skill
+        with suppress(NameError):  # A hint names a later class, so `declaration` checks it.
+            _ = self.terms
+
+    @cached_property
+    def terms(self) -> QuoteDeclaration:
+        """What its peer is told of it."""
+        inputs = inputs_named_by(
+            self.function, self._skill.name, self._skill.signature.input_schema
+        )
+        return QuoteDeclaration(inputs=inputs, timeout_ms=max(1, milliseconds(self.timeout or 0)))
+
+    @cached_property
+    def signature(self) -> Signature:
+        """How its inputs and its answer are converted."""
+        return quote_signature(self.function, self._skill.function, self.terms.inputs)
 
 
 class Agent:
@@ -621,6 +661,46 @@ class Agent:
             return handler
 
         return declare if function is None else declare(function)
+
+    def quote(self, skill: SkillLike, /, *, timeout: float = QUOTE_TIMEOUT_S) -> Callable[[F], F]:
+        """Registers the function with which this agent bids for each task of one of its skills.
+
+        The function takes those of the skill's inputs that it names, optionally after a `Context`,
+        and may be async. It returns a `Bid`, or None to abstain. If it raises an error, returns
+        anything else or takes too long, the agent has not answered.
+
+        Args:
+            skill: The skill's name for all its versions, ``"name@version"``, or its function.
+            timeout: The number of seconds that the function may take, up to 60.
+
+        Raises:
+            TypeError: The function takes an input that the skill does not have.
+            ValueError: The agent has no such skill or quotes for it already, or the timeout is
+                invalid.
+        """
+        if not (isinstance(skill, str) or hasattr(skill, "__mesh_skill__")):
+            raise TypeError('name the skill that the function quotes for: @agent.quote("skill")')
+        name, version = skill_named(skill)
+        found = [
+            it for it in self.skills.values() if it.name == name and version in ("", it.version)
+        ]
+        if not found:
+            raise ValueError(
+                f"agent {self.name} has no skill {name}{version and '@'}{version}: declare the "
+                "skill before its quote handler"
+            )
+        if not 0 < typed("timeout", timeout, float) <= QUOTE_TIMEOUT_LIMIT_MS / 1000:
+            most = QUOTE_TIMEOUT_LIMIT_MS // 1000
+            raise ValueError(f"quote for {name}: timeout must be above 0 and at most {most} s")
+
+        def declare(handler: F) -> F:
+            for each in found:
+                if each.quote and not _is_redefined(each.quote.function, handler):
+                    raise ValueError(f"agent {self.name} has a quote handler for {name} already")
+                each.quote = QuoteHandler(handler, each, timeout)
+            return handler
+
+        return declare
 
     @overload
     def health(self, function: F, /) -> F: ...

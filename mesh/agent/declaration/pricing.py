@@ -16,7 +16,7 @@ REASON_LIMIT = 512
 
 
 class Bid(msgspec.Struct, frozen=True):
-    """The price that an `@agent.bid` handler offers for running one task of a skill.
+    """The price that an `@agent.bid` or `@agent.quote` handler offers for running one task.
 
     Tasks are assigned to peers by auction, and a lower price makes this peer more likely to win.
 

@@ -209,7 +209,8 @@ def metered(end: JobEnd, context: Context | None) -> JobEnd:
         status = "spent" if is_on_record else end.status
         end = msgspec.structs.replace(end, workflow=report, status=status)
     end = checked_end(end)
-    if context is None or end.status in ("cancelled", "timeout", "crashed"):
+    # The leader settles for a stopped attempt by itself, but knows nothing of a quote.
+    if context is None or (end.status in ("cancelled", "timeout", "crashed") and end.job >= 0):
         return end
     spent = context.meter.total()
     return end if spent is None else msgspec.structs.replace(end, spent=spent)

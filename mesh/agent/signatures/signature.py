@@ -71,12 +71,21 @@ class Signature(NamedTuple):
     """Whether the result is marked as sensitive, so that it may contain sensitive inputs."""
 
 
-def compile_signature(function: Callable[..., Any], context: type) -> Signature:
+def takes_context(function: Callable[..., Any], context: type) -> bool:
+    """Returns whether a function's first parameter is the context."""
+    parameters = parameters_of(function)
+    return bool(parameters) and _is_context(parameters[0], _type_hints(function, context), context)
+
+
+def compile_signature(
+    function: Callable[..., Any], context: type, only: list[str] | None = None
+) -> Signature:
     """Compiles a handler's signature.
 
     Args:
         function: the handler.
         context: the class whose annotation marks the first parameter as the context.
+        only: the names of the inputs that are read, if not all are.
 
     Raises:
         TypeError: a parameter or a type that cannot be filled from keyword inputs.
@@ -86,6 +95,8 @@ def compile_signature(function: Callable[..., Any], context: type) -> Signature:
     takes_context = bool(parameters) and _is_context(parameters[0], hints, context)
     if takes_context:
         del parameters[0]
+    if only is not None:
+        parameters = [it for it in parameters if it.name in only or it.kind is it.VAR_KEYWORD]
     for parameter in parameters:
         if hints.get(parameter.name) is context:
             raise TypeError(

@@ -397,6 +397,7 @@ class PeerProcess:
             labels=tuple(self._entry.labels),
             name=self._name,
             secrets=self._entry.secrets,
+            version=self._core.version,
             has_lease=lambda *attempt: self._core.tasks.lease_until(*attempt) > time.monotonic_ns(),
         )
         self._membership.watch_hosting_limit(self._workers.limit_to)
@@ -692,6 +693,7 @@ class PeerProcess:
             boot=boot,
             version=installed_version(),
             retires=True,
+            quotes=True,
             labels=list(self._entry.labels),
             terms=True,
         )

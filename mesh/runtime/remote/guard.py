@@ -84,6 +84,8 @@ class WorkerGuard:
         self.exclusive: dict[int, tuple[str, int]] = {}
         """By job, the running attempts that hold a lease."""
         self._replays: dict[int, str] = {}
+        self._quotes: set[int] = set()
+        """The jobs that ask for quotes. They give no rights but to read."""
         self._requests: set[int] = set()
         self._agents: set[str] = set()
         self._declared = 0
@@ -98,11 +100,16 @@ class WorkerGuard:
         match message:
             case local.Run():
                 for job in message.jobs:
+                    if job.job < 0:
+                        self._quotes.add(job.job)
+                        continue
                     key = self._jobs[job.job] = (job.task, job.attempt)
                     inherited = _Attempt(job.principal, job.space, job.depth + 1)
                     self._attempts.setdefault(key, {})[job.job] = inherited
                     if job.fencing_token:
                         self.exclusive[job.job] = key
+            case local.Stop():
+                self._quotes.difference_update(message.jobs)
             case local.Kept():
                 self._recalled(message)
             case local.Accepted():
@@ -184,6 +191,7 @@ class WorkerGuard:
 
     def _ended(self, job: int) -> None:
         self.exclusive.pop(job, None)
+        self._quotes.discard(job)
         if (key := self._jobs.pop(job, None)) is not None:
             del self._attempts[key][job]
             if not self._attempts[key]:
@@ -236,7 +244,7 @@ class WorkerGuard:
         if ask.verb == PARTS and arguments.task not in self._children:
             # The child may have ended while this request was on its way.
             return local.Answer(request=ask.request, value=local.NIL)
-        if self.is_idle:
+        if self.is_idle and not (self._quotes and ask.verb in local.QUOTE_VERBS):
             raise _forbidden("use the mesh while it runs no attempt")
         if ask.verb == "export" and arguments.task not in self._replays.values():
             raise _forbidden("read a history that it was not asked to replay")

@@ -31,6 +31,7 @@ from mesh.local.parsing.sizes import shown
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import LocalConnection
 from mesh.runtime.workers.worker_process import WorkerProcess
+from protocols.quotes import agent_of
 from protocols.tasks.commands import JobParked, JobProgress, JobsEnded, JobsWaiting, WorkerOutdated
 from protocols.tasks.events import RunJob
 from protocols.tasks.messages import (
@@ -174,6 +175,7 @@ def local_job(number: int, run: RunJob) -> LocalJob:
         keyed_ms=run.keyed_ms,
         event=run.event,
         sensitive=run.sensitive,
+        agent=agent_of(run.group) if run.group else "",
     )
 
 

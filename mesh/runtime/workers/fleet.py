@@ -16,11 +16,18 @@ import msgspec
 from mesh.local.messages import Health, Price, Register
 from mesh.local.values.schema_keywords import is_same_type
 from mesh.runtime.workers.agent_reports import PRICES_LIMIT, REASON_LIMIT, valid_s
-from mesh.runtime.workers.hosted_skills import Key, SkillConflict, checked_spec
+from mesh.runtime.workers.hosted_skills import (
+    GroupKey,
+    Key,
+    SkillConflict,
+    checked_spec,
+    quote_terms,
+)
 from protocols.auction.commands import PricedSlots, SetGroupPrices
 from protocols.errors import Refused
 from protocols.gossip.messages import SKILLS_PER_PEER_LIMIT
-from protocols.signals import LABEL_LIMIT, LABELS_LIMIT, Labels
+from protocols.quotes import MARK, remote_group
+from protocols.signals import LABEL_LIMIT, LABELS_LIMIT, Labels, QuoteTerms
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.rosters import WorkerRow
 from protocols.tasks.skill_specs import SkillSpec, SlotGroup
@@ -34,7 +41,6 @@ SLOTS_LIMIT = 65_536
 AGENTS_LIMIT = SKILLS_PER_PEER_LIMIT
 """The most agents of one worker whose health and prices are kept."""
 
-GroupKey = tuple[str, str, Labels]
 L = TypeVar("L")
 
 
@@ -45,9 +51,11 @@ class _Slots(Generic[L]):
         self.link = link
         self.agent = agent
         self.spec = spec
+        self.key = (spec.name, spec.version)
         self.count = min(max(count, 1), SLOTS_LIMIT)
         self.price = PricedSlots(self.count)
         self.busy: set[int] = set()
+        self.quote: QuoteTerms | None = None
 
     def rank(self) -> tuple[bool, int, float]:
         """Return a key that puts free slots first, then cheap ones, then the least loaded."""
@@ -60,7 +68,8 @@ class _Worker(Generic[L]):
         self.name = name
         self.code = ""
         self.labels: Labels = ()
-        self.skills: dict[Key, _Slots[L]] = {}
+        self.skills: dict[tuple[str, ...], _Slots[L]] = {}
+        """By skill and version, and also by agent if that quotes."""
         self.sick: dict[str, str] = {}
         self.prices: dict[str, tuple[float, Price]] = {}
         """By agent, when its prices expire, and its report."""
@@ -68,8 +77,8 @@ class _Worker(Generic[L]):
 
     def apply_prices(self) -> None:
         asked = {(p.name, p.version): p for _, said in self.prices.values() for p in said.prices}
-        for key, slots in self.skills.items():
-            price = asked.get(key)
+        for slots in self.skills.values():
+            price = None if slots.quote else asked.get(slots.key)
             terms = () if price is None else (price.duration_us, price.cost, price.confidence)
             slots.price = PricedSlots(slots.count, *terms).bounded()
 
@@ -83,6 +92,7 @@ class Fleet(Generic[L]):
         """The healthy workers of each group. A group stays while it has only unhealthy ones."""
         self._specs: dict[Key, SkillSpec] = {}
         """Each skill as the newest worker declares it."""
+        self._quotes: dict[GroupKey, QuoteTerms] = {}
         self._jobs: dict[int, _Slots[L]] = {}
         self._told: dict[GroupKey, tuple[PricedSlots, ...]] = {}
 
@@ -120,6 +130,8 @@ class Fleet(Generic[L]):
     def _take(self, link: L, message: Register, own: HostSkills) -> None:
         worker = self._workers[link]
         labels = tuple(sorted({*worker.labels, *message.labels}))
+        if any(MARK in label for label in labels):
+            raise SkillConflict("a label cannot contain a NUL character")
         if len(labels) > LABELS_LIMIT or any(len(label) > LABEL_LIMIT for label in labels):
             raise SkillConflict(
                 f"a worker has at most {LABELS_LIMIT} labels of up to {LABEL_LIMIT} characters"
@@ -136,7 +148,9 @@ class Fleet(Generic[L]):
                     f"{skill.name}@{skill.version} is already hosted with another type of result: "
                     "give the new one another version"
                 )
-            worker.skills[key] = _Slots(link, message.agent, spec, skill.slots)
+            slots = _Slots(link, message.agent, spec, skill.slots)
+            slots.quote = quote_terms(skill)
+            worker.skills[(*key, message.agent) if slots.quote else key] = slots
         worker.labels, worker.code = labels, message.code[:NAME_LIMIT]
         worker.apply_prices()
 
@@ -173,11 +187,15 @@ class Fleet(Generic[L]):
         self._regroup()
 
     def _regroup(self) -> None:
-        self._groups, self._specs = {}, {}
+        self._groups, self._specs, self._quotes = {}, {}, {}
         for worker in self._workers.values():
-            for key, slots in worker.skills.items() if worker.state == "ready" else ():
-                self._specs[key] = slots.spec
-                group = self._groups.setdefault((*key, worker.labels), [])
+            for slots in worker.skills.values() if worker.state == "ready" else ():
+                self._specs[slots.key] = slots.spec
+                key = (*slots.key, worker.labels)
+                if slots.quote is not None:
+                    key = (*slots.key, remote_group(slots.agent, worker.code, worker.labels))
+                    self._quotes[key] = slots.quote
+                group = self._groups.setdefault(key, [])
                 if slots.agent not in worker.sick:
                     group.append(slots)
 
@@ -188,10 +206,12 @@ class Fleet(Generic[L]):
         mine = _specs_of(own)
         more = [(spec, 0) for key, spec in sorted(self._specs.items()) if key not in mine]
         groups = [
-            SlotGroup(*key, sum(slots.count for slots in group))
+            SlotGroup(*key, sum(slots.count for slots in group), self._quotes.get(key))
             for key, group in sorted(self._groups.items())
         ]
-        return msgspec.structs.replace(own, skills=(*own.skills, *more), groups=tuple(groups))
+        return msgspec.structs.replace(
+            own, skills=(*own.skills, *more), groups=(*own.groups, *groups)
+        )
 
     def _fits(self, own: HostSkills) -> bool:
         adverts = advertised(self.added_to(own))
@@ -203,8 +223,10 @@ class Fleet(Generic[L]):
         mine = _specs_of(own)
         for link, worker in reversed(tuple(self._workers.items())):
             differs = any(
-                not is_same_type(mine.get(key, slots.spec).output_schema, slots.spec.output_schema)
-                for key, slots in worker.skills.items()
+                not is_same_type(
+                    mine.get(slots.key, slots.spec).output_schema, slots.spec.output_schema
+                )
+                for slots in worker.skills.values()
             )
             if worker.state != "draining" and (differs or not self._fits(own)):
                 self.drain(link)
@@ -269,13 +291,17 @@ class Fleet(Generic[L]):
         groups = [group for key, group in self._groups.items() if key[:2] == (skill, version)]
         return [slots.link for group in groups for slots in group]
 
+    def links_of(self, group: GroupKey) -> list[L]:
+        """Return the healthy workers of a group."""
+        return [slots.link for slots in self._groups.get(group, ())]
+
     def rows(self) -> list[WorkerRow]:
         """Describe the workers, the oldest first."""
         return [
             WorkerRow(
                 worker.name,
                 "sick" if worker.sick and worker.state == "ready" else worker.state,
-                tuple(f"{name}@{version}" for name, version in sorted(worker.skills)),
+                tuple(f"{name}@{version}" for name, version, *_ in sorted(worker.skills)),
                 worker.labels,
                 sum(slots.count for slots in worker.skills.values()),
                 sum(min(len(slots.busy), slots.count) for slots in worker.skills.values()),

@@ -4,6 +4,7 @@ What runs at this moment, and how it ended, is kept by `attempts`.
 """
 
 from collections.abc import Callable, Iterable
+from itertools import cycle, islice
 from pathlib import Path
 from typing import Any
 
@@ -40,19 +41,23 @@ from mesh.runtime.log import get_logger
 from mesh.runtime.ticks import next_tick
 from mesh.runtime.workers.agent_reports import LOOK_S, AgentReports
 from mesh.runtime.workers.attempts import Attempts, JobId, WorkerLink, stop_status
-from mesh.runtime.workers.fleet import Fleet, GroupKey
+from mesh.runtime.workers.fleet import Fleet
 from mesh.runtime.workers.forked_worker import ForkedWorker
-from mesh.runtime.workers.hosted_skills import HostedSkills, SkillConflict
+from mesh.runtime.workers.hosted_skills import GroupKey, HostedSkills, SkillConflict
 from mesh.runtime.workers.inline import InlineHost, InlinePort, SendInside, inline_skills
+from mesh.runtime.workers.quote_jobs import QuoteJobs
 from mesh.runtime.workers.replacing import Replacements
 from mesh.runtime.workers.retiring import Retirements
 from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols import errors
 from protocols.hosting import HostingLimit
+from protocols.quotes import QUOTES_FORMAT, agent_of, is_own
 from protocols.tasks.commands import HostSkills
-from protocols.tasks.events import ResumeJobs, ReturnJobs, RunJobs, StopJobs
+from protocols.tasks.events import ResumeJobs, ReturnJobs, RunJobs, RunQuote, StopJobs, StopQuote
 from protocols.tasks.messages import RETURNED
+from protocols.versions import NEWEST_VERSION, ActiveVersion
 
+NOT_FINALIZED = "its skills with quotes get no tasks until you run `mesh upgrade finalize`"
 STOP_GRACE_S = 2.0
 """How long a stopped job may go on before its worker is retired."""
 
@@ -70,6 +75,7 @@ class WorkerHost:
         labels: what the peer is fit for without any agent.
         secrets: the file that says where workers find secrets; "" for the environment alone.
         name: the peer's, for inline handlers.
+        version: the mesh version, by default the newest.
         has_lease: whether an exclusive attempt, given by task and number, may still run.
     """
 
@@ -86,6 +92,7 @@ class WorkerHost:
         labels: tuple[str, ...] = (),
         secrets: str = "",
         name: str = "",
+        version: ActiveVersion | None = None,
         has_lease: Callable[[str, int], bool] = lambda task, attempt: False,
     ) -> None:
         name_sources(secrets)
@@ -112,6 +119,8 @@ class WorkerHost:
         self._port = InlinePort(self._inline_said, name, labels)
         self._inline = InlineHost(self._ended_inline, self._port)
         self._attempts = Attempts(driver, show, self._forget)
+        self._version = version or ActiveVersion(NEWEST_VERSION)
+        self._quotes = QuoteJobs(driver, show)
         self._reports = AgentReports(driver, self._skills, show, self._declare)
         self._replacements = Replacements(self, self._skills, self._reports, show)
         self._retirements = Retirements(
@@ -173,6 +182,9 @@ class WorkerHost:
     def ailing(self) -> list[dict[str, str]]:
         """The agents that cannot work now, and the files whose worker failed, with the reason."""
         failed = [(p.path.name, p.brief_error) for p in self.processes if p.state == "failed"]
+        if self._declared is not None and not self._version.allows(QUOTES_FORMAT):
+            quoting = {agent_of(each.labels) for each in self._declared.groups if each.quote}
+            failed += [(agent, NOT_FINALIZED) for agent in sorted(quoting)]
         return [{"agent": agent, "reason": why} for agent, why in self._skills.ailing() + failed]
 
     @property
@@ -297,14 +309,22 @@ class WorkerHost:
     # Jobs from the core.
 
     def execute(self, job: msgspec.Struct) -> None:
-        """Takes a `RunJobs`, `StopJobs`, `ReturnJobs` or `ResumeJobs`."""
+        """Takes a `RunJobs`, `StopJobs`, `ReturnJobs`, `ResumeJobs`, `RunQuote` or `StopQuote`."""
         match job:
             case RunJobs():
                 jobs, first = [self._attempts.take(run) for run in job.jobs], job.jobs[0]
                 if first.group is None:
                     self._place(jobs)
+                elif is_own(first.group):
+                    self._place_with_agent((first.skill, first.version, first.group), jobs)
                 else:
                     self._place_remotely((first.skill, first.version, first.group), jobs)
+            case RunQuote():
+                owner = self._skills if is_own(job.group) else self.fleet
+                group = (job.request.skill, job.request.version, job.group)
+                self._quotes.run(job, owner.links_of(group))
+            case StopQuote():
+                self._quotes.stop(job.number)
             case StopJobs():
                 for job_id in job.jobs:
                     self._stop(job_id, job.reason)
@@ -324,6 +344,10 @@ class WorkerHost:
                 inline.append(job)
                 continue
             links = self._skills.links(job.skill, job.version)
+            if self._own.groups:
+                links = [
+                    it for it in links if not self._skills.quotes(it, (job.skill, job.version))
+                ]
             if len(links) > 1:
                 links = [link for link in links if link.can_replay(job)] or links
             if links:
@@ -348,6 +372,14 @@ class WorkerHost:
     def _place_remotely(self, group: GroupKey, jobs: list[LocalJob]) -> None:
         by_number = {job.job: job for job in jobs}
         links = self.fleet.place(group, by_number, lambda link, n: link.can_replay(by_number[n]))
+        self._give(jobs, links)
+
+    def _place_with_agent(self, group: GroupKey, jobs: list[LocalJob]) -> None:
+        links = sorted(self._skills.links_of(group), key=lambda link: len(link.jobs))
+        self._give(jobs, list(islice(cycle(links), len(jobs))))
+
+    def _give(self, jobs: list[LocalJob], links: list[WorkerLink]) -> None:
+        """Send each job to its worker, or give all of them back if there are no workers."""
         if not links:
             self._attempts.end([JobEnd(job=job.job, status=RETURNED) for job in jobs])
             return
@@ -425,6 +457,9 @@ class WorkerHost:
         match message:
             case Ended():
                 self._attempts.ended_by(worker, message.ends)
+                self._quotes.ended(worker, message.ends)
+            case Log() if message.job < 0:
+                self._quotes.logged(worker, message)
             case Park() | Progress() | Log():
                 if self._attempts.are_of(worker, message.job):
                     if isinstance(message, Park):
@@ -455,6 +490,7 @@ class WorkerHost:
         if worker.is_remote:
             self.fleet.detach(worker)
             self._declare()  # Its slots go first, so that they are not filled again.
+        self._quotes.left(worker)
         self._attempts.lost_with(worker)
         self._declare()
 

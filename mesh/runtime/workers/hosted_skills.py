@@ -21,8 +21,16 @@ from mesh.local.values.schema_keywords import without_descriptions
 from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols.gossip.messages import LABEL_LIMIT, LABELS_PER_PEER_LIMIT
 from protocols.hosting import HostingLimit
+from protocols.quotes import agent_of, own_group
+from protocols.signals import Labels, QuoteTerms
 from protocols.tasks.commands import HostSkills
-from protocols.tasks.skill_specs import REQUIRES_LIMIT, SKILL_SPEC_LIMIT, SkillSpec, forbidden_part
+from protocols.tasks.skill_specs import (
+    REQUIRES_LIMIT,
+    SKILL_SPEC_LIMIT,
+    SkillSpec,
+    SlotGroup,
+    forbidden_part,
+)
 from protocols.wire import encode
 
 CRASHES_LIMIT = 3
@@ -31,6 +39,7 @@ VERSION_LIMIT = 32
 """Characters, as the wire has it (`protocols.gossip.messages.SkillAdvert`)."""
 
 Key = tuple[str, str]
+GroupKey = tuple[str, str, Labels]
 L = TypeVar("L")
 
 
@@ -54,6 +63,8 @@ class HostedSkills(Generic[L]):
         self._agents: dict[tuple[L | WorkerProcess | None, Key], str] = {}
         self._sick: dict[tuple[L | WorkerProcess, str], str] = {}
         self._declared: HostSkills | None = None
+        self._quoting: dict[L | WorkerProcess, tuple[L, dict[GroupKey, SlotGroup]]] = {}
+        """The latest link of each process, and its agents that quote. Each is a group by itself."""
 
     def try_inline(self, skills: list[SkillDeclaration], agent: str = "") -> bool:
         """Skills that the peer itself runs; False where one is declared otherwise elsewhere."""
@@ -87,12 +98,18 @@ class HostedSkills(Generic[L]):
         """
         for skill in skills:
             self._check(skill)
+        if link not in self._by_link:
+            self._quoting.pop(process or link, None)
         _, mine = self._by_link.setdefault(link, (process, {}))
         for skill in skills:
             key = (skill.name, skill.version)
             if key not in mine:
                 self._links.setdefault(key, []).append(link)
             mine[key] = skill
+            if skill.quote is not None:
+                group = own_group(agent, "" if process is None else process.target)
+                groups = self._quoting.setdefault(process or link, (link, {}))[1]
+                groups[*key, group] = SlotGroup(*key, group, skill.slots, quote_terms(skill))
             self._agents[process or link, key] = agent
         if process is not None:
             # What it declared may have changed with its file.
@@ -126,6 +143,7 @@ class HostedSkills(Generic[L]):
         return is_hopeless and self._promised.pop(process, None) is not None
 
     def _forget(self, owner: L | WorkerProcess) -> None:
+        self._quoting.pop(owner, None)
         for agent in [key for key in self._sick if key[0] is owner]:
             del self._sick[agent]
         for agent in [key for key in self._labels_of if key[0] is owner]:
@@ -163,10 +181,29 @@ class HostedSkills(Generic[L]):
         well = [k for k in links if self._is_well(self._by_link[k][0] or k, (skill, version))]
         return well or links
 
+    def links_of(self, group: GroupKey) -> list[L]:
+        """Return the connected workers of an agent that quotes."""
+        every = self._quoting.values()
+        return [link for link, groups in every if group in groups and link in self._by_link]
+
+    def quotes(self, link: L, key: Key) -> bool:
+        """Return whether a worker takes only those tasks of a skill that are meant for it."""
+        return self._by_link[link][1][key].quote is not None
+
+    def _quoting_groups(self, specs: dict[Key, SkillSpec]) -> tuple[SlotGroup, ...]:
+        """Return the groups of the agents that quote. One that is away or sick has no slots."""
+        found: dict[GroupKey, SlotGroup] = {}
+        for owner, (link, groups) in self._quoting.items():
+            for key, group in groups.items():
+                is_able = link in self._by_link and (owner, agent_of(key[2])) not in self._sick
+                slots = group.slots * is_able + (found[key].slots if key in found else 0)
+                found[key] = msgspec.structs.replace(group, slots=slots)
+        return tuple(found[key] for key in sorted(found) if key[:2] in specs)
+
     def is_promised(self, skill: str, version: str) -> bool:
         """Whether a process will run it; it is asked to start."""
         key = (skill, version)
-        promised = [process for process, skills in self._promised.items() if key in skills]
+        promised = [it for it, has in self._promised.items() if key in has and not has[key].quote]
         for process in promised:
             process.want()
         return bool(promised)
@@ -189,12 +226,15 @@ class HostedSkills(Generic[L]):
                 if forbidden_part(self.limit, spec):
                     continue
                 specs.setdefault(key, spec)
+                if skill.quote is not None:
+                    continue
                 slots = well if self._is_well(owner, key) else sick
                 slots[key] = slots.get(key, 0) + skill.slots
         return HostSkills(
-            tuple((specs[key], well.get(key) or sick[key]) for key in sorted(specs)),
+            tuple((specs[key], well.get(key) or sick.get(key, 0)) for key in sorted(specs)),
             tuple(key for key in sorted(specs) if key not in well),
             tuple(sorted({*self._labels, *chain(*self._labels_of.values())})),
+            self._quoting_groups(specs),
         )
 
     def forbidden(self) -> dict[str, str]:
@@ -253,6 +293,7 @@ def checked_spec(skill: SkillDeclaration, known: SkillSpec | None = None) -> Ski
     Raises:
         SkillConflict: It exceeds a limit.
     """
+    quote_terms(skill)
     spec = skill_spec(skill)
     if known is not None and spec == known:
         return known
@@ -281,6 +322,22 @@ def checked_spec(skill: SkillDeclaration, known: SkillSpec | None = None) -> Ski
             f"of a skill has at most {NAME_LIMIT} characters, its version {VERSION_LIMIT}"
         )
     return spec
+
+
+def quote_terms(skill: SkillDeclaration) -> QuoteTerms | None:
+    """Return what the core is told of a skill's quote handler.
+
+    Raises:
+        SkillConflict: It exceeds a limit.
+    """
+    if skill.quote is None:
+        return None
+    try:
+        return msgspec.convert((skill.quote.inputs, skill.quote.timeout_ms), QuoteTerms)
+    except msgspec.ValidationError as error:
+        raise SkillConflict(
+            f"the quote for {skill.name[:NAME_LIMIT]} is invalid: {error}"
+        ) from None
 
 
 def skill_spec(skill: SkillDeclaration) -> SkillSpec:

@@ -171,6 +171,16 @@ class Attempts:
                 mine = [task for task in ready if task.partition == partition]
                 self._bind(pool, slots, mine, patience, now)
 
+    def send_to(
+        self, task: Task, peer: bytes, claim: tuple[str, int], award: bytes, now: Now
+    ) -> Attempt:
+        """Send an attempt to the agent whose quote has won. It holds no slot of a lot."""
+        slots = task.pool.hold(claim[0], peer, 1, 0)
+        slots.award, slots.claim = award, claim
+        self._bind(task.pool, slots, [task], 2, now)
+        task.pool.drop(slots, 1)
+        return task.history[-1]
+
     def _bind(self, pool: Pool, slots: Slots, tasks: list[Task], patience: int, now: Now) -> None:
         outbox, partition = self._outbox, tasks[0].partition
         mark = outbox.mark()

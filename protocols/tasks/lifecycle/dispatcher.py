@@ -5,6 +5,7 @@ from protocols.signals import PeerBarred
 from protocols.tasks.events import BreakerChanged
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.direct import DirectTasks
+from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.lifecycle.reclaiming import Reclaiming
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.task_timers import TaskTimers
@@ -29,6 +30,7 @@ class Dispatcher(Part):
         gate: Gate,
         attempts: Attempts,
         direct: DirectTasks,
+        quoted: QuotedTasks,
         reclaiming: Reclaiming,
         stopping: Stopping,
         task_timers: TaskTimers,
@@ -41,6 +43,7 @@ class Dispatcher(Part):
         self._gate = gate
         self._attempts = attempts
         self._direct = direct
+        self._quoted = quoted
         self._reclaiming = reclaiming
         self._stopping = stopping
         self._task_timers = task_timers
@@ -57,10 +60,15 @@ class Dispatcher(Part):
         self._gate.is_stopping = is_behind or bool(self._store.unwinding or self._stopping.queue)
         if self._gate.doomed and not self._gate.is_stopping:
             self._gate.release_doomed()
+        if self._gate.stirred:
+            self._quoted.follow()
         while dirty:
             looked_at = tuple(dirty)
             dirty.clear()
             for pool in looked_at:
+                if self._quoted.skills and self._quoted.serves(pool):
+                    self._quoted.fill(pool, now)
+                    continue
                 has_host = not pool.to or self._direct.tend(pool, mono)
                 if has_host and len(pool.queue):
                     attempts.fill(pool, now)

@@ -21,6 +21,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.quotes import QUOTED
 from protocols.tasks.events import (
     AttemptsFailed,
     CacheHit,
@@ -438,7 +439,7 @@ class Outcomes:
             return
         if status == "timeout" and not had_usual_time(task, attempt):
             self._breakers.inconclusive(breaker)
-        else:
+        elif not attempt.lot.startswith(QUOTED):  # A breaker would bar the peer's other agents.
             self._breakers.failed(breaker, status == CRASHED, attempt.started, now.monotonic_ns)
         if status in RETRIED_STATUSES:
             task.failures += 1

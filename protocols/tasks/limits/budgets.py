@@ -473,6 +473,29 @@ class Budgets:
             spent = minus(total, stand_in.account.spent)
             self._put(stand_in, Tab(_tab_of(stand_in).attempt, spent=spent))
 
+    # Quotes.
+
+    def left_for_quotes(self, task: Task) -> Amounts | None:
+        """Return what a task's budgets have left as far as is known here, or None without any."""
+        least = task.bounds_of_new_work(self._version).limits
+        if least is None or task.ending is not None:
+            return least
+        lefts = [budget.limits for budget in task.bounds.budgets if budget.asks]
+        for budget, used in self._used(task):
+            limits = tuple([budget.limit(unit, used.raised) for unit in range(len(least))])
+            lefts.append(minus(limits, _counted(budget, used)))
+        self._gate.touch(task)  # A principal's register is read again.
+        left = zip(least, map(min, zip(*lefts, strict=True)), strict=True)
+        return tuple([most if most == AMOUNT_LIMIT else min(it, AMOUNT_LIMIT) for most, it in left])
+
+    def charge_quotes(self, task: Task, spent: Amounts) -> None:
+        """Charge a task with what its quotes have cost in all, less what it has paid already."""
+        more = minus(spent, task.account.quoted)
+        if more != NOTHING and self._store.tasks.get(task.id) is task:
+            self._gate.note(task, quoted=plus(task.account.quoted, more))
+            self._charge(task, more)
+            self._gate.touch(task)
+
     # Principals.
 
     def _principal(self, name: str) -> Principal:

@@ -157,6 +157,7 @@ class Gatekeeper(Part):
             task.current is None
             and task.attempts
             and task not in self._gate.held
+            and task not in self._gate.followed
             and not task.turn.ticket
         ):
             task.waits_for = ""

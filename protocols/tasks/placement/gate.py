@@ -36,6 +36,7 @@ class Gate:
     Attributes:
         held: The tasks that are waiting here.
         touched: The tasks that the gatekeeper has to check.
+        followed: The tasks that are placed by quotes. When one is touched, it is `stirred` too.
         turn_ends: For each task that has a turn under a rate limit, when that turn expires.
         paused: The partitions whose tasks all wait here (`pause.py`).
         pauses: What operators have paused.
@@ -66,6 +67,8 @@ class Gate:
         self._unwritten: dict[Task, None] = {}
         self.held: dict[Task, None] = {}
         self.touched: dict[Task, None] = {}
+        self.followed: dict[Task, None] = {}
+        self.stirred: dict[Task, None] = {}
         self.turn_ends: dict[Task, int] = {}
 
     def enter(self, task: Task, is_first: bool = False) -> None:
@@ -111,6 +114,8 @@ class Gate:
 
     def touch(self, task: Task) -> None:
         """Have a task checked, because it or its attempt has started, paused or ended."""
+        if self.followed and task in self.followed:
+            self.stirred[task] = None
         if task.envelope.bounds is not None or task.is_aside or task.account != UNUSED:
             self.touched[task] = None
 

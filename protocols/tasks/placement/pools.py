@@ -268,6 +268,15 @@ class Pools(Part):
             pool.check_at = now + self._parameters.idle_ns
         self._time(pool)
 
+    def stop_buying(self, pool: Pool) -> None:
+        """Withdraw the demand and give back the slots of a pool that is served by quotes."""
+        if pool.asked:
+            self._ask(pool, 0)
+        for slots in tuple(pool.slots.values()):
+            self._give_back(pool, slots, slots.count)
+        pool.check_at = pool.again_at = NEVER
+        self._time(pool)
+
     def claimed(self, claim: ClaimSeen, now: int) -> Pool | None:
         """Pass a claim to the pool whose offer it is for, and return that pool."""
         for pool in self._pools.values():

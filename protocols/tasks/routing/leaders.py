@@ -251,6 +251,10 @@ class Leaders(Part):
     def _has_hint(self, task: str) -> bool:
         return task.endswith(hint_for(self.partition_of(task)))
 
+    def was_drained(self, peer: bytes) -> bool:
+        """Return whether a peer has handed over all that it had, in order to leave for good."""
+        return any(each == peer for each, _ in self._drained.values())
+
     def away(self) -> list[bytes]:
         """Return the absent peers that may come back, including replicas that were never met."""
         catalogue = self._catalogue

@@ -17,7 +17,7 @@ import msgspec
 from protocols.hosting import HostingLimit, allows_skill
 from protocols.identity import text_id
 from protocols.machine import Now
-from protocols.signals import Labels, LoadChanged, MemberUp, SkillAdvert
+from protocols.signals import Labels, LoadChanged, MemberUp, QuoteTerms, SkillAdvert
 from protocols.tasks.bounds import ActorTerms, SubscriptionTerms
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.events import WaitingDeclared
@@ -92,6 +92,8 @@ class Catalogue(Part):
         self._own: dict[tuple[str, str], SkillSpec] = {}
         self._labels: dict[tuple[bytes, tuple[str, str]], tuple[Labels, ...]] = {}
         """By host and skill, the labels of each group that runs it there."""
+        self.quoted: dict[tuple[str, str], dict[bytes, QuoteTerms]] = {}
+        """By skill and version, the live hosts that have quote handlers for it."""
         self.labels_seen: dict[str, None] = {}
         """The labels that members have had, up to a limit. They are stored on disk."""
         self._sick: dict[tuple[str, str], dict[bytes, None]] = {}
@@ -238,6 +240,8 @@ class Catalogue(Part):
         self._see(own)
         for advert in adverts:
             self._labels[peer, advert.key] = advert.label_sets or (own,)
+            if advert.quote is not None:
+                self.quoted.setdefault(advert.key, {})[peer] = advert.quote
             for labels in advert.label_sets:
                 self._see(labels)
 
@@ -260,6 +264,8 @@ class Catalogue(Part):
     def _unhost(self, peer: bytes, keys: tuple[tuple[str, str], ...]) -> None:
         for key in keys:
             self._labels.pop((peer, key), None)
+            if self.quoted.get(key, {}).pop(peer, None) and not self.quoted[key]:
+                del self.quoted[key]
             hosts = self._hosts.get(key)
             if hosts is not None and hosts.pop(peer, None) is not None and not hosts:
                 del self._hosts[key]
@@ -350,6 +356,10 @@ class Catalogue(Part):
         """Return every hosted version of a skill as ``name@version``, highest first."""
         found = [version for name, version in self._hosts if name == skill]
         return [f"{skill}@{each}" for each in sorted(found, key=version_order, reverse=True)]
+
+    def own_skills(self) -> frozenset[tuple[str, str]]:
+        """Return the names and versions of the skills that this peer hosts."""
+        return frozenset(self._own)
 
     def names(self) -> list[str]:
         """Return the names of all hosted skills."""

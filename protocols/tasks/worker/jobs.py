@@ -108,9 +108,28 @@ class Hosted:
     """One skill that this peer hosts in one group, and its jobs."""
 
     __slots__ = (
-        "_begun", "_handed", "direct", "due", "group", "held", "is_sick", "mean_us", "observed_at",
-        "queue", "returning", "running", "samples", "slotless", "slots", "spec", "timed",
-        "told_direct", "told_mean_us", "told_queued",
+        "_begun",
+        "_handed",
+        "direct",
+        "direct_from",
+        "due",
+        "group",
+        "handed_at",
+        "held",
+        "is_sick",
+        "mean_us",
+        "observed_at",
+        "queue",
+        "returning",
+        "running",
+        "samples",
+        "slotless",
+        "slots",
+        "spec",
+        "timed",
+        "told_direct",
+        "told_mean_us",
+        "told_queued",
     )  # fmt: skip
 
     def __init__(self, spec: SkillSpec, slots: int, group: Group = None) -> None:
@@ -125,6 +144,9 @@ class Hosted:
         self.returning: deque[HeldJob] = deque()
         self.running = 0
         self.direct = 0
+        self.direct_from: dict[bytes, int] = {}
+        """How many of the jobs without a lot each leader has sent."""
+        self.handed_at = 0
         self.slotless = 0
         """The number of jobs without a slot that are running or waiting to run."""
         self.mean_us = 0.0
@@ -187,6 +209,7 @@ class Hosted:
         self.held += 1
         if job.is_direct:
             self.direct += 1
+            self.direct_from[job.origin] = self.direct_from.get(job.origin, 0) + 1
             self.slotless += 1
 
     def orphan(self, job: HeldJob) -> None:
@@ -211,7 +234,7 @@ class Hosted:
         """Hand a job to the agents."""
         assert self.running < self.limit, "within-capacity: no place is free"
         job.state = HANDED
-        job.handed_at = now
+        job.handed_at = self.handed_at = now
         self.running += 1
         self._handed.append(job)
         self.begin(now)
@@ -287,6 +310,8 @@ class Hosted:
         self.held -= 1
         if job.is_direct:
             self.direct -= 1
+            if left := self.direct_from.pop(job.origin) - 1:
+                self.direct_from[job.origin] = left
         if job.due < NEVER:
             self.timed.pop(job, None)
             if not self.timed:

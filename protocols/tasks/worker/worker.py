@@ -18,6 +18,7 @@ import msgspec
 
 from mesh.limits import NotAValue, check_value
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
+from protocols.quotes import QUOTED, agent_of, bidder_id, labels_of
 from protocols.signals import CapacityChanged, Labels, MemberUp, SlotsGranted
 from protocols.tasks import commands
 from protocols.tasks.events import (
@@ -201,7 +202,7 @@ class Worker(Part):
                 self._hand_back(known, "sick")
 
     def _offer(self, hosted: Hosted, slots: int) -> None:
-        if not self.is_draining:
+        if not self.is_draining and not agent_of(hosted.group):  # Who quotes leases no slots.
             self._outbox.emit(CapacityChanged(*hosted.key[:2], slots, hosted.group))
 
     def _withdraw(self, hosted: Hosted) -> None:
@@ -219,8 +220,13 @@ class Worker(Part):
             hosted
             for (name, number, group), hosted in self._hosted.items()
             if name == skill and number == version and hosted.slots
-            if wanted.issubset(self._labels if group is None else group)
+            if wanted.issubset(labels_of(group, self._labels))
         ]
+
+    def able(self, key: HostedKey) -> Hosted | None:
+        """Return a group of slots if it takes new jobs."""
+        hosted = self._hosted.get(key)
+        return hosted if hosted is not None and hosted.offered and not self.is_draining else None
 
     def _hand_back(self, hosted: Hosted, reason: str) -> None:
         """Give back a skill's queued jobs, so that they run elsewhere."""
@@ -278,6 +284,9 @@ class Worker(Part):
         version = message.version or (grant.version if grant is not None else "")
         if grant is None:
             groups = self.fitting(message.skill, version, message.requires)
+            if message.lot.startswith(QUOTED):
+                groups = [each for each in groups if bidder_id(each.group) == message.lot]
+                message = msgspec.structs.replace(message, lot="")
             hosted = min(groups, key=_busyness, default=None)
         else:
             groups, hosted = [], self._hosted.get((message.skill, version, grant.group))

@@ -12,6 +12,7 @@ each, and an idle peer needs no step for it.
 
 from collections.abc import Mapping
 
+from protocols.quotes import agent_of
 from protocols.signals import WorkObserved
 from protocols.tasks.events import LoadObserved
 from protocols.tasks.outbox import TaskOutbox
@@ -29,6 +30,8 @@ class SkillWorkloads:
 
     def look(self, hosted: Hosted, now: int) -> None:
         """Report a skill's workload, now or soon, if it has changed significantly."""
+        if hosted.group and agent_of(hosted.group):
+            return  # Its quotes carry its load.
         queued, mean_us = hosted.queued, int(hosted.mean_us)
         direct = min(hosted.slots_taken, hosted.slots)
         if direct != hosted.told_direct:

@@ -1,0 +1,507 @@
+"""Places the tasks of skills that have quotes, one lot for each. See docs/protocols/quotes.md.
+
+Tasks leave the head of their pool's queue for its *window*, where they wait until they start:
+
+    queue ──► asking ──a bid──► in its winner's line ──a free slot──► attempt
+                ▲  └──no bid──► unbid ──all have answered──► dead letter
+                └────a pause─────┘
+
+Nothing here is stored. A new leader opens new lots, and the agents' peers have kept the quotes.
+
+Invariants:
+    quoted-aside: a task in a window is accepted, is in no pool's queue, and is in at most one line.
+"""
+
+import random
+from dataclasses import dataclass, field
+from typing import Protocol
+
+from msgspec.structs import replace
+
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.quotes import (
+    QUOTES_FORMAT,
+    Load,
+    Quote,
+    QuoteRequest,
+    QuotesOpened,
+    QuotesWanted,
+    named_inputs,
+    share_of,
+)
+from protocols.tasks.awards import BIDS_LIMIT, NO_BIDDER, QUOTE, Award, no_bidder_text
+from protocols.tasks.bounds import Amounts, total
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.parameters import NEVER, PARKED_PER_SLOT, PARKED_SPARE
+from protocols.tasks.parts import TimedPart
+from protocols.tasks.placement.absent_hosts import AbsentHosts
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.quote_ranking import Answers, Bidder, Bidders, Ranking
+from protocols.tasks.placement.scheduler import Pace, Pool
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.task import ACCEPTED, DEAD, OK, Attempt, Task
+from protocols.versions import ActiveVersion
+
+LOTS_LIMIT, LOTS_BYTES = 32, 4 * 1024 * 1024
+"""The most open lots of one pool, and the most bytes of their tasks."""
+WINDOW, WINDOW_MOST = 32, 256
+"""How many of a pool's tasks are asking or in lines. The second limit holds while an agent idles,
+because its work may be further back, and for tasks that are more urgent than those."""
+UNBID_LIMIT = 1024
+"""How many of a pool's tasks may wait for a bid without taking room in its window."""
+INVITED_LIMIT = 16
+TOLD_LIMIT = 1000
+"""The most characters with which a wait lists the hosts' answers."""
+REVIEW_LEAST_NS, REVIEW_NS = 250 * MILLISECOND_NS, SECOND_NS
+"""Waiting tasks are ranked again at most, and those in lines at least, this often."""
+PAUSE_FIRST_NS, PAUSE_MOST_NS = 500 * MILLISECOND_NS, 15 * SECOND_NS
+"""The pause before the hosts are asked again for a task without a bid. It doubles."""
+FAILURES_LIMIT = 5
+"""After this many rounds in which a quote handler has failed, a task no longer waits for it."""
+
+
+class QuoteBudgets(Protocol):
+    """What quotes need from `limits/budgets.py`."""
+
+    def left_for_quotes(self, task: Task) -> Amounts | None:
+        """Return what a task's budgets have left, or None if it has none."""
+
+    def charge_quotes(self, task: Task, spent: Amounts) -> None:
+        """Charge a task with what its quotes have cost in all, less what it has paid already."""
+
+
+@dataclass(eq=False)
+class _Window:
+    """The tasks of one pool that have left its queue.
+
+    Attributes:
+        to_ask: Those that need a lot, and wait for room among the open ones.
+        bidders: The agents that answered the latest lot.
+        priority: The lowest priority among the tasks, or less.
+    """
+
+    pool: Pool
+    hosts: list[bytes]
+    tasks: dict[Task, "_Bidding"] = field(default_factory=dict)
+    to_ask: dict["_Bidding", None] = field(default_factory=dict)
+    bidders: list[Bidder] = field(default_factory=list)
+    lots: int = 0
+    size: int = 0
+    unbid: int = 0
+    priority: int = NEVER
+
+
+@dataclass(eq=False, slots=True)
+class _Bidding:
+    """The answers for one task's next attempt.
+
+    Attributes:
+        invited: The peers that were invited in this round, which ends with a bid or the last host.
+        ask_at: When the next round begins, if there is no bid.
+    """
+
+    task: Task
+    window: _Window
+    priority: int
+    redriven_wall: int
+    opened_wall: int
+    answers: Answers = field(default_factory=dict)
+    invited: tuple[bytes, ...] = ()
+    ranking: Ranking = field(default_factory=Ranking)
+    is_asking: bool = False
+    is_unbid: bool = False
+    asked_at: int = 0
+    ask_at: int = NEVER
+    rounds: int = 0
+    failures: int = 0
+
+
+class QuotedTasks(TimedPart):
+    """The tasks of one leader that are placed by quotes."""
+
+    budgets: QuoteBudgets
+    """An upcall: budgets in turn stop attempts."""
+
+    def __init__(
+        self,
+        catalogue: Catalogue,
+        pools: Pools,
+        gate: Gate,
+        absent: AbsentHosts,
+        attempts: Attempts,
+        outcomes: Outcomes,
+        outbox: CommitOutbox,
+        rng: random.Random,
+        version: ActiveVersion,
+    ) -> None:
+        self._catalogue = catalogue
+        self._pools = pools
+        self._gate = gate
+        self._absent = absent
+        self._attempts = attempts
+        self._outcomes = outcomes
+        self._outbox = outbox
+        self._rng = rng
+        self._version = version
+        self._bidders = Bidders(catalogue, pools.track_records)
+        self.skills = catalogue.quoted
+        """The skills that have quotes. While there are none, the dispatcher skips this part."""
+        self._had_skills = False
+        self._windows: dict[Pool, _Window] = {}
+        self._waiting: dict[Task, _Bidding] = {}
+        self._started: dict[Task, tuple[Attempt, Bidder, Quote]] = {}
+        self._held_back: dict[tuple[str, str, int, int], Answers] = {}
+        """The answers for tasks that the gate has taken back. Another lot might take so long that
+        their turn under a limit would expire again."""
+        self._lots: dict[int, tuple[_Bidding, int]] = {}
+        self._ready: dict[Bidder, None] = {}
+        self._number = self._reviewed_at = 0
+        self.due = NEVER
+
+    # Opening lots.
+
+    def serves(self, pool: Pool) -> bool:
+        """Return whether a pool's tasks are placed by quotes."""
+        is_quoted = (pool.skill, pool.version) in self.skills and not pool.has_no_lots
+        return is_quoted and self._version.allows(QUOTES_FORMAT)
+
+    def fill(self, pool: Pool, now: Now) -> None:
+        """Start the tasks whose winners have room, and open lots for the head of a pool's queue."""
+        self._pools.stop_buying(pool)
+        window = self._windows.get(pool) or _Window(pool, self._hosts(pool))
+        self._windows[pool] = window
+        self._start_ready(now)
+        while window.hosts and window.lots < LOTS_LIMIT and window.size < LOTS_BYTES:
+            # Lots that are repeated leave room for new tasks, and the other way round.
+            prefers_new = not window.to_ask or self._number % 2
+            if prefers_new and self._admit(window, now):
+                continue
+            if not window.to_ask:
+                break
+            self._open(next(iter(window.to_ask)), now)
+        self._start_ready(now)
+        if not window.tasks and not window.lots:
+            del self._windows[pool]
+
+    def _hosts(self, pool: Pool) -> list[bytes]:
+        return sorted(self._catalogue.able(pool.skill, pool.version, pool.requires))
+
+    def _admit(self, window: _Window, now: Now) -> bool:
+        pool = window.pool
+        first, count = pool.queue.first(), len(window.tasks) - min(window.unbid, UNBID_LIMIT)
+        if first is None:
+            return False
+        if count >= WINDOW:
+            is_idle = any(bidder.has_room and not bidder.running for bidder in window.bidders)
+            is_urgent = first.envelope.priority > window.priority
+            if count >= WINDOW_MOST * (is_idle or is_urgent) + WINDOW * is_urgent:
+                return False
+        is_saturated = pool.parked > PARKED_SPARE and (
+            pool.parked > PARKED_PER_SLOT * self._bidders.slots_for(pool.key[:2]) + PARKED_SPARE
+        )
+        if (task := pool.queue.pop(is_saturated)) is None:
+            return False
+        task.is_aside = True
+        pool.aside += 1
+        bidding = _Bidding(task, window, task.envelope.priority, task.redriven_wall, now.wall_ns)
+        window.tasks[task] = self._waiting[task] = bidding
+        window.priority = min(window.priority, bidding.priority)
+        self._gate.followed[task] = None
+        if answers := self._held_back.pop(_next_attempt(task), None):
+            bidding.answers = answers
+            self._rank(bidding, now)
+        if bidding.ranking.winner is None:
+            task.waits_for = "the quotes of its skill's hosts"
+            self._open(bidding, now)
+        return True
+
+    def _open(self, bidding: _Bidding, now: Now) -> None:
+        task, window, envelope = bidding.task, bidding.window, bidding.task.envelope
+        window.to_ask.pop(bidding, None)
+        peers = [peer for peer in window.hosts if peer not in bidding.invited] or window.hosts
+        if len(peers) > INVITED_LIMIT:
+            peers = self._rng.sample(peers, INVITED_LIMIT)
+        bidding.invited += tuple(peers)
+        budget = share_of(self.budgets.left_for_quotes(task), len(peers))
+        quoted, requests, timeout_ms = self.skills[window.pool.key[:2]], [], 0
+        for peer in peers:
+            terms = quoted.get(peer)
+            timeout_ms = max(timeout_ms, 0 if terms is None else terms.timeout_ms)
+            request = QuoteRequest(
+                task.id, task.redriven_wall or task.accepted_wall, envelope.skill, envelope.version,
+                envelope.requires, named_inputs(task.input, () if terms is None else terms.inputs),
+                envelope.space, envelope.principal, budget, bool(envelope.sensitive),
+            )  # fmt: skip
+            requests.append((peer, request))
+        size = sum([len(request.inputs) for _, request in requests])
+        self._number += 1
+        self._lots[self._number] = (bidding, size)
+        window.lots += 1
+        window.size += size
+        bidding.is_asking, bidding.asked_at, bidding.ask_at = True, now.monotonic_ns, NEVER
+        self._outbox.emit(QuotesWanted(self._number, timeout_ms, tuple(requests)))
+
+    def _ask_again(self, bidding: _Bidding) -> None:
+        if not bidding.is_asking:
+            bidding.invited, bidding.ask_at = (), NEVER
+            bidding.window.to_ask[bidding] = None
+            self._pools.touch(bidding.window.pool)
+
+    # Deciding.
+
+    def opened(self, opened: QuotesOpened, now: Now) -> None:
+        """Take the quotes that a lot has revealed, and decide what becomes of its task."""
+        self.follow()
+        bidding, size = self._lots.pop(opened.number)
+        task, window = bidding.task, bidding.window
+        window.lots -= 1
+        window.size -= size
+        self._pools.touch(window.pool)
+        is_waiting = self._waiting.get(task) is bidding
+        if is_waiting:
+            self._take_loads(bidding, opened)
+        for peer, quotes in opened.answers:
+            if not isinstance(quotes, str) or not _quotes_in(bidding.answers.get(peer)):
+                bidding.answers[peer] = quotes
+        every = [quote for each in bidding.answers.values() for quote in _quotes_in(each)]
+        if spent := [quote.spent for quote in every if quote.spent is not None]:
+            self.budgets.charge_quotes(task, total(spent))
+        bidding.is_asking = False
+        if is_waiting:
+            self._rank(bidding, now)
+            if bidding.ranking.winner is None:
+                self._without_bid(bidding, now)
+
+    def _take_loads(self, bidding: _Bidding, opened: QuotesOpened) -> None:
+        task, window, has_news = bidding.task, bidding.window, False
+        window.bidders = []
+        for peer, quotes in opened.answers:
+            if isinstance(quotes, str) or not self._catalogue.is_here(peer):
+                continue
+            present = {quote.bidder for quote in quotes}
+            for earlier in _quotes_in(bidding.answers.get(peer)):
+                gone = None if earlier.bidder in present else self._bidders.of(task, peer, earlier)
+                if gone is not None:
+                    gone.load = Load()
+            has_news |= self._bidders.heard(task, peer, quotes)
+            window.bidders += filter(None, [self._bidders.of(task, peer, it) for it in quotes])
+        self._ready |= {bidder: None for bidder in window.bidders if len(bidder.line)}
+        for each in window.tasks.values() if has_news else ():
+            self._ask_again(each)
+
+    def _rank(self, bidding: _Bidding, now: Now, is_counted: bool = True) -> None:
+        """Put a task into the line of its best bid. It keeps its place if it is there already."""
+        task, window, before = bidding.task, bidding.window, _winner_of(bidding)
+        if before is not None and is_counted:
+            return  # Its own place in the line would count against it. The next review ranks it.
+        bidding.ranking = self._bidders.rank(task, bidding.answers, window.hosts, now.monotonic_ns)
+        winner = _winner_of(bidding)
+        if before is not None and winner is not before:
+            before.line.purge((task,))
+        window.unbid += (winner is None) - bidding.is_unbid
+        bidding.is_unbid = winner is None
+        if winner is None:
+            return
+        if winner is not before:
+            (winner.line.push_front if task.is_resuming else winner.line.push)(task)
+        winner.lined[bidding.priority] = winner.lined.get(bidding.priority, 0) + 1
+        task.waits_for = f"a slot of {bidding.ranking.bids[0].name}, which has made the best bid"
+        bidding.ask_at = NEVER
+        self._ready[winner] = None
+        self._review_by(now.monotonic_ns + REVIEW_LEAST_NS)
+
+    def _without_bid(self, bidding: _Bidding, now: Now) -> None:
+        """Invite the other hosts, or wait for those that have not answered, or give the task up."""
+        task, window, bids = bidding.task, bidding.window, bidding.ranking.bids
+        if any(peer not in bidding.invited for peer in window.hosts):
+            window.to_ask[bidding] = None
+            return
+        absent = self._absent.of(window.pool.key[:2], window.pool.requires, now.monotonic_ns)
+        answers = [bidding.answers[peer] for peer in window.hosts]
+        kinds = {quote.answer for each in answers for quote in _quotes_in(each)}
+        bidding.failures += "failed" in kinds
+        is_open = "silent" in kinds or ("failed" in kinds and bidding.failures < FAILURES_LIMIT)
+        is_open |= not answers or not all(map(_quotes_in, answers)) or task.ending is not None
+        if not (absent or is_open):
+            self._drop(bidding)
+            text = no_bidder_text(window.pool.skill, bids)
+            self._outcomes.end(task, DEAD, NO_BIDDER, text, now, None)
+            return
+        told = [f"{self._catalogue.name_of(peer)}: away or still starting" for peer in absent]
+        told += [f"{bid.name}: {bid.outcome}" for bid in bids]
+        task.waits_for = f"a bid ({'; '.join(told[:BIDS_LIMIT])[:TOLD_LIMIT]})"
+        pause_ns = min(PAUSE_FIRST_NS << min(bidding.rounds, 16), PAUSE_MOST_NS)
+        bidding.rounds += 1
+        bidding.ask_at = now.monotonic_ns + pause_ns
+        self._review_by(bidding.ask_at)
+        self._gate.backlog.set_aside(task)
+
+    # Starting, and what happens to tasks meanwhile.
+
+    def _start_ready(self, now: Now) -> None:
+        self.follow()
+        while self._ready:
+            bidder = self._ready.popitem()[0]
+            while bidder.has_room and (task := bidder.line.pop()) is not None:
+                self._start(self._waiting[task], now)
+
+    def _start(self, bidding: _Bidding, now: Now) -> None:
+        task, (bids, winner) = bidding.task, bidding.ranking
+        assert winner is not None, "quoted-aside: in a line without a bid"
+        bidder, quote = winner
+        self._drop(bidding, is_in_line=False)
+        _take_from_aside(task)
+        if bidder.peer not in bidding.window.hosts:
+            task.pool.queue.push_front(task)
+        elif self._gate.may_run(task, now):
+            award = Award(QUOTE, bids, bidding.opened_wall, now.wall_ns)
+            claim = (quote.bidder, quote.confidence)
+            attempt = self._attempts.send_to(task, bidder.peer, claim, award.encoded(), now)
+            self._started[task] = (attempt, bidder, quote)
+            bidder.running[task] = self._gate.followed[task] = None
+        else:
+            self._held_back[_next_attempt(task)] = bidding.answers
+            if len(self._held_back) > UNBID_LIMIT:
+                del self._held_back[next(iter(self._held_back))]
+
+    def _drop(self, bidding: _Bidding, is_in_line: bool = True) -> None:
+        task, window = bidding.task, bidding.window
+        del self._waiting[task], window.tasks[task], self._gate.followed[task]
+        window.to_ask.pop(bidding, None)
+        window.unbid -= bidding.is_unbid
+        task.waits_for = ""
+        if (winner := _winner_of(bidding)) is not None:
+            if left := winner.lined.pop(bidding.priority) - 1:
+                winner.lined[bidding.priority] = left
+            if is_in_line:
+                winner.line.purge((task,))
+        self._pools.touch(window.pool)
+        if not self._waiting:
+            self.due = NEVER
+
+    def _requeue(self, bidding: _Bidding) -> None:
+        self._drop(bidding)
+        _take_from_aside(bidding.task)
+        bidding.task.pool.queue.push_front(bidding.task)
+        self._pools.touch(bidding.task.pool)
+
+    def follow(self) -> None:
+        """Catch up with the tasks that have ended, left, changed, or parked their attempts."""
+        while self._gate.stirred:
+            task = self._gate.stirred.popitem()[0]
+            if task in self._started:
+                self._follow_attempt(task)
+            elif (bidding := self._waiting.get(task)) is None:
+                continue
+            elif (task.state, task.redriven_wall) != (ACCEPTED, bidding.redriven_wall):
+                self._drop(bidding)
+            elif (task.pool, task.envelope.priority) != (bidding.window.pool, bidding.priority):
+                self._requeue(bidding)
+
+    def _follow_attempt(self, task: Task) -> None:
+        attempt, bidder, quote = self._started[task]
+        if task.current is attempt and not attempt.is_parked:
+            bidder.running[task] = None
+            return
+        bidder.running.pop(task, None)
+        bidder.load = replace(bidder.load, full_us=0)
+        if (first := bidder.line.first()) is not None:
+            self._ready[bidder] = None
+            self._pools.touch(first.pool)
+        if task.current is not attempt:
+            del self._started[task], self._gate.followed[task]
+        if attempt.status == OK:
+            task.pool.paces.setdefault(bidder.peer, Pace()).observe(1, task.elapsed_us)
+            if quote.duration_us:
+                bidder.observe(quote.duration_us, task.elapsed_us)
+
+    def hosts_changed(self, now: Now) -> None:
+        """Have new hosts quote for the waiting tasks, and requeue those that nobody quotes for."""
+        self.follow()
+        for pool, window in tuple(self._windows.items()):
+            before, window.hosts = window.hosts, self._hosts(pool) if self.serves(pool) else []
+            if not window.hosts:
+                for bidding in tuple(window.tasks.values()):
+                    self._requeue(bidding)
+                del self._windows[pool]
+            elif window.hosts != before:
+                for bidding in window.tasks.values():
+                    self._ask_again(bidding)
+                self._review_by(now.monotonic_ns)
+        for pool in self._pools.all() if self.skills or self._had_skills else ():
+            if len(pool.queue):
+                self._pools.touch(pool)
+        self._had_skills = bool(self.skills)
+
+    def forget_peer(self, peer: bytes) -> None:
+        """Forget the agents of a peer."""
+        known = self._bidders.known
+        self._bidders.known = {key: each for key, each in known.items() if each.peer != peer}
+        self._held_back.clear()
+
+    # Reviews.
+
+    def _review_by(self, at: int) -> None:
+        self.due = min(self.due, max(at, self._reviewed_at + REVIEW_LEAST_NS))
+
+    def wake(self, now: Now) -> None:
+        """Rank the tasks in lines again, as waits have changed, and repeat the lots that are due.
+
+        One lot for each window is enough to learn the agents' loads, and whether others have come.
+        """
+        mono = now.monotonic_ns
+        if mono < self.due:
+            return
+        self.follow()
+        self._reviewed_at = mono
+        lined = [each for each in self._waiting.values() if each.ranking.winner is not None]
+        for winner in filter(None, map(_winner_of, lined)):
+            winner.lined.clear()
+        for bidding in sorted(lined, key=lambda each: -each.priority):
+            self._rank(bidding, now, is_counted=False)
+            if bidding.is_unbid:
+                self._ask_again(bidding)
+        self.due = mono + REVIEW_NS if lined else NEVER
+        for window in self._windows.values():
+            self._pools.touch(window.pool)
+            waiting = window.tasks.values()
+            window.priority = min([each.priority for each in waiting], default=NEVER)
+            if not window.lots and (won := [each for each in waiting if not each.is_unbid]):
+                self._ask_again(min(won, key=lambda each: each.asked_at))
+            for bidding in waiting:
+                if bidding.ask_at <= mono:
+                    self._ask_again(bidding)
+                self._review_by(bidding.ask_at)
+
+    def check(self) -> None:
+        """Check the invariant in the module docstring."""
+        lined: dict[Bidder, int] = {}
+        for task, bidding in self._waiting.items():
+            is_aside = task.state == ACCEPTED and task.is_aside and task not in self._gate.held
+            assert is_aside or task in self._gate.stirred, "quoted-aside: it has moved on"
+            if (winner := _winner_of(bidding)) is not None:
+                lined[winner] = lined.get(winner, 0) + 1
+            elif not (bidding.is_asking or bidding in bidding.window.to_ask):
+                assert max(bidding.ask_at, self.due) < NEVER, "quoted-aside: it is forgotten"
+        for bidder, count in lined.items():
+            assert count == len(bidder.line) == sum(bidder.lined.values()), "quoted-aside: lines"
+
+
+def _winner_of(bidding: _Bidding) -> Bidder | None:
+    return None if bidding.ranking.winner is None else bidding.ranking.winner[0]
+
+
+def _quotes_in(answer: tuple[Quote, ...] | str | None) -> tuple[Quote, ...]:
+    return answer if isinstance(answer, tuple) else ()
+
+
+def _next_attempt(task: Task) -> tuple[str, str, int, int]:
+    return task.id, task.pool.version, task.redriven_wall or task.accepted_wall, task.attempts
+
+
+def _take_from_aside(task: Task) -> None:
+    task.is_aside = False
+    task.pool.aside -= 1

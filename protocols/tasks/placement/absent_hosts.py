@@ -1,0 +1,64 @@
+"""Says which hosts of a skill are merely away, so that a task waits for their quotes."""
+
+from protocols.machine import SECOND_NS, Now
+from protocols.signals import MemberUp
+from protocols.tasks.parts import Part
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.skills.catalogue import Catalogue
+
+RETURN_NS = 30 * SECOND_NS
+"""How long the agents of a peer may take to come back after it, or its workers, have restarted."""
+Skill = tuple[str, str]
+
+
+class AbsentHosts(Part):
+    """What each peer has hosted lately."""
+
+    def __init__(self, me: bytes, boot: int, catalogue: Catalogue, leaders: Leaders) -> None:
+        self._me = me
+        self._boot = boot
+        self._catalogue = catalogue
+        self._leaders = leaders
+        self._seen: dict[bytes, tuple[int, frozenset[Skill]]] = {}
+        """The latest boot and skills of each peer."""
+        self._awaited: dict[bytes, tuple[int, frozenset[Skill]]] = {}
+        """Until when a peer may still be about to offer these skills again."""
+        self._starting_until: int | None = None
+
+    def member_up(self, member: MemberUp, now: Now) -> None:
+        """Note what a member hosts."""
+        self._see(member.peer, member.boot, frozenset([it.key for it in member.skills]), now)
+
+    def specs_changed(self, now: Now) -> None:
+        """Note what this peer hosts."""
+        self._see(self._me, self._boot, self._catalogue.own_skills(), now)
+
+    def _see(self, peer: bytes, boot: int, skills: frozenset[Skill], now: Now) -> None:
+        mono = now.monotonic_ns
+        if self._starting_until is None:
+            self._starting_until = mono + RETURN_NS * (self._boot > 1)
+        last_boot, before = self._seen.get(peer, (boot, skills))
+        self._seen[peer] = (boot, skills)
+        if lost := (before - skills if boot == last_boot else before):
+            until, earlier = self._awaited.get(peer, (0, lost))
+            self._awaited[peer] = (mono + RETURN_NS, lost | earlier if mono < until else lost)
+
+    def forget_peer(self, peer: bytes) -> None:
+        """Stop waiting for a peer that gossip has forgotten."""
+        self._awaited.pop(peer, None)
+        self._seen.pop(peer, None)
+
+    def of(self, skill: Skill, requires: tuple[str, ...], now: int) -> list[bytes]:
+        """Return the peers that may soon offer a skill. One that was never seen may host any."""
+        catalogue = self._catalogue
+        able = catalogue.able(*skill, requires)
+        absent = [peer for peer in catalogue.hosts(*skill, requires) if peer not in able]
+        away = [peer for peer in self._leaders.away() if not self._leaders.was_drained(peer)]
+        absent += [peer for peer in away if peer not in self._seen or skill in self._seen[peer][1]]
+        absent += [
+            peer
+            for peer, (until, skills) in self._awaited.items()
+            if skill in skills and (now < until or peer in away)
+        ]
+        absent += [self._me] * (now < (self._starting_until or 0))
+        return list(dict.fromkeys(absent))

@@ -1,0 +1,188 @@
+"""Ranks the quotes for one task, by what its leader knows of the agents that made them."""
+
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from protocols.quotes import Load, Quote, is_same_agent
+from protocols.scores import MILLION, score_of
+from protocols.tasks.awards import LOST, WON, ScoredBid
+from protocols.tasks.messages import ANEW, AWAY, RETURNED
+from protocols.tasks.placement.queue import Queue
+from protocols.tasks.placement.track_records import TrackRecords
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.task import REFUSED, RETRIED_STATUSES, Task
+
+UNKNOWN_US = 1_000
+"""What a task is taken to last if nobody has claimed or measured a duration."""
+AHEAD_US, AHEAD_MOST = 8_000, 8
+"""Short tasks are sent ahead to a slot, up to this much work and this many tasks."""
+MULTIPLIER_LEAST, MULTIPLIER_MOST = MILLION // 2, 4 * MILLION
+WAIT_MOST_US = 2**62
+BIDDERS_LIMIT = 4096
+"""From this many bidders on, the idle ones are forgotten."""
+
+Answers = dict[bytes, tuple[Quote, ...] | str]
+"""By peer, its quotes for a task or the reason why there are none."""
+
+
+class Bidder:
+    """One agent at one peer, as a leader sees it across all lots for a skill.
+
+    Attributes:
+        load: What it reported last. Without slots, it is away.
+        running: This leader's attempts there, except parked ones.
+        line: The tasks that it has won, and that wait at the leader for one of its slots.
+        lined: How many of those have each priority.
+        multiplier: Its actual over its claimed durations, in millionths.
+    """
+
+    def __init__(self, peer: bytes) -> None:
+        self.peer = peer
+        self.load = Load()
+        self.running: dict[Task, None] = {}
+        self.line = Queue()
+        self.lined: dict[int, int] = {}
+        self.multiplier = MILLION
+
+    @property
+    def has_room(self) -> bool:
+        """Whether it gets another attempt now. Every leader may have one there, so none starves."""
+        load = self.load
+        ahead = min(AHEAD_MOST, AHEAD_US // load.mean_us) if load.mean_us else 0
+        slots = max(1, load.share, load.slots - load.others) if load.slots else 0
+        return len(self.running) < slots * (1 + ahead)
+
+    def ahead_of(self, priority: int) -> int:
+        """Return how many tasks would start there before a new one of this priority, or have."""
+        lined = sum([count for each, count in self.lined.items() if each >= priority])
+        return self.load.others + len(self.running) + lined
+
+    def observe(self, claimed_us: int, actual_us: int) -> None:
+        """Correct its future claims by how long a task has really taken."""
+        seen = min(max(actual_us * MILLION // claimed_us, MULTIPLIER_LEAST), MULTIPLIER_MOST)
+        self.multiplier += (seen - self.multiplier) // 8
+
+
+class Ranking(NamedTuple):
+    """All answers for a task as people see them, the best first, and the winner if any."""
+
+    bids: tuple[ScoredBid, ...] = ()
+    winner: tuple[Bidder, Quote] | None = None
+
+
+class Bidders:
+    """The agents that have answered this leader's lots."""
+
+    def __init__(self, catalogue: Catalogue, records: TrackRecords) -> None:
+        self._catalogue = catalogue
+        self._records = records
+        self.known: dict[tuple[str, str, bytes, str], Bidder] = {}
+
+    def heard(self, task: Task, peer: bytes, quotes: tuple[Quote, ...]) -> bool:
+        """Take the loads in a peer's quotes, and return whether an agent is new or back."""
+        if len(self.known) >= BIDDERS_LIMIT:
+            self.known = {key: it for key, it in self.known.items() if it.running or len(it.line)}
+        has_news = False
+        for quote in quotes:
+            if (bidder := self.of(task, peer, quote)) is None:
+                bidder = self.known[*task.pool.key[:2], peer, quote.bidder] = Bidder(peer)
+            has_news |= bool(quote.load.slots) and not bidder.load.slots
+            bidder.load = quote.load
+        return has_news
+
+    def of(self, task: Task, peer: bytes, quote: Quote) -> Bidder | None:
+        """Return the agent that has made a quote, unless it is forgotten."""
+        return self.known.get((task.pool.skill, task.pool.version, peer, quote.bidder))
+
+    def slots_for(self, skill: tuple[str, str]) -> int:
+        """Return how many slots the agents of a skill and version have reported in all."""
+        return sum([each.load.slots for key, each in self.known.items() if key[:2] == skill])
+
+    def rank(self, task: Task, answers: Answers, hosts: list[bytes], now: int) -> Ranking:
+        """Rank the answers of those peers that are among the `hosts` that can run a task now."""
+        others: list[ScoredBid] = []
+        offers: list[tuple[Bidder, Quote]] = []
+        for peer, quotes in answers.items():
+            name = self._catalogue.name_of(peer)
+            if isinstance(quotes, str):
+                others.append(ScoredBid(name, "", f"no answer: {quotes}", units=0))
+                continue
+            for quote in quotes:
+                bidder = self.of(task, peer, quote) if peer in hosts else None
+                if bidder and bidder.load.slots and (quote.answer == "bid" or _began(task, quote)):
+                    offers.append((bidder, quote))
+                else:
+                    why = f"no answer: {quote.reason or 'it is away'}"
+                    outcome = quote.answer if quote.answer == "abstained" else why
+                    others.append(ScoredBid(name, quote.agent, outcome, units=0))
+        # An agent that has not been measured yet must not look faster than all the others.
+        means = [bidder.load.mean_us for bidder, _ in offers if bidder.load.mean_us]
+        usual_us = min(means, default=UNKNOWN_US)
+        scored = [(*self._scored(task, *offer, usual_us, now), offer) for offer in offers]
+        scored.sort(key=lambda each: each[0])
+        bids = [bid for _, bid, _ in scored] + others
+        if not scored or scored[0][0].is_excluded:
+            return Ranking(tuple(bids))
+        bids[0] = replace(bids[0], outcome=WON, slots=1)
+        if not scored[0][0].is_new_to_it:
+            for at, (place, bid, _) in enumerate(scored):
+                if place.is_new_to_it and bid.outcome == LOST:
+                    bids[at] = replace(bid, outcome="another agent has begun the run")
+        return Ranking(tuple(bids), scored[0][2])
+
+    def _scored(
+        self, task: Task, bidder: Bidder, quote: Quote, usual_us: int, now: int
+    ) -> tuple["_Place", ScoredBid]:
+        load, pool, limits = bidder.load, task.pool, task.bid_limits
+        expected_us = quote.duration_us or load.mean_us or usual_us
+        multiplier = bidder.multiplier if quote.duration_us else MILLION
+        ahead = bidder.ahead_of(task.envelope.priority)
+        # Attempts that have run for long are expected to run for as long again.
+        each_us = max(load.mean_us or expected_us, load.full_us)
+        wait_us = min(max(0, ahead - load.slots + 1) * each_us // load.slots, WAIT_MOST_US)
+        correction = self._records.correction(
+            pool.skill, pool.version, bidder.peer, quote.bidder, now
+        )
+        score = score_of(expected_us, quote.cost, quote.confidence, multiplier, correction, wait_us)
+        began = _began(task, quote)
+        objection = limits.objection(quote.cost, quote.confidence) if limits else ""
+        failures = _failures(task, bidder.peer, quote)
+        outcome = objection or ("failed at this task before" if any(failures) else LOST)
+        bid = ScoredBid(
+            self._catalogue.name_of(bidder.peer), quote.agent, outcome, quote.cost,
+            quote.confidence, expected_us, multiplier, correction, wait_us, score,
+        )  # fmt: skip
+        of_agent, here = failures
+        return _Place(bool(objection), of_agent, not began, here, score, ahead / load.slots), bid
+
+
+class _Place(NamedTuple):
+    """The key by which bids are sorted."""
+
+    is_excluded: bool
+    failures_of_agent: int
+    is_new_to_it: bool
+    failures_here: int
+    score: int
+    busyness: float
+
+
+def _began(task: Task, quote: Quote) -> bool:
+    """Return whether an agent has recorded a workflow's latest steps, which binds it to the run."""
+    if not (task.envelope.is_workflow and task.steps and quote.agent):
+        return False
+    last = next((each for each in reversed(task.history) if each.status != REFUSED), None)
+    return last is not None and is_same_agent(last.lot, quote.bidder)
+
+
+def _failures(task: Task, peer: bytes, quote: Quote) -> tuple[int, int]:
+    """Count the attempts that an agent has failed at any peer, and those that went wrong here."""
+    of_agent = here = 0
+    for attempt in reversed(task.history):
+        if attempt.started_wall < task.redriven_wall or attempt.status in (ANEW, AWAY):
+            break
+        if quote.agent and task.ending is None and is_same_agent(attempt.lot, quote.bidder):
+            of_agent += attempt.status in RETRIED_STATUSES
+        here += (attempt.peer, attempt.lot) == (peer, quote.bidder) and attempt.message != RETURNED
+    return of_agent, here

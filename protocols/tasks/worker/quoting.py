@@ -1,0 +1,212 @@
+"""Asks this peer's agents for their quotes, and keeps the answers.
+
+A bid or an abstention is kept, so a later lot for the same task costs the agent nothing, even if
+another leader opens it. Only the agent's load is read again. See docs/protocols/quotes.md.
+"""
+
+import heapq
+from collections import OrderedDict
+from dataclasses import dataclass, field
+from hashlib import blake2b
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.limits import NotAValue, check_value
+from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
+from protocols.quotes import (
+    QUOTES_PER_PEER_LIMIT,
+    Load,
+    Quote,
+    QuoteRequest,
+    QuotesAsked,
+    QuotesMade,
+    agent_of,
+    bidder_id,
+    labels_of,
+    named_inputs,
+    share_of,
+)
+from protocols.signals import Group, Labels, QuoteTerms
+from protocols.tasks.bounds import NOTHING, plus
+from protocols.tasks.commands import HostSkills, QuoteGiven
+from protocols.tasks.events import RunQuote, StopQuote
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.parts import TimedPart
+from protocols.tasks.worker.jobs import Hosted, HostedKey
+from protocols.tasks.worker.worker import Worker
+from protocols.wire import NAME_LIMIT, encode
+
+KEPT_LIMIT = 16_384
+"""How many answers are kept. The one that was used longest ago is evicted."""
+RUNNING_LIMIT = 8192
+STOPPING_NS = 100 * MILLISECOND_NS
+"""How long a handler that has timed out has to report what it has spent."""
+RETURN_NS = 30 * SECOND_NS
+"""An agent that has gone counts as away for this long, because it may only be restarting."""
+GONE_LIMIT = 256
+
+
+@dataclass(slots=True, eq=False)
+class _Answer:
+    """One group's latest answer for one task. Its handler is running while there are `lots`."""
+
+    quote: Quote
+    since_wall_ns: int = -1
+    is_stopped: bool = False
+    lots: list["_Lot"] = field(default_factory=list)
+
+
+@dataclass(slots=True, eq=False)
+class _Lot:
+    name: str
+    issuer: bytes
+    answers: dict[HostedKey, _Answer] = field(default_factory=dict)
+    awaited: int = 0
+
+
+class Quoting(TimedPart):
+    """The quotes of one peer's agents."""
+
+    def __init__(self, worker: Worker, outbox: TaskOutbox) -> None:
+        self._worker = worker
+        self._outbox = outbox
+        self._labels: Labels = ()
+        self._groups: dict[tuple[str, str], dict[Group, QuoteTerms | None]] = {}
+        self._gone: dict[HostedKey, int] = {}
+        self._kept: OrderedDict[bytes, _Answer] = OrderedDict()
+        self._running: dict[int, _Answer] = {}
+        self._timeouts: list[tuple[int, int]] = []
+        self._number = 0
+        self.due = NEVER
+
+    def host(self, command: HostSkills, now: Now) -> None:
+        """Replace the groups that are asked."""
+        before, mono = self._groups, now.monotonic_ns
+        self._labels = command.labels
+        self._groups = {(s.name, s.version): {None: None} if n else {} for s, n in command.skills}
+        for each in command.groups:
+            self._groups[each.skill, each.version][each.labels] = each.quote
+        for skill, groups in before.items():
+            if any(groups.values()):
+                self._gone |= {(*skill, group): mono + RETURN_NS for group in groups}
+        here = {(*skill, agent_of(it)) for skill, groups in self._groups.items() for it in groups}
+        gone = [
+            (key, until)
+            for key, until in self._gone.items()
+            if mono < until and (*key[:2], agent_of(key[2])) not in here
+        ]
+        self._gone = dict(gone[-GONE_LIMIT:])
+
+    def asked(self, asked: QuotesAsked, now: Now) -> None:
+        """Collect an answer from each group that would be allowed to run a task."""
+        request, mono = asked.request, now.monotonic_ns
+        skill, wanted = (request.skill, request.version), frozenset(request.requires)
+        gone = {key[2]: None for key, end in self._gone.items() if key[:2] == skill and mono < end}
+        groups = [
+            (group, terms)
+            for group, terms in (self._groups.get(skill, {}) | gone).items()
+            if wanted.issubset(labels_of(group, self._labels))
+        ][:QUOTES_PER_PEER_LIMIT]
+        try:
+            check_value(msgspec.Raw(request.inputs))
+        except NotAValue:
+            groups = []
+        lot = _Lot(asked.lot, asked.issuer)
+        for group, terms in groups:
+            key = (*skill, group)
+            answer = _Answer(Quote(bidder_id(group), agent_of(group)[:NAME_LIMIT], "bid"))
+            if terms is not None and group is not None:
+                inputs = named_inputs(request.inputs, terms.inputs)
+                answer = self._recall((key, request.task, request.principal, inputs), answer)
+                if answer.lots or self._must_ask(key, answer, request):
+                    if not answer.lots:
+                        budget = share_of(request.budget, len(groups))
+                        own = replace(request, inputs=inputs, budget=budget)
+                        self._run(answer, group, own, terms.timeout_ms, mono)
+                    answer.lots.append(lot)
+                    lot.awaited += 1
+            lot.answers[key] = answer
+        if not lot.awaited:
+            self._tell(lot, mono)
+
+    def _recall(self, about: tuple[object, ...], new: _Answer) -> _Answer:
+        digest = blake2b(encode(about), digest_size=16).digest()
+        answer = self._kept[digest] = self._kept.pop(digest, new)
+        if len(self._kept) > KEPT_LIMIT:
+            self._kept.popitem(last=False)
+        return answer
+
+    def _must_ask(self, key: HostedKey, answer: _Answer, request: QuoteRequest) -> bool:
+        is_current = answer.since_wall_ns == request.since_wall_ns
+        if is_current and answer.quote.answer in ("bid", "abstained"):
+            return False
+        answer.quote = replace(answer.quote, answer="silent", reason="it could not be asked")
+        return len(self._running) < RUNNING_LIMIT and self._worker.able(key) is not None
+
+    def _run(
+        self, answer: _Answer, group: Labels, request: QuoteRequest, timeout_ms: int, now: int
+    ) -> None:
+        self._number += 1
+        self._running[self._number] = answer
+        answer.since_wall_ns, answer.is_stopped = request.since_wall_ns, False
+        reason = f"its quote handler did not answer in {timeout_ms / 1000:g} s"
+        answer.quote = replace(answer.quote, reason=reason)
+        heapq.heappush(self._timeouts, (now + timeout_ms * MILLISECOND_NS, self._number))
+        self.due = self._timeouts[0][0]
+        self._outbox.perform(RunQuote(self._number, group, request, timeout_ms))
+
+    def given(self, given: QuoteGiven, now: Now) -> None:
+        """Keep an agent's answer, and pass on the lots that it completes."""
+        answer = self._running.pop(given.number, None)
+        if answer is None:
+            return
+        quote = answer.quote
+        reason = given.reason or (quote.reason if given.answer == "silent" else "")
+        spent = quote.spent if given.spent is None else plus(quote.spent or NOTHING, given.spent)
+        answer.quote = Quote(quote.bidder, quote.agent, given.answer, reason, *given.price, spent)
+        lots, answer.lots = answer.lots, []
+        for lot in lots:
+            lot.awaited -= 1
+            if not lot.awaited:
+                self._tell(lot, now.monotonic_ns)
+        self._time()
+
+    def wake(self, now: Now) -> None:
+        """Stop the handlers whose time is up, and go on without them."""
+        while self.due <= now.monotonic_ns:
+            number = heapq.heappop(self._timeouts)[1]
+            answer = self._running[number]
+            if answer.is_stopped:
+                self.given(QuoteGiven(number, "silent"), now)
+            else:
+                answer.is_stopped = True
+                self._outbox.perform(StopQuote(number))
+                heapq.heappush(self._timeouts, (now.monotonic_ns + STOPPING_NS, number))
+                self._time()
+
+    def _time(self) -> None:
+        while self._timeouts and self._timeouts[0][1] not in self._running:
+            heapq.heappop(self._timeouts)
+        self.due = self._timeouts[0][0] if self._timeouts else NEVER
+
+    def _tell(self, lot: _Lot, now: int) -> None:
+        quotes: list[tuple[Group, Quote]] = []
+        for key, answer in lot.answers.items():
+            quote = answer.quote
+            if (hosted := self._worker.able(key)) is not None:
+                quote = replace(quote, load=_load_of(hosted, lot.issuer, now))
+            elif quote.answer != "abstained":
+                quote = replace(quote, answer="silent", reason="it is away or unhealthy")
+            quotes.append((key[2], quote))
+        self._outbox.emit(QuotesMade(lot.name, tuple(quotes)))
+
+
+def _load_of(hosted: Hosted, leader: bytes, now: int) -> Load:
+    own = hosted.direct_from.get(leader, 0)
+    # Parked jobs take no slot. They are assumed to be spread evenly over the leaders.
+    others = hosted.queued * (hosted.held - own) // max(1, hosted.held)
+    share = hosted.slots // (len(hosted.direct_from) + (not own))
+    full_ns = now - hosted.handed_at if hosted.running >= hosted.slots else 0
+    return Load(hosted.slots, others, share, int(hosted.mean_us), full_ns // MICROSECOND_NS)

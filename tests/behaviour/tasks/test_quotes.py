@@ -1,0 +1,268 @@
+"""Agents bid for the task in front of them, and the best bid wins."""
+
+from collections import Counter
+from typing import Annotated
+
+import pytest
+
+from mesh import Agent, Bid, Context, Sensitive, TaskFailed
+from mesh.testing import LocalMesh
+from protocols.tasks.lifecycle import quoted_tasks
+
+
+def doctor(name, price, *, asked=None, fails=False, seconds=0.0, labels=(), **options):
+    """Return an agent that answers with its name. `price` makes its bid from the topic."""
+    agent = Agent(name, labels=labels)
+
+    @agent.skill(**options)
+    async def diagnose(ctx: Context, topic: str = "db", text: str = "") -> str:
+        if fails:
+            raise ConnectionError("it does not know")
+        return name
+
+    if price is not None:
+
+        @agent.quote("diagnose")
+        async def quote(ctx: Context, topic):
+            if asked is not None:
+                asked[name, ctx.task] += 1
+            await ctx.sleep(seconds)
+            return price(topic)
+
+    return agent
+
+
+def only(wanted, cost=0.1, **bid):
+    return lambda topic: Bid(cost=cost, **bid) if topic == wanted else None
+
+
+def always(cost, **bid):
+    return lambda topic: Bid(cost=cost, **bid)
+
+
+def mesh_of(*agents, **options):
+    """The first peer hosts nothing, and each further one the next of these agents."""
+    hosts = {f"peer-{at + 2}": agent for at, agent in enumerate(agents)}
+    return LocalMesh(peers=max(3, len(agents) + 1), agents=hosts, seed=1, **options)
+
+
+def outcomes(mesh, handle):
+    bids = mesh.client.why(handle.id)["history"][-1]["award"]["bids"]
+    return {bid["agent"]: bid["outcome"] for bid in bids}
+
+
+@pytest.mark.parametrize("is_one_peer", [False, True])
+def test_each_task_goes_to_its_best_bid(is_one_peer):
+    agents = [doctor("db", only("db")), doctor("net", only("net")), doctor("any", always(5))]
+    with mesh_of(*([agents] if is_one_peer else agents)) as mesh:
+        topics = ["db", "net", "other"]
+        assert [mesh.client.call("diagnose", topic=it) for it in topics] == ["db", "net", "any"]
+        assert mesh.now < 1, "a lot closes as soon as all have answered"
+        handle = mesh.client.submit("diagnose")
+        assert handle.result() == "db", "the quote has got the skill's default"
+        assert outcomes(mesh, handle) == {"db": "won", "any": "lost", "net": "abstained"}
+
+
+def test_an_agent_without_a_quote_handler_bids_its_standing_price():
+    with mesh_of([doctor("db", only("db")), doctor("plain", None)]) as mesh:
+        assert {mesh.client.call("diagnose", topic="net") for _ in range(4)} == {"plain"}
+
+
+def test_a_task_that_nobody_wants_is_a_dead_letter_and_a_redrive_asks_again():
+    prices = {}
+    agents = doctor("db", prices.get), doctor("dear", always(5))
+    with mesh_of(agents, doctor("unsure", always(0, confidence=0.5))) as mesh:
+        handle = mesh.client.options(max_cost=1, min_confidence=0.8).submit("diagnose")
+        with pytest.raises(TaskFailed) as failed:
+            handle.result()
+        assert (failed.value.kind, failed.value.state) == ("NoBidder", "dead")
+        for answer in ("db at peer-2: abstained", "over max_cost", "under min_confidence"):
+            assert answer in failed.value.message
+        prices["db"] = Bid(cost=1, confidence=0.8)
+        mesh.client.redrive(handle.id)
+        assert mesh.connect().handle(handle.id).result() == "db"
+
+
+def test_a_task_waits_for_a_host_that_is_away_and_holds_up_no_other():
+    asked = Counter()
+    with mesh_of(doctor("db", only("db")), doctor("net", only("net"), asked=asked)) as mesh:
+        mesh.kill("peer-2")
+        mesh.run(5)
+        handles = [mesh.client.submit("diagnose") for _ in range(3 * quoted_tasks.WINDOW)]
+        assert mesh.client.call("diagnose", topic="net") == "net"
+        mesh.run(2)
+        assert "peer-2: away" in mesh.client.why(handles[0].id)["waits_for"]
+        handles.pop().cancel()
+        mesh.restart("peer-2")
+        assert {handle.result() for handle in handles} == {"db"}
+        assert set(asked.values()) == {1}, "an abstention is kept"
+
+
+def test_a_failed_attempt_goes_to_the_next_best_agent_with_the_quotes_that_were_kept():
+    asked = Counter()
+    bad = doctor("bad", always(0), fails=True)
+    good = doctor("good", always(1), asked=asked)
+    with mesh_of([bad, good], [bad, doctor("dear", always(9))]) as mesh:
+        handle = mesh.client.options(retries=1).submit("diagnose")
+        assert handle.result() == "good"
+        assert outcomes(mesh, handle)["bad"] == "failed at this task before"
+        assert list(asked.values()) == [1]
+
+
+@pytest.mark.parametrize(
+    ("price", "seconds", "shown"),
+    [
+        (lambda topic: 1 / 0, 0, "ZeroDivisionError"),
+        (lambda topic: "cheap", 0, "a Bid or None, not str"),
+        (lambda topic: Bid(cost=float("nan")), 0, "finite"),
+        (always(0), 99, "did not answer in 2 s"),
+    ],
+)
+def test_a_bad_quote_is_no_answer_and_is_shown(price, seconds, shown):
+    with mesh_of([doctor("bad", price, seconds=seconds), doctor("good", always(1))]) as mesh:
+        handles = [mesh.client.submit("diagnose") for _ in range(10)]
+        assert {handle.result() for handle in handles} == {"good"}
+        assert mesh.now < 4, "the lots run side by side"
+        assert shown in outcomes(mesh, handles[0])["bad"]
+
+
+def test_a_quote_that_failed_is_asked_again_but_not_for_ever():
+    answers = [Bid(), "nonsense"]
+    with mesh_of(doctor("flaky", lambda topic: answers.pop())) as mesh:
+        assert mesh.client.call("diagnose") == "flaky"
+        with pytest.raises(TaskFailed, match=r"NoBidder.*IndexError"):
+            mesh.client.call("diagnose")
+
+
+def test_a_busy_specialist_wins_until_its_wait_outweighs_its_price():
+    agents = doctor("db", always(0, seconds=1)), doctor("any", always(3.5, seconds=1), slots=20)
+    with LocalMesh(peers=1, agents=agents, seed=1, takes=1) as mesh:
+        handles = [mesh.client.submit("diagnose") for _ in range(10)]
+        assert Counter(handle.result() for handle in handles) == {"db": 4, "any": 6}
+
+
+def test_tasks_leave_the_line_of_an_agent_that_takes_much_longer_than_it_said():
+    agents = doctor("db", always(0, seconds=0.1)), doctor("any", always(3, seconds=0.1))
+    with LocalMesh(peers=1, agents=agents, seed=1, takes=20) as mesh:
+        handles = [mesh.client.submit("diagnose") for _ in range(2)]
+        mesh.run(1)
+        assert "a slot of db" in mesh.client.why(handles[1].id)["waits_for"]
+        assert [handle.result() for handle in handles] == ["db", "any"]
+
+
+def test_only_the_head_of_a_queue_is_quoted_and_an_urgent_task_passes_it():
+    asked = Counter()
+    agent = doctor("db", always(0), asked=asked)
+    with LocalMesh(peers=1, agents=agent, seed=1, takes=0.5) as mesh:
+        for _ in range(60):
+            mesh.client.submit("diagnose")
+        assert len(asked) < quoted_tasks.WINDOW + 5
+        began = mesh.now
+        mesh.client.options(priority=9).call("diagnose")
+        assert mesh.now - began < 1.1
+    assert list(asked.values()) == [1] * 61
+
+
+def test_only_hosts_that_may_run_a_task_are_asked():
+    asked = Counter()
+    eu = doctor("eu", always(5), labels="eu")
+    with mesh_of(doctor("us", always(0), asked=asked), eu) as mesh:
+        assert mesh.client.options(requires="eu").call("diagnose") == "eu"
+        assert mesh.client.options(to="peer-2").call("diagnose") == "us"
+        assert not asked
+
+
+def test_the_other_hosts_are_invited_if_the_first_ones_do_not_bid(monkeypatch):
+    monkeypatch.setattr(quoted_tasks, "INVITED_LIMIT", 1)
+    with mesh_of(*[doctor(name, only(name)) for name in "abc"]) as mesh:
+        assert [mesh.client.call("diagnose", topic=name) for name in "abcabc"] == list("abcabc")
+
+
+@pytest.mark.parametrize("options", [{"rate": "2/s"}, {"exclusive": "one"}])
+def test_a_slow_lot_does_not_keep_a_limited_task_from_starting(options):
+    rate = options.get("rate")
+    slow = doctor("slow", always(0), seconds=99, rate=rate)
+    with mesh_of(slow, doctor("good", always(1), rate=rate), patience=60) as mesh:
+        client = mesh.client if rate else mesh.client.options(**options)
+        handles = [client.submit("diagnose") for _ in range(4)]
+        assert {handle.result() for handle in handles} == {"good"}
+
+
+def spender(name, cost, **how):
+    agent = doctor(name, None, **how)
+
+    @agent.quote("diagnose")
+    def quote(ctx: Context):
+        with ctx.reserve(tokens=100):
+            ctx.spend(tokens=30)
+        return cost and Bid(cost=cost)
+
+    return agent
+
+
+def test_every_quote_is_charged_to_the_task_once_and_needs_room_in_its_budget():
+    with mesh_of([spender("bad", 1, fails=True), spender("good", 2)], spender("no", None)) as mesh:
+        handle = mesh.client.options(budget={"tokens": 1000}).submit("diagnose")
+        assert handle.result() == "good"
+        assert mesh.client.why(handle.id)["spent"]["tokens"] == 90
+        with pytest.raises(TaskFailed, match="needs 100 tokens"):
+            mesh.client.options(budget={"tokens": 150}).call("diagnose")
+
+
+def test_a_suspended_workflow_goes_on_at_the_agent_that_began_it():
+    def writer(name, cost):
+        agent = Agent(name)
+
+        @agent.workflow
+        async def write(ctx: Context) -> str:
+            await ctx.sleep(600)
+            return name
+
+        agent.quote(write)(lambda: Bid(cost=cost))
+        return agent
+
+    with mesh_of(writer("cheap", 1), writer("dear", 2)) as mesh:
+        mesh.kill("peer-2")
+        handle = mesh.client.submit("write")
+        mesh.run(10)
+        mesh.restart("peer-2")
+        assert handle.result() == "dear"
+
+
+def test_a_quote_reads_the_board_but_starts_no_work_and_shows_no_sensitive_input():
+    agent = Agent("bank")
+
+    @agent.skill
+    def pay(card: Annotated[str, Sensitive], how: str) -> None: ...
+
+    @agent.quote(pay)
+    async def quote(ctx: Context, card, how):
+        if how == "call":
+            await ctx.call("pay", card="", how="")
+        if how == "raise":
+            raise ValueError(f"bad card {card}")
+        return Bid(cost=await ctx.board.get("price"))
+
+    with LocalMesh(peers=1, agents=agent, seed=1) as mesh:
+        mesh.client.board.put("price", 7)
+        for how, shown in (("call", "cannot call pay"), ("raise", "bad card"), ("", "cost 7")):
+            with pytest.raises(TaskFailed, match=shown) as failed:
+                mesh.client.options(max_cost=1).call("pay", card="4111-1111-1111", how=how)
+            assert "4111" not in str(failed.value)
+
+
+def test_a_quote_handler_that_cannot_work_is_refused_where_it_is_declared():
+    agent = doctor("db", None)
+    before = agent.skills["diagnose", "1"].declaration()
+    with pytest.raises(ValueError, match="no skill diagnose@2"):
+        agent.quote("diagnose@2")
+    with pytest.raises(TypeError, match="name the skill"):
+        agent.quote(lambda topic: None)
+    with pytest.raises(ValueError, match="at most 60 s"):
+        agent.quote("diagnose", timeout=61)
+    with pytest.raises(TypeError, match="no input 'topik'; its inputs are topic, text"):
+        agent.quote("diagnose")(lambda topik: None)
+    agent.quote("diagnose")(lambda **inputs: None)
+    with pytest.raises(ValueError, match="already"):
+        agent.quote("diagnose")(lambda: None)
+    assert agent.skills["diagnose", "1"].declaration().input_schema == before.input_schema
