@@ -32,6 +32,9 @@ Group = Labels | None
 
 An agent with a quote handler is a group by itself; see `protocols.quotes`.
 """
+AGEING = 16
+"""While lower priorities are waiting, they get one in this many tasks, in queues and at hosts."""
+PriorityField = Annotated[int, msgspec.Meta(ge=-(2**62), le=2**62)]
 _InputNames = Annotated[
     tuple[Annotated[str, msgspec.Meta(max_length=QUOTE_NAME_LIMIT)], ...],
     msgspec.Meta(max_length=QUOTE_INPUTS_LIMIT),
@@ -270,6 +273,9 @@ class SlotsWanted(msgspec.Struct, frozen=True, tag="tasks.slots-wanted"):
     own_share: int = 1_000_000
     """The millionths of a task's duration in which it does not wait for those requests. Only that
     part depends on the speed of the peer that runs it."""
+    priority: int = 0
+    urgent: int = 0
+    """The highest priority in the issuer's queue, and about how many tasks wait with it."""
 
 
 class SlotsReturned(msgspec.Struct, frozen=True, tag="tasks.slots-returned"):

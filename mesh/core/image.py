@@ -43,15 +43,17 @@ def _struct(kind: type[msgspec.Struct], fields: dict[str, object]) -> msgspec.St
     return kind(**fields)
 
 
-PLAIN: dict[tuple[str, str], Callable[..., Any]] = {
+PLAIN: dict[tuple[str, str], object] = {
     (made.__module__, made.__qualname__): made
     for made in (set, frozenset, bytearray, OrderedDict, defaultdict, deque, random.Random)
 } | {
     ("msgspec", "Raw"): msgspec.Raw,
+    ("msgspec", "UNSET"): msgspec.UNSET,
+    ("msgspec._core", "UNSET"): msgspec.UNSET,
     ("msgspec._utils", "rebuild"): _struct,
     (compile_schema.__module__, "compile_schema"): compile_schema,
 }
-"""What an image may call besides the classes of `PACKAGES`."""
+"""What an image may name besides the classes of `PACKAGES`."""
 _ABSENT = object()
 _INJECTED = (__name__, "stand_in")
 _FILL = (__name__, "fill")
@@ -246,7 +248,7 @@ def _is_value(found: object) -> bool:
     return isinstance(found, tuple | frozenset)
 
 
-_ATOMS = (type(None), bool, int, float, str, bytes, type, types.FunctionType)
+_ATOMS = (type(None), bool, int, float, str, bytes, type, types.FunctionType, msgspec.UnsetType)
 
 
 def _within(found: object) -> tuple[str, list[Any]]:

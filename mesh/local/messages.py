@@ -170,6 +170,8 @@ class Submit(LocalMessage, frozen=True, tag="submit"):
     """The handler goes on without waiting for these, so they begin a new chain of actors' calls."""
     spans: list[bytes] = []
     """Each task's `LocalJob.sensitive`: empty, or one per input."""
+    states_priority: bool = False
+    """A child's `priority` of 0 is meant, so it does not inherit that of its parent."""
 
 
 class Accepted(LocalMessage, frozen=True, tag="accepted"):

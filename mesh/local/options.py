@@ -114,7 +114,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         key: The idempotency key. Calls with the same key refer to the same task.
         retries: How often a failed attempt is retried. -1 uses the skill's own setting.
         weight: The estimated duration. Long tasks start first.
-        priority: Tasks with a higher priority start first.
+        priority: Tasks with a higher priority start first. The default is 0, or the parent's.
         version: The skill's version. "" uses the one that the call names, or else the highest.
         traceparent: The W3C trace context that the work belongs to. With "", a client starts a new
             trace, and a handler continues the trace of its own task.
@@ -156,7 +156,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     key: str = ""
     retries: int = -1
     weight: float = 0
-    priority: int = 0
+    priority: int | None = None
     version: str = ""
     traceparent: str = ""
     requires: tuple[str, ...] = ()
@@ -266,7 +266,7 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
             "to": self.to,
             "timeout_ms": milliseconds(self.timeout),
             "retries": self.retries,
-            "priority": self.priority,
+            "priority": self.priority or 0,
             "requires": list(self.requires),
         }
         if self.exclusive is not None:
@@ -362,7 +362,7 @@ _NUMBERS: dict[str, type] = {
     field.name: field.type
     for field in msgspec.structs.fields(Options)
     if field.type in (int, float, bool)
-}
+} | {"priority": int}
 """The options that are numbers, or true or false; the others are texts."""
 
 

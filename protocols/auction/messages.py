@@ -7,7 +7,7 @@ import msgspec
 
 from protocols.identity import text_id
 from protocols.quotes import QUOTES_PER_PEER_LIMIT, Quote, QuoteRequest
-from protocols.signals import LabelsField
+from protocols.signals import LabelsField, PriorityField
 from protocols.wire import CountField, Message, NameField, PeerIdField
 
 BIDDERS_PER_LOT_LIMIT = 64
@@ -67,6 +67,9 @@ class Invite(Message, frozen=True, array_like=True, tag="auction.invite"):
     """In a pair, the issuer's own commitment; empty where it does not bid."""
     requires: LabelsField = ()
     """The labels that the offered slots must have."""
+    priority: PriorityField = 0
+    urgent: CountField = 0
+    """The highest priority in the issuer's queue, and about how many tasks wait with it."""
 
 
 class Commit(Message, frozen=True, array_like=True, tag="auction.commit"):
@@ -173,6 +176,8 @@ class Renew(Message, frozen=True, array_like=True, tag="auction.renew"):
 
     lot: LotId
     slots: CountField
+    priority: PriorityField = 0
+    """The priority of the tasks that the slots take next."""
 
 
 class Release(Message, frozen=True, array_like=True, tag="auction.release"):
@@ -201,6 +206,10 @@ class Recall(Message, frozen=True, array_like=True, tag="auction.recall"):
     """How many slots of the skill the one that waits holds."""
     if_idle: bool = False
     """Only slots with nothing to run, and those at once: fairness is no reason to keep them."""
+    priority: PriorityField = 0
+    """The priority of the one that waits."""
+    is_turn: bool = False
+    """It is the turn of the lower priorities, so the holder's own priority does not count."""
 
 
 @lru_cache(maxsize=PREFIXES_LIMIT)

@@ -12,7 +12,7 @@ import msgspec
 from mesh.limits import DEFERRED_BYTES, TAG_NAME_LIMIT, TAG_VALUE_LIMIT, TAGS_LIMIT, VALUE_LIMIT
 from mesh.sensitive_spans import SPANS_BYTES
 from mesh.topic_format import TopicEvent
-from protocols.signals import LabelsField
+from protocols.signals import LabelsField, PriorityField
 from protocols.tasks.bounds import Amount, Amounts, Duration
 from protocols.tasks.pause_table import PauseTable
 from protocols.tasks.rosters import ListWorkers, WorkersListed
@@ -158,6 +158,9 @@ class Job(msgspec.Struct, frozen=True, array_like=True):
     keyed_ms: CountField = 0
     """When it was accepted, if it has a caller's key. A later task can have its key and its id."""
     sensitive: SpansField = b""
+    priority: PriorityField = 0
+    share: CountField = 0
+    """A hash of its principal or submitter. With `priority`, it orders the worker's queue."""
 
 
 class Assign(Message, frozen=True, array_like=True, tag="tasks.assign"):

@@ -89,6 +89,8 @@ class TaskSpec(msgspec.Struct, frozen=True):
     token_budget: Budget | None = None
     """The principal's budget, from a token. With a token, the budget in `terms` is the run's."""
     sensitive: bytes = b""
+    states_priority: bool | msgspec.UnsetType = msgspec.UNSET
+    """A child's `priority` of 0 is meant, so it does not inherit that of its parent."""
 
 
 class Call(msgspec.Struct, frozen=True, array_like=True):
@@ -117,6 +119,7 @@ class Call(msgspec.Struct, frozen=True, array_like=True):
     """The child's own tags, which are merged over those of its parent."""
     is_one_way: bool = False
     sensitive: SpansField = b""
+    states_priority: bool = False
 
 
 class Envelope(msgspec.Struct, frozen=True, array_like=True):

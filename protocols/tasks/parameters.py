@@ -80,7 +80,7 @@ PLACES_LIMIT = 2**40
 OFFER_KEPT_NS = 15 * SECOND_NS
 """Offers and claims expire this long after their last write, which removes those of dead peers."""
 PARKED_PER_SLOT, PARKED_SPARE = 4, 16
-"""With more than 4 × slots + 16 parked tasks of a skill, a leader starts only children."""
+"""With more than 4 × slots + 16 parked tasks of a skill, their lanes start only children."""
 
 
 class TaskParameters(msgspec.Struct, frozen=True, kw_only=True):

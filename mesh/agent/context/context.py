@@ -745,6 +745,7 @@ class Context(Publishing):
             places=[step.place for step in steps],
             fingerprints=[step.fingerprint.text for step in steps],
             fresh=options.fresh,
+            states_priority=options.priority == 0,
             is_one_way=is_one_way,
             depth=self._job.depth + 1,
             space=self._job.space,

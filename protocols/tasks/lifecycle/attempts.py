@@ -7,6 +7,7 @@ attempt ran under a lease or the task's undo steps are due.
 
 from collections.abc import Iterable
 from typing import Protocol
+from zlib import crc32
 
 import msgspec
 
@@ -68,6 +69,7 @@ from protocols.tasks.placement.versions import needed_version
 from protocols.tasks.records import TaskSnapshot
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.service_order import ONE_ORDER
 from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
@@ -92,7 +94,7 @@ from protocols.tasks.state.task import (
 )
 from protocols.tasks.state.timers import Timers
 
-JOB_BYTES = 248
+JOB_BYTES = 262
 """An upper bound on the size of a job, apart from its input and tracestate."""
 OBSERVED_NS = 100 * MILLISECOND_NS
 JUDGED = (OK, "failed", "rejected", CRASHED)
@@ -192,7 +194,7 @@ class Attempts:
         if not running:
             slots.answered_at = now.monotonic_ns
         mono, wall = now.monotonic_ns, now.wall_ns
-        ticket = outbox.ticket(partition)
+        ticket, is_ordered = outbox.ticket(partition), self._store.version.allows(ONE_ORDER)
         keys: list[JobKey] = []
         jobs: list[Job] = []
         size = 0
@@ -217,7 +219,7 @@ class Attempts:
                     peer, Assign(shown, pool.skill, pool.version, tuple(jobs), pool.requires)
                 )
                 jobs, size = [], 0
-            jobs.append(job_of(task, attempt, wall, self._term_of(task), memory))
+            jobs.append(job_of(task, attempt, wall, self._term_of(task), is_ordered, memory))
             size += job_size
         pool.running += len(tasks)
         pool.seat(slots, tasks)
@@ -699,6 +701,7 @@ class Attempts:
             slots = attempt.slots = None
         if waiting:
             pool.parked += 1
+            pool.queue.note_parked(task)
             pool.running -= 1
             if slots is not None:
                 pool.unseat(slots, task)
@@ -706,6 +709,7 @@ class Attempts:
                 self.vacated[slots] = self.vacated.get(slots, 0) + 1
         else:
             pool.parked -= 1
+            pool.queue.note_unparked(task)
             pool.running += 1
             if slots is not None:
                 pool.seat(slots, [task])
@@ -776,7 +780,8 @@ class Attempts:
                 else:
                     attempt.is_resent = True
                     attempt.seen = now.monotonic_ns
-                    job = job_of(task, attempt, now.wall_ns, self._term_of(task))
+                    is_ordered = self._store.version.allows(ONE_ORDER)
+                    job = job_of(task, attempt, now.wall_ns, self._term_of(task), is_ordered)
                     again.setdefault((task.pool, attempt.lot), []).append(job)
             elif task.envelope.timeout_ms:
                 # The worker's timeout starts with the job, which may be queued behind others.
@@ -828,7 +833,9 @@ def _timeout_ms(task: Task) -> int:
     return max(timeout_ms, (0 if known is None else known.spec.timeout_ms) or UNDO_TIMEOUT_MS)
 
 
-def job_of(task: Task, attempt: Attempt, wall: int, term: int, memory: bytes = b"") -> Job:
+def job_of(
+    task: Task, attempt: Attempt, wall: int, term: int, is_ordered: bool, memory: bytes = b""
+) -> Job:
     """Return the job for an attempt, with the time that remains until its deadline."""
     envelope = task.envelope
     deadline_ms = 0
@@ -851,6 +858,8 @@ def job_of(task: Task, attempt: Attempt, wall: int, term: int, memory: bytes = b
         scheduled_wall_ns(task) // MILLISECOND_NS if task.key else 0, task.bounds.event,
         task.accepted_wall // MILLISECOND_NS if task.key and not drawn_hint(task.key) else 0,
         envelope.sensitive,
+        priority=envelope.priority if is_ordered else 0,
+        share=crc32(envelope.submitter.encode()) if is_ordered else 0,
     )  # fmt: skip
 
 

@@ -389,7 +389,7 @@ class Outcomes:
         self._gate.touch(task)
         if task.state == ACCEPTED:
             if not self._exclusion.leave(task):
-                task.pool.queue.forget(task)
+                task.pool.queue.remove(task)
         elif task.state == WAITING:
             task.pool.delayed -= 1
             self._exclusion.leave(task)
@@ -401,6 +401,7 @@ class Outcomes:
         pool = task.pool
         if attempt.is_parked:
             pool.parked -= 1
+            pool.queue.note_unparked(task)
         else:
             pool.running -= 1
             slots = attempt.slots

@@ -20,10 +20,10 @@ import msgspec
 from mesh.limits import RATES_PREFIX
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
+from protocols.signals import AGEING
 from protocols.tasks.bounds import Amount, Rate, TurnWanted
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
-from protocols.tasks.placement.queue import AGEING
 from protocols.tasks.routing.registers import Register, Registers, decoded
 from protocols.tasks.state.steps import busy
 from protocols.tasks.state.task import Task

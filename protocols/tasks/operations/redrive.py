@@ -296,8 +296,7 @@ class Redrives(Part):
         as_dormant: bool = False,
     ) -> None:
         for task in entries:
-            # Queues drop ended tasks lazily, so an old entry may still be there.
-            task.pool.queue.purge()
+            # The queues of keys drop ended tasks lazily, so an old entry may still be there.
             self._exclusion.purge(task)
         for task, entry in entries.items():
             _tie_again(self._store, task)

@@ -27,6 +27,7 @@ from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.parts import Part
 from protocols.tasks.rows.index import NUMBER_LIMIT, QUEUED, entry_key
 from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.service_order import ONE_ORDER
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import SCHEDULE
@@ -129,12 +130,13 @@ class Backlog(Part):
         """Return a task's lane. Tasks that could hold each other up must not share one.
 
         Tasks that resume or are retried go before new ones, and deeper ones before their callers.
-        The queue takes children in the order of their arrival, whoever submitted them, but rate
-        limits and budgets tell submitters apart. The caller's version decides how long a call waits
-        for the peer that it names, and a call that named no version may move to another.
+        The caller's version decides how long a call waits for the peer that it names, and a call
+        that named no version may move to another.
         """
         envelope = task.envelope
-        submitter = "" if envelope.depth and envelope.bounds is None else envelope.submitter
+        submitter = envelope.submitter
+        if envelope.depth and envelope.bounds is None and not self._store.version.allows(ONE_ORDER):
+            submitter = ""
         said: tuple[object, ...] = (task.pool.key, envelope.priority, submitter, task.is_resuming)
         if envelope.parent:
             caller = self._store.tasks.get(envelope.parent) if envelope.to else None

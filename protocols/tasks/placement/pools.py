@@ -412,9 +412,9 @@ class LeastLoadedPool(Pool):
         room = self._rooms(now)
         chosen: dict[Slots, list[Task]] = {}
         aside: list[Task] = []
-        only_children = self.is_saturated
+        is_saturated = self.is_saturated
         while room and len(aside) < TAIL_LOOK_LIMIT:
-            task = self.queue.pop(only_children)
+            task = self.queue.pop(is_saturated)
             if task is None:
                 break
             slots = self._choose(task, room, chosen, now)
@@ -632,8 +632,8 @@ class BoardPool(Pool):
 
     @property
     def _waiting(self) -> int:
-        """The number of tasks that may be sent. If too many are parked, only children count."""
-        return self.queue.children if self.is_saturated else len(self.queue)
+        """The number of tasks that may be sent. Those of held lanes do not count."""
+        return self.queue.unheld if self.is_saturated else len(self.queue)
 
     def _begin(self, units: int, now: int) -> None:
         """Start a new offer number, which voids all claims under the previous one."""

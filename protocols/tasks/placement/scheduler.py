@@ -340,7 +340,7 @@ class Pool:
         """
         if not len(self.queue):
             self.avoiding = 0
-        waiting = self.queue.children if self.is_saturated else len(self.queue)
+        waiting = self.queue.unheld if self.is_saturated else len(self.queue)
         wanted = waiting + self.seated + self.avoiding
         for slots in self.crowded:
             if now >= slots.heard_at + RECLAIMED_NS:
@@ -357,7 +357,7 @@ class Pool:
 
     @property
     def is_saturated(self) -> bool:
-        """Whether so many tasks are parked that only children may start."""
+        """Whether so many tasks are parked that their lanes may start only children."""
         return self.parked > PARKED_PER_SLOT * self.total + PARKED_SPARE
 
     @property
@@ -480,15 +480,15 @@ class Pool:
         tasks: list[Task] = []
         aside: list[Task] = []
         queue = self.queue
-        only_children = self.is_saturated
-        if only_children and not queue.children:
+        is_saturated = self.is_saturated
+        if is_saturated and not queue.unheld:
             return tasks
         if len(queue) <= TAIL_PER_SLOT * self.total and not self._is_worth(slots, now):
             pause = int(slots.expected_us(0) * MICROSECOND_NS) // 8
             self._look_again(now + max(pause, MILLISECOND_NS))
             return tasks
         while len(tasks) < most and len(aside) < TAIL_LOOK_LIMIT:
-            task = queue.pop(only_children)
+            task = queue.pop(is_saturated)
             if task is None:
                 break
             if avoids(task, slots.peer, now):

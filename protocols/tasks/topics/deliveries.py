@@ -11,7 +11,6 @@ Invariants:
 
 from collections.abc import Iterable
 from contextlib import suppress
-from itertools import islice
 
 import msgspec
 from msgspec.structs import replace
@@ -33,6 +32,7 @@ from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions, follows_deployments
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.service_order import ONE_ORDER
 from protocols.tasks.skill_specs import KnownSkill, fault_of
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
@@ -142,7 +142,7 @@ class Deliveries(Part):
         for pool in self._pools.all() if progress.started else ():
             if pool.skill != progress.skill or self._catalogue.hosts(pool.skill, pool.version):
                 continue
-            for task in islice(pool.queue.upcoming(), WINDOW):
+            for task in pool.queue.peek(WINDOW):
                 if (task.partition, task.account.subscription) == own:
                     return (
                         f"the delivery {task.id} began on {pool.skill}@{pool.version}, which no "
@@ -210,6 +210,8 @@ class Deliveries(Part):
     ) -> Group | None:
         """Return the options that deliveries have now, or None until the hosts have changed."""
         spec = TaskSpec(skill, msgspec.Raw(), principal=terms.principal, terms=terms.terms)
+        if self._store.version.allows(ONE_ORDER):
+            spec = replace(spec, submitter=skill)  # The calls of each subscriber have their share.
         try:
             group = self._submissions.checks.group(0, spec, now)
         except Refused as refused:

@@ -1,12 +1,12 @@
 """The jobs that a worker holds for leaders, and how many jobs of a skill run at once.
 
 A job is queued, running, parked, returning (waiting to get its place back), or ended (until its
-result is acknowledged).
+result is acknowledged). The queued and returning jobs of all leaders wait in one order of service.
 
 Invariants:
     within-capacity: no more jobs of a skill have started than it has slots. The agents may be
         handed a whole chunk of jobs that take under a millisecond, or one extra job if they take
-        under 50 ms. A returning job goes before those that have not been handed over.
+        under 50 ms.
 """
 
 from collections import deque
@@ -23,6 +23,7 @@ from protocols.tasks.parameters import (
     LEASE_TTL_MS,
     NEVER,
 )
+from protocols.tasks.service_order import RESUMING, ServiceOrder
 from protocols.tasks.skill_specs import SkillSpec
 
 QUEUED, HANDED, PARKED, RETURNING, ENDED = "queued", "running", "parked", "returning", "ended"
@@ -120,7 +121,6 @@ class Hosted:
         "mean_us",
         "observed_at",
         "queue",
-        "returning",
         "running",
         "samples",
         "slotless",
@@ -140,8 +140,8 @@ class Hosted:
         self.slots = slots
         self.is_sick = False
         """Whether its agent is unhealthy. Running jobs continue, and no new ones are accepted."""
-        self.queue: deque[HeldJob] = deque()
-        self.returning: deque[HeldJob] = deque()
+        self.queue: ServiceOrder[HeldJob] = ServiceOrder()
+        """The jobs that are queued or returning."""
         self.running = 0
         self.direct = 0
         self.direct_from: dict[bytes, int] = {}
@@ -193,7 +193,7 @@ class Hosted:
     @property
     def queued(self) -> int:
         """The number of jobs that are assigned and have not ended, except parked ones."""
-        return len(self.queue) + self.running + len(self.returning)
+        return len(self.queue) + self.running
 
     @property
     def occupancy(self) -> Occupancy:
@@ -205,7 +205,8 @@ class Hosted:
 
     def take(self, job: HeldJob) -> None:
         """Queue a new job."""
-        self.queue.append(job)
+        assert job.job is not None, "within-capacity: a job that has ended waits"
+        self.queue.add(job, job.job.priority, job.job.share)
         self.held += 1
         if job.is_direct:
             self.direct += 1
@@ -227,7 +228,8 @@ class Hosted:
     def come_back(self, job: HeldJob) -> None:
         """Queue a parked job to get its place back."""
         job.state = RETURNING
-        self.returning.append(job)
+        assert job.job is not None, "within-capacity: a job that has ended waits"
+        self.queue.add(job, job.job.priority, job.job.share, RESUMING)
         self.slotless += not job.lot
 
     def hand(self, job: HeldJob, now: int) -> None:
@@ -277,16 +279,15 @@ class Hosted:
             self._begun -= 1
             job.is_begun = False
 
-    @property
-    def may_resume(self) -> bool:
-        """Whether a returning job can have its place back. It goes before all queued jobs."""
+    def next_job(self) -> HeldJob | None:
+        """Return the waiting job whose turn it is, if there is a place for it."""
+        job = self.queue.first()
+        if job is None:
+            return None
+        if job.state == QUEUED:
+            return job if self.running < self.limit else None
         # Without slots, the last worker is draining, and can only leave once its jobs have ended.
-        return bool(self.returning) and (self._begun < self.slots or not self.slots)
-
-    @property
-    def may_hand(self) -> bool:
-        """Whether the agents should be handed another job."""
-        return bool(self.queue) and not self.returning and self.running < self.limit
+        return job if self._begun < self.slots or not self.slots else None
 
     def resume(self, job: HeldJob) -> None:
         """Give a returning job its place back."""
@@ -302,10 +303,8 @@ class Hosted:
             self.slotless -= not job.lot
         if job.state == HANDED:
             self.pause(job)
-        elif job.state == QUEUED:
+        elif job.state in (QUEUED, RETURNING):
             self.queue.remove(job)
-        elif job.state == RETURNING:
-            self.returning.remove(job)
         job.state = ENDED
         self.held -= 1
         if job.is_direct:
@@ -339,7 +338,7 @@ class Hosted:
         assert self.direct >= 0, "within-capacity: fewer than no direct jobs"
         assert 0 <= self.slotless <= self.queued, "within-capacity: slotless jobs"
         for job in self.queue:
-            assert job.state == QUEUED, "within-capacity: a job in the queue is not queued"
+            assert job.state in (QUEUED, RETURNING), "within-capacity: a queued job does not wait"
 
 
 def lease_until(ends_ms: int, now: Now) -> int:

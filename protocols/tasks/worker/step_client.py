@@ -69,6 +69,7 @@ from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER, TaskParameters
 from protocols.tasks.parts import Part
 from protocols.tasks.routing.result_watches import ResultWatches
+from protocols.tasks.service_order import ONE_ORDER
 from protocols.tasks.state.mailbox import require_version
 from protocols.tasks.worker.jobs import HeldJob
 from protocols.versions import ActiveVersion
@@ -536,7 +537,8 @@ def _call_of(index: int, spec: TaskSpec, version: ActiveVersion) -> Call:
         raise InputRefused(index, "TooLarge", f"{text} instead")
     if fault := fault_of_bid_limits(spec, version):  # An older leader would ignore them.
         raise InputRefused(index, *fault)
-    call = call_of(spec, input=NIL, sensitive=spans_of(spec, version))
+    is_stated = spec.states_priority is True and version.allows(ONE_ORDER)
+    call = call_of(spec, input=NIL, states_priority=is_stated, sensitive=spans_of(spec, version))
     try:
         check_value(spec.input)
         _step.decode(encode(Step(spec.place, CALL, spec.skill, NIL, spec.fingerprint)))

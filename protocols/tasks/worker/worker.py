@@ -230,7 +230,7 @@ class Worker(Part):
 
     def _hand_back(self, hosted: Hosted, reason: str) -> None:
         """Give back a skill's queued jobs, so that they run elsewhere."""
-        self._give_back(tuple(hosted.queue), reason)
+        self._give_back([job for job in hosted.queue if job.state == QUEUED], reason)
 
     def _give_back(self, given: Iterable[HeldJob], reason: str) -> None:
         """Give jobs that have not started back to their leaders."""
@@ -580,28 +580,25 @@ class Worker(Part):
 
     def _start(self, hosted: Hosted, now: int) -> None:
         hosted.begin(now)
-        if not (hosted.may_resume or hosted.may_hand):
-            return
         resumed: list[HeldJob] = []
-        while hosted.may_resume:
-            job = hosted.returning.popleft()
-            hosted.resume(job)
-            resumed.append(job)
-            self._parkings.setdefault((job.custodian, False), []).append(key_of(job))
         runs: list[RunJob] = []
         too_late = now + NO_TIME_MS * MILLISECOND_NS
-        while hosted.may_hand:
-            if hosted.queue[0].lease_until <= now:
-                job, why = hosted.queue[0], "its lease ended before it began"
+        while (job := hosted.next_job()) is not None:
+            if job.state == RETURNING:
+                hosted.queue.take(job)
+                hosted.resume(job)
+                resumed.append(job)
+                self._parkings.setdefault((job.custodian, False), []).append(key_of(job))
+            elif job.lease_until <= now:
+                why = "its lease ended before it began"
                 self._end(job, outcome_without_value(job, "cancelled", "LeaseOver", why))
-                continue
-            if hosted.queue[0].deadline <= too_late:
+            elif job.deadline <= too_late:
                 # This is no failure, and only the leader decides when a task has expired.
-                self._give_back((hosted.queue[0],), TOO_LATE)
-                continue
-            job = hosted.queue.popleft()
-            hosted.hand(job, now)
-            runs.append(run_of(job, now))
+                self._give_back((job,), TOO_LATE)
+            else:
+                hosted.queue.take(job)
+                hosted.hand(job, now)
+                runs.append(run_of(job, now))
         if resumed:
             keys = tuple((job.origin, *job.key) for job in resumed)
             self._outbox.perform(ResumeJobs(keys))

@@ -53,6 +53,7 @@ from protocols.tasks.parameters import NEVER, PAGE_BYTES, WANTED_LIMIT, TaskPara
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Request
 from protocols.tasks.records import StepSnapshot, StepsRecorded
+from protocols.tasks.service_order import ONE_ORDER
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.resident_tasks import ResidentTasks
@@ -75,6 +76,7 @@ from protocols.tasks.workflows.separate_children import set_apart
 from protocols.tasks.workflows.step_replies import StepReplies
 from protocols.tasks.workflows.withdrawals import Withdrawals
 from protocols.tasks.workflows.worker_versions import WorkerVersions
+from protocols.versions import ActiveVersion
 
 DRAINING_MS = 1_000
 Wanted = tuple[bytes, str, int, int]
@@ -416,7 +418,7 @@ class StepRequests(Part):
         pending = [claim for claim in claims if claim is not None and claim.verdict == PENDING]
         if pending:
             raise _KeysUndecided(pending[-1].wanted.task)
-        specs = [_spec_of(task, step, call) for _, step, call in calls]
+        specs = [_spec_of(task, step, call, self._store.version) for _, step, call in calls]
         for at, claim in enumerate(claims):
             if claim is not None and claim.verdict == SHARED:
                 shared, stand_in = claim.wanted.task, claim.wanted.stand_in
@@ -564,13 +566,15 @@ def _check_same(index: int, step: Step, kind: str, label: str) -> None:
         raise InputRefused(index, "WorkflowChanged", text)
 
 
-def _spec_of(task: Task, step: Step, call: Call) -> TaskSpec:
-    """Return the spec of a child. It inherits its parent's space, principal, submitter and tags."""
+def _spec_of(task: Task, step: Step, call: Call, version: ActiveVersion) -> TaskSpec:
+    """Return the spec of a child. It inherits its parent's space, share, priority and tags."""
     envelope = task.envelope
+    inherits = not (call.priority or call.states_priority) and version.allows(ONE_ORDER)
     return spec_of(
         call, input=call.input.copy(), place=step.place, fingerprint=step.fingerprint,
         parent=task.id, depth=envelope.depth + 1, space=envelope.space,
         principal=envelope.principal, submitter=envelope.submitter,
+        priority=envelope.priority if inherits else call.priority, states_priority=msgspec.UNSET,
         tags=merged_tags(envelope.tags, call.tags), submitted_by=envelope.submitted_by,
     )  # fmt: skip
 

@@ -127,7 +127,17 @@ def fields(kind: type[msgspec.Struct]) -> set[str]:
     return set(kind.__struct_fields__)
 
 
-PER_TASK = {"input", "key", "weight_us", "place", "fingerprint", "id", "attempt", "fresh"}
+PER_TASK = {
+    "input",
+    "key",
+    "weight_us",
+    "place",
+    "fingerprint",
+    "id",
+    "attempt",
+    "fresh",
+    "states_priority",
+}
 """The fields of `TaskSpec` that may differ between tasks with one envelope."""
 
 
@@ -155,7 +165,7 @@ PER_TASK = {"input", "key", "weight_us", "place", "fingerprint", "id", "attempt"
             Schedule,
             "name cron zone missed overlap replaces",
             "key strategy to weight_us budget traceparent tracestate parent depth space submitter "
-            "attempt place fingerprint fresh id stands_for is_one_way sensitive",
+            "attempt place fingerprint fresh id stands_for is_one_way sensitive states_priority",
         ),
     ],
     ids=["Submit", "Call", "Envelope", "Schedule"],

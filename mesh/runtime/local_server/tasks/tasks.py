@@ -615,6 +615,7 @@ class TaskService:
             message, input=NIL, to=to, traceparent=traceparent, tracestate=tracestate, terms=terms,
             requires=tuple(message.requires), backoff=tuple(message.backoff),
             tags=tuple(sorted(message.tags.items())), submitter=link.submitter,
+            states_priority=message.states_priority or msgspec.UNSET,
         )  # fmt: skip
         keys = message.keys or [""] * count
         weights = message.weights_us or [0] * count

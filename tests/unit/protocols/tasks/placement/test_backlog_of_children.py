@@ -66,7 +66,7 @@ def test_priorities_and_children_before_new_work_are_the_same_as_in_memory():
     for parameters in (SHORT, LONG):
         made = mesh(parameters)
         tasks = made.submit("a", *[spec()] * 6)
-        for at in range(18):
+        for at in range(36):
             tasks += call(made, {"priority": 5 * (at % 2)}, submitter="xyz"[at % 3])[1]
         orders.append((sum(is_paged_out(made, task) for task in tasks[6:]), drain(made, tasks)))
     assert (orders[0][0], orders[1][0] >= 6) == (0, True)

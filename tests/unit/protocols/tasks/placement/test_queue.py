@@ -7,9 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
+from protocols.signals import AGEING
 from protocols.tasks.messages import NIL
 from protocols.tasks.placement.breakers import Breakers
-from protocols.tasks.placement.queue import AGEING, STALE_LIMIT, Queue
+from protocols.tasks.placement.queue import PARKED_LANES_LIMIT, Queue
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.records import Envelope
 from protocols.tasks.state.task import CANCELLED, FINISHED, RUNNING, Task
@@ -51,7 +52,7 @@ def test_the_queue_goes_by_priority_depth_weight_and_age() -> None:
     assert drained(queue) == expected
 
 
-def test_a_task_that_had_a_slot_goes_before_all_and_what_was_put_back_keeps_its_place() -> None:
+def test_a_task_that_had_a_slot_leads_its_lane_and_what_was_put_back_keeps_its_place() -> None:
     queue = Queue()
     for name in ("x", "y", "z"):
         queue.push(task(name))
@@ -65,14 +66,14 @@ def test_settled_tasks_are_passed_over_and_do_not_pile_up() -> None:
     queue = Queue()
     stays = task("stays")
     queue.push(stays)
-    for index in range(STALE_LIMIT * 3):
+    for index in range(30):
         gone = task(str(index), depth=index % 2)
         queue.push(gone)
-        queue.forget(gone)
+        queue.remove(gone)
         gone.state = CANCELLED
     assert len(queue) == 1
     assert queue.children == 0
-    assert queue.kept < STALE_LIMIT + 3
+    assert gone not in queue
     assert drained(queue) == ["stays"]
 
 
@@ -113,15 +114,17 @@ def test_a_higher_priority_does_not_starve_children(depth: int) -> None:
 def test_a_saturated_pool_does_not_starve_the_children_of_a_lower_priority() -> None:
     higher = [task(f"high-{number}", priority=5, depth=1) for number in range(50)]
     queue = filled(*higher, task("plain"), task("child", depth=1))
-    order = [each.id for each in iter(lambda: queue.pop(only_children=True), None)]
+    queue.note_parked(task("parent"))
+    order = [each.id for each in iter(lambda: queue.pop(is_saturated=True), None)]
     assert (order.index("child"), len(order)) == (AGEING - 1, 51)
 
 
 @pytest.mark.parametrize("phase", [0, 1])
 def test_a_pool_that_is_saturated_every_other_time_starves_nobody(phase: int) -> None:
     children = [task(f"child-{number}", priority=number % 2, depth=1) for number in range(400)]
-    queue = filled(*children, task("plain"))
-    taken = [queue.pop(only_children=number % 2 == phase) for number in range(4 * AGEING)]
+    queue = filled(*children, task("plain", submitter="other"))
+    queue.note_parked(task("parent", submitter="other"))
+    taken = [queue.pop(is_saturated=number % 2 == phase) for number in range(4 * AGEING)]
     assert "plain" in [each.id for each in taken]
 
 
@@ -134,19 +137,18 @@ def test_tasks_that_settled_while_they_waited_take_nobodys_turn() -> None:
     gone = [task(f"gone-{number}", submitter="a") for number in range(3)]
     queue = filled(*gone, task("a", submitter="a"), task("b", submitter="b"))
     for each in gone:
-        queue.forget(each)
+        queue.remove(each)
         each.state = FINISHED[0]
     assert drained(queue) == ["a", "b"]
 
 
-def test_a_sweep_keeps_lanes_and_turns() -> None:
-    gone = [task(f"gone-{number}", submitter="a") for number in range(STALE_LIMIT + 2)]
+def test_removal_keeps_lanes_and_turns() -> None:
+    gone = [task(f"gone-{number}", submitter="a") for number in range(5)]
     kept = [task("a-1", submitter="a"), task("b-1", submitter="b"), task("a-2", submitter="a")]
     queue = filled(*gone, *kept, task("low", priority=-1))
     for each in gone:
-        queue.forget(each)
+        queue.remove(each)
         each.state = FINISHED[0]
-    assert queue.kept <= 5
     assert drained(queue) == ["a-1", "b-1", "a-2", "low"]
 
 
@@ -219,6 +221,39 @@ def test_tasks_that_have_ended_do_not_use_up_the_turns_of_a_low_priority() -> No
     for each in (*gone, task("low"), *[task("high", priority=1) for _ in range(2 * AGEING)]):
         queue.push(each)
     for each in gone:
-        queue.forget(each)
+        queue.remove(each)
         each.state = "expired"
     assert [each.id for each in iter(queue.pop, None)].index("low") == AGEING - 1
+
+
+@pytest.mark.parametrize("depth", [0, 1, 2])
+def test_children_and_woken_tasks_wait_for_their_priority_and_their_turn(depth):
+    queue = Queue()
+    for _ in range(5):
+        queue.push_front(task("big", depth=depth, submitter="big"))
+    queue.push(task("small", depth=1, submitter="small"))
+    queue.push(task("urgent", priority=1, submitter="big"))
+    assert drained(queue)[:3] == ["urgent", "big", "small"]
+
+
+def test_saturation_holds_only_lanes_with_parked_tasks_until_there_are_too_many():
+    queue = filled(task("held", submitter="0"), task("a", submitter="a"), task("b", submitter="b"))
+    parked = [task("parent", submitter=str(number)) for number in range(PARKED_LANES_LIMIT)]
+    for each in parked[:-1]:
+        queue.note_parked(each)
+    assert (queue.unheld, queue.pop(True).id) == (2, "a")
+    queue.note_parked(parked[-1])
+    assert (queue.unheld, queue.pop(True)) == (0, None)
+    queue.note_unparked(parked[0])
+    assert queue.pop(True).id == "held"
+
+
+@given(st.randoms(use_true_random=True))
+def test_a_look_ahead_shows_the_order_in_which_tasks_leave(rng):
+    queue, draw = Queue(), rng.randrange
+    for number in range(draw(400)):
+        each = task(str(number), draw(3), draw(4), draw(2), rng.choice("aaab"))
+        rng.choice((queue.push, queue.push_front))(each)
+        if not draw(4):
+            queue.pop()
+    assert [each.id for each in queue.peek(400)] == drained(queue)

@@ -1,0 +1,226 @@
+"""The order in which waiting work is served, at leaders and at workers.
+
+1. A higher priority goes first.
+2. Within a priority, shares take turns, one item each. A share is a principal or a submitter, and
+   its items of one priority are a *lane*.
+3. Within a lane, deeper calls go first, so that their parents can finish. Then come the items that
+   have run before, then the heaviest, and then the oldest.
+
+Nothing starves: one in every `AGEING` items is taken from the lower priorities, from each in turn,
+and one in every `AGEING` items of a lane is not a child.
+"""
+
+from bisect import bisect_left, insort
+from collections import OrderedDict, deque
+from collections.abc import Callable, Hashable, Iterator
+from typing import Generic, TypeVar
+
+from protocols.signals import AGEING
+
+Item = TypeVar("Item")
+LaneKey = tuple[int, Hashable]
+"""A priority and a share."""
+Rank = tuple[int, bool, int]
+"""An item's depth, whether it has run before, and its weight. The highest rank goes first."""
+NEW: Rank = (0, False, 0)
+RESUMING: Rank = (0, True, 0)
+LAST_CHILD: Rank = (1, False, 0)
+ONE_ORDER = "one order of service"
+"""The entry in `INTRODUCED` for all that other peers and disks see of this order."""
+
+
+class _Lane(Generic[Item]):
+    """The items of one share at one priority, by rank and then by age."""
+
+    __slots__ = ("children", "count", "key", "lines", "passed", "ranks")
+
+    def __init__(self, key: LaneKey) -> None:
+        self.key = key
+        self.lines: dict[Rank, OrderedDict[Item, None]] = {}
+        self.ranks: list[Rank] = []
+        self.count = self.children = 0
+        self.passed = 0
+        """How many children in a row have gone before a top-level item."""
+
+    def first(self, only_children: bool = False) -> Item:
+        at = -1
+        if self.passed >= AGEING - 1 and self.count > self.children and not only_children:
+            at = bisect_left(self.ranks, LAST_CHILD) - 1
+        return next(iter(self.lines[self.ranks[at]]))
+
+    def __iter__(self) -> Iterator[Item]:
+        split = bisect_left(self.ranks, LAST_CHILD)
+        top_level, passed = self._between(0, split), self.passed
+        for child in self._between(split, len(self.ranks)):
+            if passed >= AGEING - 1 and (item := next(top_level, None)) is not None:
+                passed = 0
+                yield item
+            passed += 1
+            yield child
+        yield from top_level
+
+    def _between(self, start: int, end: int) -> Iterator[Item]:
+        for at in reversed(range(start, end)):
+            yield from self.lines[self.ranks[at]]
+
+
+class _Level(Generic[Item]):
+    """The lanes of one priority, in the order of their turns."""
+
+    __slots__ = ("count", "lanes")
+
+    def __init__(self) -> None:
+        self.lanes: OrderedDict[Hashable, _Lane[Item]] = OrderedDict()
+        self.count = 0
+
+    def __iter__(self) -> Iterator[Item]:
+        turns: deque[Iterator[Item]] = deque()
+        for lane in self.lanes.values():
+            turns.append(iter(lane))
+            yield next(turns[-1])
+        while turns:
+            items = turns.popleft()
+            if (item := next(items, None)) is not None:
+                turns.append(items)
+                yield item
+
+
+class ServiceOrder(Generic[Item]):
+    """Distinct items that wait. Adding, finding or removing one does not look at the others.
+
+    Attributes:
+        children: How many of the items have a depth.
+        priority: The highest priority that waits, or else that of the item that left last.
+    """
+
+    def __init__(self) -> None:
+        self._levels: dict[int, _Level[Item]] = {}
+        self._priorities: list[int] = []
+        self._places: dict[Item, tuple[_Level[Item], _Lane[Item], Rank]] = {}
+        self._passed = [0, 0]
+        """How many items were served while several priorities waited, without and with held lanes.
+
+        With one count, all turns of a lane could come while it is held.
+        """
+        self.children = self.priority = 0
+
+    def __len__(self) -> int:
+        return len(self._places)
+
+    def __contains__(self, item: Item) -> bool:
+        return item in self._places
+
+    def __iter__(self) -> Iterator[Item]:
+        """Yield the items lazily, in the order of service. They must not change meanwhile."""
+        priorities, passed = self._priorities.copy(), self._passed[False]
+        begun: dict[int, Iterator[tuple[int, Item]]] = {}
+        while priorities:
+            at = _whose_turn(len(priorities), passed)
+            priority, passed = priorities[at], passed + 1
+            level = self._levels[priority]
+            if priority not in begun:
+                begun[priority] = enumerate(level, 1)
+            count, item = next(begun[priority])
+            if count == level.count:
+                del priorities[at]
+            yield item
+
+    @property
+    def urgent(self) -> int:
+        """How many items have the highest priority."""
+        return self._levels[self.priority].count if self._levels else 0
+
+    def top_level_in(self, key: LaneKey) -> int:
+        """Return how many items of a lane are not children."""
+        level = self._levels.get(key[0])
+        lane = None if level is None else level.lanes.get(key[1])
+        return 0 if lane is None else lane.count - lane.children
+
+    def add(self, item: Item, priority: int, share: Hashable, rank: Rank = NEW) -> None:
+        """Add an item behind those of its rank. A new lane has its turn after all others."""
+        assert item not in self._places, "one-place: it waits already"
+        level = self._levels.get(priority)
+        if level is None:
+            level = self._levels[priority] = _Level()
+            insort(self._priorities, priority)
+            self.priority = self._priorities[-1]
+        lane = level.lanes.get(share)
+        if lane is None:
+            lane = level.lanes[share] = _Lane((priority, share))
+        line = lane.lines.get(rank)
+        if line is None:
+            line = lane.lines[rank] = OrderedDict()
+            insort(lane.ranks, rank)
+        line[item] = None
+        self._places[item] = (level, lane, rank)
+        level.count += 1
+        lane.count += 1
+        if rank[0]:
+            lane.children += 1
+            self.children += 1
+
+    def advance(self, item: Item) -> None:
+        """Move an item before those of its rank, and give its lane the next turn."""
+        level, lane, rank = self._places[item]
+        lane.lines[rank].move_to_end(item, last=False)
+        level.lanes.move_to_end(lane.key[1], last=False)
+
+    def first(self) -> Item | None:
+        """Return the item whose turn it is, without removing it."""
+        count, priority = len(self._priorities), self.priority
+        if not count:
+            return None
+        if count > 1:
+            priority = self._priorities[_whose_turn(count, self._passed[False])]
+        return next(iter(self._levels[priority].lanes.values())).first()
+
+    def first_beside(self, is_held: Callable[[LaneKey], bool]) -> Item | None:
+        """Return the item whose turn it is if the held lanes may serve only their children."""
+        ready = []
+        for priority in self._priorities:
+            for lane in self._levels[priority].lanes.values():
+                if lane.children or not is_held(lane.key):
+                    ready.append(lane)
+                    break
+        if not ready:
+            return None
+        lane = ready[_whose_turn(len(ready), self._passed[True])]
+        return lane.first(is_held(lane.key))
+
+    def take(self, item: Item, has_held_lanes: bool = False) -> None:
+        """Remove an item that is served, which uses up the turn of its priority and its share."""
+        if len(self._priorities) > 1:
+            self._passed[has_held_lanes] += 1
+        level, lane, rank = self._places[item]
+        lane.passed = lane.passed + 1 if rank[0] and lane.count > lane.children else 0
+        if level.count > lane.count:
+            level.lanes.move_to_end(lane.key[1])
+        self.remove(item)
+
+    def remove(self, item: Item) -> None:
+        """Remove an item without using up any turn."""
+        level, lane, rank = self._places.pop(item)
+        line = lane.lines[rank]
+        del line[item]
+        level.count -= 1
+        lane.count -= 1
+        if rank[0]:
+            lane.children -= 1
+            self.children -= 1
+        if line:
+            return
+        priority, share = lane.key
+        if lane.count:
+            del lane.lines[rank], lane.ranks[bisect_left(lane.ranks, rank)]
+        elif level.count:
+            del level.lanes[share]
+        else:
+            del self._levels[priority], self._priorities[bisect_left(self._priorities, priority)]
+            self.priority = self._priorities[-1] if self._priorities else priority
+
+
+def _whose_turn(count: int, passed: int) -> int:
+    """Return which of `count` ascending priorities serves the item after `passed` others."""
+    if count == 1 or passed % AGEING != AGEING - 1:
+        return count - 1
+    return count - 2 - passed // AGEING % (count - 1)
