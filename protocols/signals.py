@@ -231,6 +231,8 @@ class SlotsRecalled(msgspec.Struct, frozen=True, tag="auction.slots-recalled"):
     bidder: bytes
     slots: int
     if_idle: bool = False
+    is_urgent: bool = False
+    """Each slot goes back as soon as it can, and tasks that were sent ahead to it do not run."""
 
 
 class SlotsGranted(msgspec.Struct, frozen=True, tag="auction.slots-granted"):

@@ -24,7 +24,7 @@ from protocols.auction.parameters import (
     WINDOW_MOST_NS,
 )
 from protocols.auction.reputation import Reputations
-from protocols.auction.supply import Grants, HostedSkill, Supply
+from protocols.auction.supply import Grant, Grants, HostedSkill, Supply
 from protocols.auction.timers import Timers
 from protocols.auction.waiting import Ask, Waiting
 from protocols.errors import Refused
@@ -245,12 +245,13 @@ class Bidder:
         hosted, schedule = offers[0]
         self._waiting.served(hosted, ask)
         if len(offers) > 1 and len(schedule) < message.units:
-            self._waiting.wants_more(ask, mono)
+            self._waiting.wants_more(ask, message.priority, mono)
         bid = Bid(self._me, link, message, hosted, schedule, self._entropy(NONCE_BYTES))
         self._make_room()
         self._bids[bid.lot] = bid
         self._open[link] = self._open.get(link, 0) + 1
         hosted.reserved += bid.reserved
+        self._waiting.offered(groups, ask, message, bid.reserved, mono)
         window_ns = min(message.window_us * MICROSECOND_NS, WINDOW_MOST_NS)
         self._timers.put(bid.lot, now.monotonic_ns + 2 * window_ns + RESERVATION_SLACK_NS)
         self._seal(bid)
@@ -269,7 +270,9 @@ class Bidder:
         me = next(each for each in invite.candidates if each.peer == self._me)
         waited, offers = self._waiting.waited(ask, now), []
         for hosted in groups:
-            if units := hosted.offer(invite, waited, self._waiting.kept_from(hosted, ask[0], now)):
+            if units := hosted.offer(
+                invite, waited, self._waiting.kept_from(hosted, ask[0], invite.priority, now)
+            ):
                 # A schedule is valid only if its scores never fall, under this lot's multiplier.
                 offers.append(
                     (hosted, tuple(sorted(units, key=score_of)) if hosted.prices else units)
@@ -404,6 +407,12 @@ class Bidder:
             self._forfeit(bid.issuer, bid.lot, wanted - taken, "no free slot", kept)
         if won and grant is not None:
             self._outbox.send(bid.issuer, messages.Accept(bid.lot))
+        if taken and grant is not None:
+            self._rank(grant, bid.invite.priority, now)
+
+    def _rank(self, grant: Grant, priority: int, now: Now) -> None:
+        grant.priority = priority
+        self._waiting.urgency.recall(grant.hosted, now.monotonic_ns)
 
     # Leases.
 
@@ -422,6 +431,8 @@ class Bidder:
                 self._forfeit(link, grant.lot, lacking, "not granted", grant.slots)
             if grant.slots:
                 self.grants.extend(grant, now)
+                if message.priority != grant.priority:
+                    self._rank(grant, message.priority, now)
         self._waiting.tell(now.monotonic_ns)
 
     def on_release(self, link: bytes, message: messages.Release, now: Now) -> None:

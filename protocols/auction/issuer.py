@@ -91,6 +91,7 @@ class Issuer:
         self._lost: dict[Key, bool] = {}
         self._shared: dict[Key, Shared] = {}
         self._timers: Timers[Due] = Timers()
+        self._early_renewal_at = 0
         self.reputations = Reputations()
         self.holdings = Holdings()
         self.history = History()
@@ -123,7 +124,22 @@ class Issuer:
         demand.trace = command.trace
         demand.avoid = command.avoid
         demand.avoid_until = now.monotonic_ns + AVOID_NS
+        self._rank(demand, command, now)
         self._pursue(demand, now)
+
+    def _rank(self, demand: Demand, command: SlotsWanted, now: Now) -> None:
+        """Take a demand's urgency. If it has risen, the next lot does not wait for long."""
+        held = self.holdings.sum(demand.key)
+        if command.priority != demand.priority and held:
+            self._renew_soon(now)
+        if command.priority > demand.priority:
+            demand.failures = 0
+            self._shared.pop(demand.key, None)
+            if demand.retry_at is not None:
+                # Short tasks get a slot that is held already sooner than one that is recalled.
+                pause = self._parameters.retry_first_ns if held else 0
+                demand.retry_at = min(demand.retry_at, now.monotonic_ns + pause)
+        demand.priority, demand.urgent = command.priority, command.urgent
 
     def retry(self, now: Now, skills: tuple[tuple[str, str], ...]) -> None:
         """Somebody hosts these skills now: demands that wait for them wait no longer."""
@@ -228,6 +244,8 @@ class Issuer:
             tuple(self._candidate(peer, demand) for peer in invited),
             self.holdings.sum(demand.key),
             requires=demand.requires,
+            priority=demand.priority,
+            urgent=demand.urgent,
         )
         return Lot(self._me, invite, demand.key, demand.trace, now)
 
@@ -513,6 +531,9 @@ class Issuer:
         if not holding.is_accepted:
             holding.is_accepted = True
             self.reputations.keep(link)
+            lot = self._unsettled.get(message.lot)
+            if lot is not None and lot.invite.priority != self._priority_of(holding):
+                self._renew_soon(now)
             self._answered(message.lot, link)
 
     def on_forfeit(self, link: bytes, message: messages.Forfeit, now: Now) -> None:
@@ -589,6 +610,7 @@ class Issuer:
         self.holdings.take(holding, slots)
         if not len(self.holdings):
             self._timers.drop(RENEW)
+            self._early_renewal_at = 0
 
     def _replace_lost(self, now: Now) -> None:
         """Slots were lost: what is wanted is sought again, after a pause if somebody defaulted."""
@@ -602,11 +624,23 @@ class Issuer:
                 self._fell_short(demand, now)
             self._pursue(demand, now)
 
+    def _priority_of(self, holding: Holding) -> int:
+        demand = self._demands.get(holding.key)
+        return 0 if demand is None else demand.priority
+
+    def _renew_soon(self, now: Now) -> None:
+        """Tell the bidders of a changed priority, together with the changes that follow closely."""
+        if not self._early_renewal_at:
+            self._early_renewal_at = now.monotonic_ns + self._parameters.retry_first_ns
+        self._timers.put(RENEW, self._early_renewal_at)
+
     def _renew(self, now: Now) -> None:
         """Tells every bidder that its slots are still held."""
+        self._early_renewal_at = 0
         for holding in self.holdings:
             if holding.is_accepted:
-                self._outbox.send(holding.bidder, messages.Renew(holding.lot, holding.slots))
+                renew = messages.Renew(holding.lot, holding.slots, self._priority_of(holding))
+                self._outbox.send(holding.bidder, renew)
         if len(self.holdings):
             self._timers.put(RENEW, now.monotonic_ns + self._parameters.lease_ns // 3)
 
@@ -617,6 +651,9 @@ class Issuer:
         last one goes only to somebody that holds none. What it has given lately counts as
         held by that one, because several bidders may call for the same. Tasks that run are
         run to their end: the slots are owed until then.
+
+        That holds between equal priorities. A higher one gets all that it asks for, and a lower
+        one only its turn.
         """
         holding = self.holdings.get(message.lot, link)
         if holding is None:
@@ -625,6 +662,13 @@ class Issuer:
         if message.if_idle:
             idle = min(message.slots, holding.slots)
             self._outbox.emit(SlotsRecalled(message.lot, *key[:2], link, idle, True))
+            return
+        priority = self._priority_of(holding)
+        if message.is_turn or message.priority != priority:
+            slots = min(message.slots, holding.slots) - holding.owed
+            if slots > 0 and (message.is_turn or message.priority > priority):
+                holding.owed += slots
+                self._outbox.emit(SlotsRecalled(message.lot, *key[:2], link, slots, is_urgent=True))
             return
         owed = self.holdings.owed(key)
         own = self.holdings.sum(key) - owed

@@ -22,6 +22,7 @@ class Demand:
         key: (skill, version, required labels); version "" for any.
         requests: how often a task is expected to ask the issuer to record steps.
         own_share: the millionths of a task's duration in which it does not wait for that.
+        priority, urgent: as in `SlotsWanted`.
         failures: lots in a row that fell short.
         retry_at: no lot is opened before this instant; None if one may be.
         last_attempt: when the last lot ended.
@@ -39,10 +40,12 @@ class Demand:
         "last_attempt",
         "lot",
         "own_share",
+        "priority",
         "requests",
         "retry_at",
         "trace",
         "units",
+        "urgent",
     )
 
     def __init__(self, key: Key) -> None:
@@ -50,6 +53,7 @@ class Demand:
         self.units = 0
         self.estimate_us = 0
         self.requests = 0
+        self.priority = self.urgent = 0
         self.own_share = 1_000_000
         self.trace = ""
         self.lot: Lot | None = None

@@ -231,7 +231,19 @@ class Supply:
 class Grant:
     """Slots of one lot that an issuer may fill, under a lease."""
 
-    __slots__ = ("asked_at", "given_at", "holder", "hosted", "issuer", "lease_ns", "lot", "slots")
+    __slots__ = (
+        "asked_at",
+        "given_at",
+        "holder",
+        "hosted",
+        "issuer",
+        "lease_ns",
+        "lot",
+        "priority",
+        "recalled",
+        "recalled_at",
+        "slots",
+    )
 
     def __init__(self, lot: str, holder: Holder, hosted: HostedSkill, lease_ns: int) -> None:
         self.lot = lot
@@ -242,6 +254,10 @@ class Grant:
         self.given_at = 0
         self.asked_at = 0
         """When its issuer was asked last for what idles."""
+        self.priority = 0
+        """The priority of the tasks that its issuer puts into the slots."""
+        self.recalled = self.recalled_at = 0
+        """How many of the slots were recalled for another priority, and when last."""
         self.slots = 0
 
 
@@ -301,6 +317,7 @@ class Grants:
         if not lost:
             return 0
         grant.slots -= lost
+        grant.recalled = max(0, grant.recalled - lost)
         grant.hosted.granted -= lost
         if not grant.slots:
             del self._grants[grant.lot]

@@ -3,6 +3,7 @@
 An issuer that was turned away as busy for `TENURE_NS`, and still asks, makes the bidder
 ask whoever holds most here to give some back (`Recall`). What falls free then is kept
 for the one that waited, for a moment. Slots in which nothing runs go back at once.
+This shares slots between issuers of equal priority; `urgency.py` decides between the others.
 """
 
 from protocols.auction import messages
@@ -16,6 +17,7 @@ from protocols.auction.parameters import (
     WAITING_LIMIT,
 )
 from protocols.auction.supply import Grants, Holder, HostedSkill, Supply
+from protocols.auction.urgency import Urgency
 from protocols.machine import NEVER, Instant
 from protocols.outbox import Outbox
 
@@ -26,10 +28,11 @@ Ask = tuple[Holder, str, str]
 class Claim:
     """Slots of a skill that were called back for an issuer, which comes first until then."""
 
-    __slots__ = ("again_at", "issuer", "slots", "until")
+    __slots__ = ("again_at", "issuer", "priority", "slots", "until")
 
-    def __init__(self, issuer: Holder, slots: int, now: Instant) -> None:
+    def __init__(self, issuer: Holder, slots: int, priority: int, now: Instant) -> None:
         self.issuer = issuer
+        self.priority = priority
         self.slots = slots
         self.until = now + WAITED_NS
         self.again_at = now + TENURE_NS
@@ -42,7 +45,9 @@ class Waiting:
         self._supply = supply
         self._grants = grants
         self._outbox = outbox
-        self._untold: dict[Ask, None] = {}
+        self.urgency = Urgency(grants, outbox)
+        self._untold: dict[Ask, int] = {}
+        """Those that have not heard of room yet, with their priorities."""
         self._spans: dict[Ask, tuple[Instant, Instant]] = {}
         """When each was turned away first, and last, since it was served."""
         self._claims: dict[HostedSkill, Claim] = {}
@@ -54,34 +59,49 @@ class Waiting:
         first, last = self._spans.get(ask, (now, now))
         return now - first if now - last <= WAITED_NS else 0
 
-    def kept_from(self, hosted: HostedSkill, issuer: Holder, now: Instant) -> int:
+    def kept_from(self, hosted: HostedSkill, issuer: Holder, priority: int, now: Instant) -> int:
         """How many slots are kept for somebody else."""
         claim = self._claims.get(hosted)
+        kept = self.urgency.kept_from(hosted, issuer, priority, now)
         if claim is None or claim.issuer == issuer or now >= claim.until:
-            return 0
-        return claim.slots
+            return kept
+        comes_first = priority > claim.priority or self.urgency.has_turn(hosted, issuer, now)
+        return kept if comes_first else max(kept, claim.slots)
 
     def turned_away(
         self, groups: list[HostedSkill], ask: Ask, invite: messages.Invite, now: Instant
     ) -> None:
         """An issuer finds no room: it waits, and others may have to give some back."""
-        self._add(ask, now)
-        if self.waited(ask, now) >= TENURE_NS:
+        self._add(ask, invite.priority, now)
+        urgent = min(invite.urgent, invite.units)
+        for hosted in groups:
+            self.urgency.lacks(hosted, ask[0], invite.priority, urgent, now)
+        if self.waited(ask, now) >= TENURE_NS or self._is_shut_out(groups, invite, now):
             self._recall(groups, ask[0], invite, now)
         for hosted in groups:
             self.recall_idle(hosted, now)
 
-    def wants_more(self, ask: Ask, now: Instant) -> None:
-        """Note that an issuer is to hear of room in other groups than the one that has bid."""
-        self._add(ask, now)
+    def _is_shut_out(
+        self, groups: list[HostedSkill], invite: messages.Invite, now: Instant
+    ) -> bool:
+        """Return whether an issuer has tasks and no slot, while others have long had theirs."""
+        if invite.held or not invite.urgent:
+            return False
+        return any(
+            each.hosted in groups and now >= each.given_at + TENURE_NS for each in self._grants
+        )
 
-    def _add(self, ask: Ask, now: Instant) -> None:
+    def wants_more(self, ask: Ask, priority: int, now: Instant) -> None:
+        """Note that an issuer is to hear of room in other groups than the one that has bid."""
+        self._add(ask, priority, now)
+
+    def _add(self, ask: Ask, priority: int, now: Instant) -> None:
         """Remembers who was turned away; the longest wait is forgotten when there are too many."""
         first = now - self.waited(ask, now)
         for table in (self._untold, self._spans):
             if ask not in table and len(table) >= WAITING_LIMIT:
                 del table[next(iter(table))]
-        self._untold[ask] = None
+        self._untold[ask] = priority
         self._spans[ask] = (first, now)
 
     def _recall(
@@ -92,6 +112,7 @@ class Waiting:
             return
         held = {issuer: 0}
         grants = [grant for grant in self._grants if grant.hosted in groups]
+        grants = [g for g in grants if g.priority == invite.priority or g.holder == issuer]
         for grant in grants:
             held[grant.holder] = held.get(grant.holder, 0) + grant.slots
         most = max(held, key=lambda holder: held[holder])
@@ -100,12 +121,12 @@ class Waiting:
             return
         count = min(invite.units, max(1, surplus // 2))
         hosted = next(grant.hosted for grant in grants if grant.holder == most)
-        self._claims[hosted] = Claim(issuer, count, now)
+        self._claims[hosted] = Claim(issuer, count, invite.priority, now)
         for grant in reversed(grants):
             if grant.hosted is hosted and grant.holder == most and count > 0:
                 slots = min(count, grant.slots)
                 count -= slots
-                recall = messages.Recall(grant.lot, slots, invite.held)
+                recall = messages.Recall(grant.lot, slots, invite.held, priority=invite.priority)
                 self._outbox.send(grant.issuer, recall)
 
     def recall_idle(self, hosted: HostedSkill, now: Instant) -> None:
@@ -147,29 +168,47 @@ class Waiting:
         if claim is not None and claim.issuer == ask[0]:
             claim.until = 0
 
+    def offered(
+        self, groups: list[HostedSkill], ask: Ask, invite: messages.Invite, slots: int, now: Instant
+    ) -> None:
+        """Let an issuer that was offered slots wait for more, if lower priorities compete."""
+        lacking = min(invite.urgent, invite.units) - slots
+        for hosted in groups:
+            self.urgency.served(hosted, ask[0], now)
+            if lacking > 0 and self.urgency.outranks_any(hosted, invite.priority, now):
+                self._add(ask, invite.priority, now)
+                self.urgency.lacks(hosted, ask[0], invite.priority, lacking, now)
+
     def _forget_ask(self, ask: Ask) -> None:
         self._untold.pop(ask, None)
         self._spans.pop(ask, None)
 
     def forget(self, issuer: bytes) -> None:
         """The issuer is gone."""
+        self.urgency.forget(issuer)
         for ask in [ask for ask in self._spans if ask[0][0] == issuer]:
             self._forget_ask(ask)
 
     def withdrawn(self, hosted: HostedSkill) -> None:
         """The skill is not hosted any more."""
         self._claims.pop(hosted, None)
+        self.urgency.withdrawn(hosted)
 
     def tell(self, now: Instant) -> None:
         """Tells those who waited longest that there is room, where there is."""
         told = []
-        for ask in self._untold:
+        for ask, priority in self._untold.items():
             issuer, skill, version = ask
             groups = self._supply.fitting(skill, version, issuer[1])
-            hosted = next((g for g in groups if g.free > self.kept_from(g, issuer, now)), None)
+            free = (group for group in groups if group.free)
+            hosted = next(
+                (g for g in free if g.free > self.kept_from(g, issuer, priority, now)), None
+            )
             if hosted is not None:
                 told.append(ask)
                 self._told(hosted, issuer, now)
+                for group in groups:
+                    self.urgency.told(group, issuer, now)
                 vacancy = messages.Vacancy(skill, version, hosted.free)
                 self._outbox.send(issuer[0], vacancy)
                 if len(told) == VACANCIES_PER_STEP:
@@ -186,7 +225,7 @@ class Waiting:
     def deadline(self) -> Instant | None:
         """When slots are kept for somebody no longer, or may idle: others are to have them."""
         dues = (claim.until for claim in self._claims.values() if claim.until)
-        least = min(self._look_at, *dues, NEVER)
+        least = min(self._look_at, self.urgency.due, *dues)
         return least if least < NEVER else None
 
     def wake(self, now: Instant) -> None:
@@ -194,6 +233,7 @@ class Waiting:
         for claim in self._claims.values():
             if claim.until <= now:
                 claim.until = 0
+        self.urgency.wake(now)
         self.tell(now)
         if self._look_at <= now:
             self._look_at = NEVER

@@ -33,7 +33,9 @@ class Reclaiming:
         self._outbox = outbox
 
     def sent_ahead(self, pool: Pool, now: Now) -> None:
-        """Reclaim attempts that were sent ahead to a slow slot, if other slots are free."""
+        """Reclaim attempts that were sent ahead to a slow slot or to one that is recalled."""
+        for slots, tasks in pool.in_the_way() if pool.owing else ():
+            self._ask(slots.peer, tasks, now.monotonic_ns)
         for slots, tasks in pool.behind(now.monotonic_ns):
             self._ask(slots.peer, tasks, now.monotonic_ns)
 

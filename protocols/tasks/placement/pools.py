@@ -51,6 +51,7 @@ from protocols.tasks.placement.scheduler import (
 )
 from protocols.tasks.placement.track_records import TrackRecords
 from protocols.tasks.records import Envelope
+from protocols.tasks.service_order import ONE_ORDER
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.task import FINISHED, WAITING, Task
 from protocols.versions import ActiveVersion
@@ -208,14 +209,16 @@ class Pools(Part):
                     self.vacate(slots, command.slots, now)
                     return pool
                 slots.owed = min(slots.count, slots.owed + command.slots)
-                pool.owing[slots] = None
+                pool.owing[slots] = command.is_urgent or pool.owing.get(slots, False)
                 return pool
         return None
 
     def _pay(self, pool: Pool) -> None:
         """Give back the recalled slots that have become free."""
-        for slots in tuple(pool.owing):
-            if slots.has_let_go:
+        for slots, is_urgent in tuple(pool.owing.items()):
+            if is_urgent and not slots.has_let_go and len(slots.running) < slots.count:
+                self._give_back(pool, slots, min(slots.owed, slots.count - len(slots.running)))
+            elif slots.has_let_go:
                 self._give_back(pool, slots, slots.owed)
 
     def give_up(self, pool: Pool, lot: str, peer: bytes) -> None:
@@ -264,6 +267,8 @@ class Pools(Part):
         wanted = pool.demand(self._parameters.units, now)
         if wanted > pool.asked:
             self._ask(pool, wanted, pool.avoided(now))
+        elif pool.asked and pool.has_urgency_changed() and self._version.allows(ONE_ORDER):
+            self._ask(pool, pool.asked, pool.avoided(now))
         if pool.check_at == NEVER and (wanted < pool.asked or pool.has_idle()):
             pool.check_at = now + self._parameters.idle_ns
         self._time(pool)
@@ -298,6 +303,8 @@ class Pools(Part):
 
     def _ask(self, pool: Pool, units: int, avoid: tuple[bytes, ...] = ()) -> None:
         pool.asked = units
+        if self._version.allows(ONE_ORDER):
+            pool.asked_priority, pool.asked_urgent = pool.queue.priority, pool.queue.urgent
         trace = ""
         if units and len(pool.queue):
             first = pool.queue.first()
@@ -305,6 +312,7 @@ class Pools(Part):
         wanted = SlotsWanted(
             pool.skill, pool.version, units, pool.estimate_us(), trace[3:35], avoid, pool.requires,
             round(pool.recording.requests), pool.recording.own_share,
+            priority=pool.asked_priority, urgent=pool.asked_urgent,
         )  # fmt: skip
         self._outbox.emit(wanted)
 

@@ -238,8 +238,8 @@ class Pool:
         self.paces: dict[bytes, Pace] = {}
         self.free: dict[Slots, None] = {}
         """The slots that may have room."""
-        self.owing: dict[Slots, None] = {}
-        """The slots of which some have been recalled."""
+        self.owing: dict[Slots, bool] = {}
+        """The slots of which some have been recalled, and whether that is urgent."""
         self.total = 0
         self.running = 0
         """The outstanding attempts that are not parked, including those that hold no slot."""
@@ -253,7 +253,7 @@ class Pool:
         """The tasks that are waiting at the gate or for their exclusive key."""
         self.avoiding = 0
         """Idle slots that the queued tasks avoid. Other slots are requested in addition."""
-        self.asked = 0
+        self.asked = self.asked_priority = self.asked_urgent = 0
         self.recording = Recording()
         self.known: KnownSkill | None = None
         """The skill as it was when a task was last accepted, or None after a restart."""
@@ -346,6 +346,15 @@ class Pool:
             if now >= slots.heard_at + RECLAIMED_NS:
                 wanted -= len(slots.running) - slots.count
         return min(most, wanted)
+
+    def has_urgency_changed(self) -> bool:
+        """Return whether the head of the queue differs much from what the auction was told."""
+        urgent = self.queue.urgent
+        if self.queue.priority != self.asked_priority or urgent > 2 * self.asked_urgent:
+            return True
+        # A queue of short tasks empties and fills faster than slots can change hands.
+        is_fewer = 2 * urgent < self.asked_urgent and self.asked > self.total
+        return is_fewer and not 0 < self.estimate_us() < self.target_us
 
     def avoided(self, now: int) -> tuple[bytes, ...]:
         """Return the peers that every queued task avoids, where a slot would be useless."""
@@ -444,6 +453,14 @@ class Pool:
                     tasks.append(task)
             if tasks:
                 yield slots, tasks
+
+    def in_the_way(self) -> Iterator[tuple[Slots, list[Task]]]:
+        """Yield the long tasks that were sent ahead to slots which more urgent work awaits."""
+        for slots, is_urgent in self.owing.items():
+            if is_urgent and not slots.has_let_go and slots.expected_us(0) >= self.target_us:
+                ahead = islice(slots.running, slots.count, None)
+                if tasks := [t for t in ahead if t.current and not t.current.reclaimed_at]:
+                    yield slots, tasks
 
     def _idle(self) -> list[Slots]:
         """Return the groups of slots that have an idle slot."""

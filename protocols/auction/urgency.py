@@ -1,0 +1,204 @@
+"""Gives a bidder's slots to the issuers with the most urgent work.
+
+An issuer states the highest priority in its queue when it invites, and when it renews a lease.
+For one that finds no room, the bidder recalls slots from lower priorities, and keeps free slots
+from them. So that those do not starve, they have a *turn* now and then, which amounts to about one
+part in `AGEING` of the slots' time. Issuers of equal priority are left to `waiting.py`.
+"""
+
+from protocols.auction import messages
+from protocols.auction.parameters import CLAIM_NS, TENURE_NS, WAITED_NS, WAITING_LIMIT
+from protocols.auction.supply import Grant, Grants, Holder, HostedSkill
+from protocols.machine import MICROSECOND_NS, NEVER, Instant
+from protocols.outbox import Outbox
+from protocols.signals import AGEING
+
+
+class Need:
+    """How many slots an issuer lacks for its most urgent tasks, since when, and until when."""
+
+    __slots__ = ("priority", "since", "slots", "until")
+
+    def __init__(self, since: Instant) -> None:
+        self.since = since
+        self.priority = self.slots = self.until = 0
+
+
+class Contest:
+    """The issuers that wait for the slots of one hosted skill.
+
+    Attributes:
+        needs: By issuer, the longest wait first.
+        turn_of: The issuer whose turn has come, until it is served.
+        spared, turn_at: The issuer that had the last turn, and when that began.
+    """
+
+    __slots__ = ("needs", "spared", "turn_at", "turn_of")
+
+    def __init__(self) -> None:
+        self.needs: dict[Holder, Need] = {}
+        self.turn_of: Holder | None = None
+        self.spared: Holder | None = None
+        self.turn_at = 0
+
+    def drop(self, issuer: Holder) -> None:
+        """Forget that an issuer waits."""
+        self.needs.pop(issuer, None)
+        if self.turn_of == issuer:
+            self.turn_of = None
+
+
+class Urgency:
+    """The contests at one bidder.
+
+    Attributes:
+        due: When `wake` is wanted.
+    """
+
+    def __init__(self, grants: Grants, outbox: Outbox) -> None:
+        self._grants = grants
+        self._outbox = outbox
+        self._contests: dict[HostedSkill, Contest] = {}
+        self.due = NEVER
+
+    def _contest(self, hosted: HostedSkill, now: Instant) -> Contest:
+        contest = self._contests.get(hosted) or self._contests.setdefault(hosted, Contest())
+        for issuer in [issuer for issuer, need in contest.needs.items() if need.until <= now]:
+            contest.drop(issuer)
+        return contest
+
+    def _grants_of(self, hosted: HostedSkill) -> list[Grant]:
+        return [grant for grant in self._grants if grant.hosted is hosted]
+
+    def outranks_any(self, hosted: HostedSkill, priority: int, now: Instant) -> bool:
+        """Return whether a lower priority holds slots or waits for them."""
+        needs = self._contest(hosted, now).needs.values()
+        return any(need.priority < priority for need in needs) or any(
+            grant.priority < priority for grant in self._grants_of(hosted)
+        )
+
+    def lacks(
+        self, hosted: HostedSkill, issuer: Holder, priority: int, slots: int, now: Instant
+    ) -> None:
+        """Note that an issuer waits for slots, and recall those that are due to it."""
+        contest = self._contest(hosted, now)
+        if slots <= 0:
+            contest.drop(issuer)
+        elif issuer in contest.needs or len(contest.needs) < WAITING_LIMIT:
+            need = contest.needs.setdefault(issuer, Need(now))
+            need.priority, need.slots, need.until = priority, slots, now + WAITED_NS
+            self.recall(hosted, now)
+            self._give_turn(hosted, contest, issuer, now)
+
+    def recall(self, hosted: HostedSkill, now: Instant) -> None:
+        """Recall slots from lower priorities for the highest one that waits."""
+        contest = self._contest(hosted, now)
+        if not contest.needs:
+            return
+        priority = max(need.priority for need in contest.needs.values())
+        urgent = {who: need for who, need in contest.needs.items() if need.priority == priority}
+        lower = [
+            grant
+            for grant in self._grants_of(hosted)
+            if grant.priority < priority and grant.holder not in urgent
+        ]
+        # A turn lasts for `TENURE_NS` or one task, and a recall lets the running task end.
+        spared_until = contest.turn_at + TENURE_NS - hosted.mean_us * MICROSECOND_NS
+        if contest.spared is not None and now < spared_until:
+            lower = [grant for grant in lower if grant.holder != contest.spared]
+            self.due = min(self.due, spared_until)
+        count = sum(need.slots for need in urgent.values()) - hosted.free
+        self._recall_from(lower, count, priority, now)
+
+    def _give_turn(
+        self, hosted: HostedSkill, contest: Contest, issuer: Holder, now: Instant
+    ) -> None:
+        """Give an issuer a turn if higher priorities have shut it out for long enough."""
+        need, size = contest.needs[issuer], _turn_slots(hosted)
+        turn_ns = max(TENURE_NS, hosted.mean_us * MICROSECOND_NS)
+        if now - max(need.since, contest.turn_at) < AGEING * turn_ns * size // hosted.slots:
+            return
+        higher = [grant for grant in self._grants_of(hosted) if grant.priority > need.priority]
+        lacking = size - hosted.granted + sum(grant.slots for grant in higher)
+        if lacking <= 0:
+            return
+        ranked: list[Grant | Need] = [*higher, *contest.needs.values()]
+        top = max(each.priority for each in ranked)
+        # Of those that hold nothing here, the one that has waited longest comes first.
+        holders = {grant.holder for grant in self._grants_of(hosted)} - {issuer}
+        outranked = (who for who, each in contest.needs.items() if each.priority < top)
+        if issuer == next((who for who in outranked if who not in holders), None):
+            contest.turn_of = issuer
+            count = min(lacking, need.slots) - hosted.free
+            self._recall_from(higher, count, need.priority, now, is_turn=True)
+
+    def _recall_from(
+        self, grants: list[Grant], count: int, priority: int, now: Instant, is_turn: bool = False
+    ) -> None:
+        """Have this many slots recalled in all. If they do not come soon, others are recalled."""
+        for grant in grants:
+            if now >= grant.recalled_at + TENURE_NS:
+                grant.recalled = 0
+            count -= grant.recalled
+        # The more slots a grant has, the sooner one of its tasks ends.
+        grants.sort(key=lambda grant: (grant.recalled_at, grant.priority, -grant.slots))
+        for grant in grants:
+            more = min(count, grant.slots - grant.recalled)
+            if more > 0:
+                count -= more
+                grant.recalled, grant.recalled_at = grant.recalled + more, now
+                recall = messages.Recall(
+                    grant.lot, grant.recalled, 0, priority=priority, is_turn=is_turn
+                )
+                self._outbox.send(grant.issuer, recall)
+
+    def kept_from(self, hosted: HostedSkill, issuer: Holder, priority: int, now: Instant) -> int:
+        """Return how many free slots are kept for higher priorities, or for somebody's turn."""
+        contest = self._contest(hosted, now)
+        kept, size = 0, _turn_slots(hosted)
+        for who, need in contest.needs.items():
+            if who != issuer and (need.priority > priority or who == contest.turn_of):
+                kept += need.slots if need.priority > priority else min(need.slots, size)
+                if need.until <= now + CLAIM_NS:
+                    self.due = min(self.due, need.until)
+        return min(kept, max(0, hosted.free - size)) if issuer == contest.turn_of else kept
+
+    def has_turn(self, hosted: HostedSkill, issuer: Holder, now: Instant) -> bool:
+        """Return whether an issuer comes before all others now."""
+        return self._contest(hosted, now).turn_of == issuer
+
+    def told(self, hosted: HostedSkill, issuer: Holder, now: Instant) -> None:
+        """Note that an issuer has been told of room. It has a moment to come for it."""
+        needs = self._contest(hosted, now).needs
+        if (need := needs.get(issuer)) is not None:
+            need.until = min(need.until, now + CLAIM_NS)
+            if any(other.priority != need.priority for other in needs.values()):
+                self.due = min(self.due, need.until)
+
+    def served(self, hosted: HostedSkill, issuer: Holder, now: Instant) -> None:
+        """Note that an issuer has been offered slots."""
+        contest = self._contest(hosted, now)
+        if contest.turn_of == issuer:
+            contest.spared, contest.turn_at = issuer, now
+        contest.drop(issuer)
+
+    def forget(self, peer: bytes) -> None:
+        """Forget the needs of a peer that is gone."""
+        for contest in self._contests.values():
+            for issuer in [issuer for issuer in contest.needs if issuer[0] == peer]:
+                contest.drop(issuer)
+
+    def withdrawn(self, hosted: HostedSkill) -> None:
+        """Forget a skill that is no longer hosted."""
+        self._contests.pop(hosted, None)
+
+    def wake(self, now: Instant) -> None:
+        """End the turns and the needs whose time is over."""
+        if self.due <= now:
+            self.due = NEVER
+            for hosted in self._contests:
+                self.recall(hosted, now)
+
+
+def _turn_slots(hosted: HostedSkill) -> int:
+    return max(1, hosted.slots // AGEING)

@@ -1,0 +1,116 @@
+"""Urgent work and small callers do not wait for a backlog, wherever that is queued."""
+
+import pytest
+
+from mesh.agent import Agent, Context
+from mesh.core.settings import CoreSettings
+from mesh.testing import LocalMesh
+from protocols.versions import Software
+
+SLOTS = 6
+"""The slots of each skill in a mesh of three peers."""
+
+
+def shop(peers=3, version=9):
+    agent, started = Agent("shop"), []
+
+    async def work(who: str) -> None:
+        started.append(who)
+
+    @agent.skill(slots=2)
+    async def job(who: str) -> None:
+        await work(who)
+
+    @agent.workflow
+    async def flow(ctx: Context, who: str, calls: int = 1) -> None:
+        await ctx.map("job", [{"who": who}] * calls)
+
+    @agent.skill(slots=2)
+    async def plain(ctx: Context, who: str, calls: int = 1) -> None:
+        await ctx.map("job", [{"who": who}] * calls)
+
+    @agent.workflow(slots=2)
+    async def sleeper(ctx: Context, who: str) -> None:
+        if who == "big":
+            await ctx.sleep(8)
+        await ctx.step(work, who)
+
+    @agent.workflow
+    async def top(ctx: Context, callee: str, options: dict[str, str | int]) -> None:
+        await ctx.options(**options).call(callee, who="below")
+
+    settings, takes = CoreSettings(software=Software(active=version)), {job: 0.2, work: 0.2}
+    return LocalMesh(peers=peers, agents=[agent], seed=1, takes=takes, settings=settings), started
+
+
+def overtakers(mesh, started, who, count=1):
+    """Return how many other tasks start until this many of `who` have."""
+    before = len(started)
+    mesh.run_until(lambda: started.count(who) >= count)
+    return len(started) - before - count
+
+
+@pytest.mark.parametrize("options", [{"principal": "small"}, {"principal": "big", "priority": 1}])
+@pytest.mark.parametrize(
+    ("skill", "backlog"), [("flow", {"calls": 4}), ("plain", {"calls": 4}), ("sleeper", {})]
+)
+def test_a_run_does_not_wait_for_the_children_or_woken_runs_of_others(skill, backlog, options):
+    mesh, started = shop()
+    with mesh:
+        mesh.client.options(principal="big").submit_many(skill, [{"who": "big", **backlog}] * 50)
+        mesh.run_until(lambda: len(started) > 2 * SLOTS)
+        for peer in mesh.peers:
+            mesh.connect(peer).options(**options).submit(skill, who=peer)
+            assert overtakers(mesh, started, peer) <= 2 * SLOTS
+
+
+@pytest.mark.parametrize(("low", "high"), [(0, 10), (-1, 0)])
+def test_an_urgent_batch_at_one_leader_gets_the_slots_of_all(low, high):
+    mesh, started = shop()
+    with mesh:
+        mesh.client.options(key="k", priority=low).submit_many("job", [{"who": "low"}] * 200)
+        mesh.run(2)
+        mesh.client.options(priority=high).submit_many("job", [{"who": "high"}] * 60)
+        began = mesh.now
+        assert overtakers(mesh, started, "high", 60) <= 2 * SLOTS
+        assert mesh.now - began < 2.8  # In virtual time, for 2 s of work.
+
+
+def test_a_leader_with_only_low_priorities_gets_a_small_part_of_the_slots():
+    mesh, started = shop()
+    with mesh:
+        mesh.connect("peer-1").options(priority=2).submit_many("job", [{"who": "high"}] * 250)
+        mesh.connect("peer-2").options(priority=1).submit_many("job", [{"who": "middle"}] * 40)
+        mesh.connect("peer-3").submit_many("job", [{"who": "low"}] * 40)
+        assert overtakers(mesh, started, "high", 240) <= 240 / 8
+        assert min(started.count("middle"), started.count("low")) >= 3
+
+
+def test_a_host_orders_the_tasks_that_leaders_have_sent_ahead():
+    mesh, started = shop()
+    with mesh:
+        mesh.client.options(key="k", to="peer-1").submit_many("job", [{"who": "low"}] * 60)
+        mesh.run(1)
+        for peer in mesh.peers:
+            mesh.connect(peer).options(priority=1, to="peer-1").submit("job", who=peer)
+            assert overtakers(mesh, started, peer) <= 4
+
+
+@pytest.mark.parametrize(
+    ("version", "options", "overtakes"),
+    [
+        (9, {}, True),
+        (9, {"key": "elsewhere"}, True),
+        (9, {"priority": 0}, False),
+        (9, {"priority": 1}, False),
+        (8, {}, False),
+        (8, {"priority": 5}, True),
+    ],
+)
+def test_descendants_inherit_a_priority_unless_they_state_one(version, options, overtakes):
+    mesh, started = shop(1, version)
+    callee = "flow" if version == 9 else "job"
+    with mesh:
+        mesh.client.options(priority=3).submit_many("job", [{"who": "other"}] * 12)
+        mesh.client.options(priority=5).submit("top", callee=callee, options=options)
+        assert (overtakers(mesh, started, "below") <= 4) == overtakes
