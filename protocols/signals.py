@@ -9,6 +9,8 @@ from typing import Annotated, Literal
 import msgspec
 
 from mesh.limits import QUOTE_INPUTS_LIMIT, QUOTE_NAME_LIMIT, QUOTE_TIMEOUT_LIMIT_MS
+from protocols.machine import SECOND_NS
+from protocols.scores import MILLION
 from protocols.wire import CountField, NameField
 
 DEAD, LEFT, REVOKED = "dead", "left", "revoked"
@@ -166,6 +168,61 @@ class CredentialRenewed(msgspec.Struct, frozen=True, tag="gossip.credential-rene
     credential: bytes
 
 
+SELLERS_LIMIT = 1024
+"""The most sellers of one skill at one peer. Beyond that, the dearest are not listed."""
+PRICES_VALID_NS = 30 * SECOND_NS
+"""How long a host reports changes after it was asked for its prices."""
+NO_PRICE = (0, 0, MILLION)
+SellerName = Annotated[str, msgspec.Meta(max_length=16)]
+ShareField = Annotated[int, msgspec.Meta(ge=0, le=MILLION)]
+
+
+class Seller(msgspec.Struct, frozen=True, array_like=True, order=True):
+    """Slots with one price: a peer's own, a remote worker's, or those of a group without prices.
+
+    Attributes:
+        name: Identifies it at its peer. `title` is for people.
+        duration_us, cost, confidence: Its standing price, as in `SetPrice`.
+        is_unknown: It has a bid handler, whose price is missing.
+    """
+
+    name: SellerName
+    title: NameField
+    slots: CountField
+    duration_us: CountField = 0
+    cost: CountField = 0
+    confidence: ShareField = MILLION
+    is_unknown: bool = False
+
+    @property
+    def price(self) -> tuple[int, int, int]:
+        """Its duration, cost and confidence."""
+        return self.duration_us, self.cost, self.confidence
+
+
+SellerGroups = tuple[tuple[LabelsField, tuple[Seller, ...]], ...]
+Shortlist = tuple[tuple[bytes, str, int], ...]
+"""The peer, name and correction of confidence of each acceptable seller, the best first."""
+
+
+class PricesWanted(msgspec.Struct, frozen=True, tag="tasks.prices-wanted"):
+    """Issuer: ask these hosts for the standing prices of a skill."""
+
+    skill: str
+    version: str
+    hosts: tuple[bytes, ...]
+
+
+class PricesListed(msgspec.Struct, frozen=True, tag="auction.prices-listed"):
+    """Issuer: a host has sent its `PriceList`."""
+
+    peer: bytes
+    skill: str
+    version: str
+    serial: tuple[int, int]
+    groups: SellerGroups
+
+
 class LotBid(msgspec.Struct, frozen=True):
     """A candidate's answer in a lot: the slots that it offered and won, and its first price."""
 
@@ -206,6 +263,9 @@ class SlotsWon(msgspec.Struct, frozen=True, tag="auction.slots-won"):
     requires: tuple[str, ...] = ()
     """The labels that were asked for."""
     result: LotResult | None = None
+    band: int = 0
+    seller: str | None = None
+    """Whose slots they are, if they were bought from a shortlist."""
 
 
 class SlotsLost(msgspec.Struct, frozen=True, tag="auction.slots-lost"):
@@ -248,6 +308,8 @@ class SlotsGranted(msgspec.Struct, frozen=True, tag="auction.slots-granted"):
     version: str
     slots: int
     group: Group = None
+    seller: str = ""
+    """The remote worker whose slots they are, or "" if any of the group may serve them."""
 
 
 class SlotsWanted(msgspec.Struct, frozen=True, tag="tasks.slots-wanted"):
@@ -278,6 +340,10 @@ class SlotsWanted(msgspec.Struct, frozen=True, tag="tasks.slots-wanted"):
     priority: int = 0
     urgent: int = 0
     """The highest priority in the issuer's queue, and about how many tasks wait with it."""
+    band: int = 0
+    """Tells apart the demands of tasks with different limits on bids."""
+    shortlist: Shortlist | None = None
+    """The only sellers whose slots are wanted, or None if prices do not matter."""
 
 
 class SlotsReturned(msgspec.Struct, frozen=True, tag="tasks.slots-returned"):

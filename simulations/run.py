@@ -54,6 +54,7 @@ from simulations.checkers.tasks.children import ChildrenFollow
 from simulations.checkers.tasks.ends import CancelledStaysCancelled, EndsHaveReasons, NoLateStarts
 from simulations.checkers.tasks.hosting import HostingLimitsHold
 from simulations.checkers.tasks.keys import OneKeyOneTask
+from simulations.checkers.tasks.prices import PricesDecide
 from simulations.checkers.tasks.promptness import LossesAreSeenAtOnce, NobodyWaitsBehindASlowOne
 from simulations.checkers.tasks.results import ResultsAreRight
 from simulations.checkers.tasks.slots import OneWinnerPerSlot
@@ -69,6 +70,7 @@ from simulations.clients.erasers import Erasers
 from simulations.clients.fleet import plan_calls
 from simulations.clients.homes import HomeClients
 from simulations.clients.people import People
+from simulations.clients.prices import PricedCalls
 from simulations.clients.publishers import Publishers
 from simulations.clients.queries import Queries
 from simulations.clients.runs import RunClients
@@ -208,6 +210,7 @@ def _can_fail(plan: Plan) -> bool:
     harm = sick.failing or sick.hanging or sick.crashing or sick.garbled or sick.slow
     harm = harm or plan.scenario.agents.poison or plan.scenario.runs.is_any
     harm = harm or plan.scenario.actors.is_any or plan.scenario.topics.batches
+    harm = harm or plan.scenario.agents.priced_calls
     is_slow = any(isinstance(fault, Slow) for fault in plan.faults)
     return bool(harm or plan.scenario.liars or not _is_peaceful(plan) or is_slow)
 
@@ -237,6 +240,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         AttemptsRunOnce(),
         ResultsAreEarned(),
         OneWinnerPerSlot(),
+        PricesDecide(bool(plan.scenario.agents.priced_calls)),
         ClaimsAreHonoured(),
         AcknowledgedResultsCount(),
         EndsHaveReasons(_can_fail(plan)),
@@ -311,6 +315,11 @@ class Run:
         self.agents = AgentClients(
             scenario.agents, callers, random.Random(f"{scenario.name} {plan.seed} agents")
         )
+        self._priced = PricedCalls(
+            scenario.agents.priced_calls,
+            callers,
+            random.Random(f"{scenario.name} {plan.seed} prices"),
+        )
         self.blobs = BlobClients(
             scenario.blobs, random.Random(f"{scenario.name} {plan.seed} blobs")
         )
@@ -362,6 +371,7 @@ class Run:
                 self.blobs,
                 self.writers,
                 self.queries,
+                self._priced,
                 erasers,
                 self.operators,
                 searchers,
@@ -415,6 +425,7 @@ class Run:
         self.injector.begin(world)
         self.clients.begin(world, duration_ns)
         self.agents.begin(world, duration_ns)
+        self._priced.begin(world, duration_ns)
         self._workers.begin(world, duration_ns)
         rng = random.Random(f"{scenario.name} {self.plan.seed} fleet")
         plan_calls(scenario.workers, self.callers, world, duration_ns, rng)

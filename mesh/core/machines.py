@@ -93,7 +93,7 @@ def make_machines(
     rows, standby = partitions.rows, partitions.standby_has
     return Machines(
         gossip,
-        Auction(keyring.peer, settings.auction, two, entropy, boot),
+        Auction(keyring.peer, settings.auction, two, entropy, boot, version),
         Tasks(keyring, boot, settings.tasks, three, compile_schema, trust, rows, version, standby),
         Blackboard(keyring, credential, settings.board, four, trust, compile_schema, version),
         Ballots(keyring, root, boot),

@@ -72,7 +72,7 @@ from protocols.machine import NEVER, Instant, Now
 from protocols.partitions.storage.store import Store
 from protocols.quotes import QUOTES_FORMAT
 from protocols.signals import CredentialRenewed, MemberDown, MemberForgotten, MemberUp, SkillAdvert
-from protocols.tasks.commands import HostSkills, StopStartingJobs
+from protocols.tasks.commands import HostSkills, SetName, StopStartingJobs
 from protocols.tasks.skills.adverts import advertised, without_quoting_agents
 from protocols.versions import ActiveVersion, Software
 from protocols.voting.disclosure import WITH_INPUT, may_disclose
@@ -224,6 +224,7 @@ class PeerCore:
         match command:
             case Announce():
                 self._announced = command
+                self._enqueue([(TASKS, SetName(command.name))])
                 self._enqueue([(name, self._myself()) for name in (PARTITIONS, BLOBS)])
                 self._advertise()
             case ShowSoftware():

@@ -47,13 +47,16 @@ from protocols.signals import (
     MemberForgotten,
     MemberUp,
     PeerBarred,
+    PricesWanted,
     SlotsReturned,
     SlotsWanted,
     WorkObserved,
 )
+from protocols.versions import ActiveVersion
 
 _TO_BIDDER: dict[type[msgspec.Struct], Callable[[Bidder, bytes, Any, Now], None]] = {
     messages.Invite: Bidder.on_invite,
+    messages.AskPrices: Bidder.on_ask_prices,
     messages.Book: Bidder.on_book,
     messages.Reveal: Bidder.on_reveal,
     messages.Award: Bidder.on_award,
@@ -64,6 +67,7 @@ _TO_ISSUER: dict[type[msgspec.Struct], Callable[[Issuer, bytes, Any, Now], None]
     messages.Commit: Issuer.on_commit,
     messages.Decline: Issuer.on_decline,
     messages.Reveal: Issuer.on_reveal,
+    messages.PriceList: Issuer.on_price_list,
     messages.Accept: Issuer.on_accept,
     messages.Forfeit: Issuer.on_forfeit,
     messages.Recall: Issuer.on_recall,
@@ -82,6 +86,7 @@ class Auction:
         rng: random.Random,
         entropy: Callable[[int], bytes],
         boot: int,
+        version: ActiveVersion,
     ) -> None:
         """Starts with nothing sought, hosted, held or granted.
 
@@ -91,11 +96,12 @@ class Auction:
             rng: chooses whom to invite.
             entropy: secret bytes, for nonces and tie-break seeds.
             boot: how often this peer has started; makes names of lots unique.
+            version: says which formats may be sent.
         """
         self._me = me
         self._outbox = Outbox()
         self._candidates = Candidates(me, rng)
-        self._bidder = Bidder(me, entropy, self._outbox)
+        self._bidder = Bidder(me, entropy, self._outbox, boot, version)
         self._issuer = Issuer(
             me,
             boot,
@@ -129,10 +135,10 @@ class Auction:
                 self._set_capacity(command, now)
             case WorkObserved():
                 self._bidder.observe(command, now)
-            case commands.SetPrice():
-                self._bidder.supply.price(command)
-            case commands.SetGroupPrices():
-                self._bidder.supply.price_group(command)
+            case commands.SetPrice() | commands.SetGroupPrices():
+                self._bidder.set_price(command, now)
+            case PricesWanted():
+                self._issuer.ask_prices(command)
             case CompletionObserved():
                 skill = (command.skill, command.version)
                 self._issuer.reputations.observe(
@@ -236,7 +242,7 @@ class Auction:
 
     def held(self, skill: str, version: str, requires: tuple[str, ...] = ()) -> int:
         """How many slots are held for a demand."""
-        return self._issuer.holdings.sum((skill, version, requires))
+        return self._issuer.holdings.sum((skill, version, requires, 0))
 
     def granted(self, skill: str, version: str) -> int:
         """How many slots of a skill hosted here are granted."""

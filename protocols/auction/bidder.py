@@ -10,6 +10,7 @@ from collections.abc import Callable
 
 from protocols.auction import messages
 from protocols.auction.clearing import NONCE_BYTES, commitment, contradiction, opens, score
+from protocols.auction.commands import SetGroupPrices, SetPrice
 from protocols.auction.messages import lot_boot
 from protocols.auction.parameters import (
     AFTERLIFE_NS,
@@ -23,6 +24,7 @@ from protocols.auction.parameters import (
     SEEN_UNITS_LIMIT,
     WINDOW_MOST_NS,
 )
+from protocols.auction.price_lists import PriceLists
 from protocols.auction.reputation import Reputations
 from protocols.auction.supply import Grant, Grants, HostedSkill, Supply
 from protocols.auction.timers import Timers
@@ -31,6 +33,7 @@ from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, Instant, Now
 from protocols.outbox import Outbox
 from protocols.signals import CapacityChanged, WorkObserved
+from protocols.versions import ActiveVersion
 
 BUSY, NO_SKILL, TOO_MANY, DISTRUSTED = "busy", "no-skill", "too-many-lots", "distrusted"
 
@@ -72,6 +75,7 @@ class Bid:
         "schedule",
         "seen",
         "seen_units",
+        "seller",
     )
 
     def __init__(
@@ -97,6 +101,7 @@ class Bid:
         self.book: tuple[messages.Sealed, ...] | None = None
         self.seen: dict[bytes, messages.Opened] = {}
         self.seen_units = 0
+        self.seller: str | None = None
 
     @property
     def lot(self) -> str:
@@ -148,7 +153,14 @@ class Bidder:
     What it wants done it puts into the outbox that it shares with the other half.
     """
 
-    def __init__(self, me: bytes, entropy: Callable[[int], bytes], outbox: Outbox) -> None:
+    def __init__(
+        self,
+        me: bytes,
+        entropy: Callable[[int], bytes],
+        outbox: Outbox,
+        boot: int,
+        version: ActiveVersion,
+    ) -> None:
         self._me = me
         self._entropy = entropy
         self._outbox = outbox
@@ -159,6 +171,7 @@ class Bidder:
         self.grants = Grants(outbox)
         self._waiting = Waiting(self.supply, self.grants, outbox)
         self.reputations = Reputations()
+        self._lists = PriceLists(boot, self.supply, self.grants, version, outbox)
 
     def deadline(self) -> Instant | None:
         """When `wake` is wanted."""
@@ -185,6 +198,29 @@ class Bidder:
             self.supply.withdraw(hosted)
             self._waiting.withdrawn(hosted)
         self._waiting.tell(now.monotonic_ns)
+        self._lists.changed(command.skill, command.version, now.monotonic_ns)
+
+    def set_price(self, command: SetPrice | SetGroupPrices, now: Now) -> None:
+        """Take changed prices, and tell the issuers. The leases of sellers that are gone end.
+
+        Raises:
+            Refused: too many skills have a price.
+        """
+        if isinstance(command, SetPrice):
+            self.supply.price(command)
+        elif hosted := self.supply.exact(command.skill, command.version, command.group):
+            hosted.prices = command.prices
+            gone = hosted.sold.keys() - {seller.name for seller in hosted.sellers}
+            for grant in self.grants if gone else ():
+                if grant.hosted is hosted and grant.seller in gone:
+                    lost = self.grants.keep(grant, 0)
+                    self._forfeit(grant.issuer, grant.lot, lost, "its seller is gone", 0)
+            self._waiting.tell(now.monotonic_ns)
+        self._lists.changed(command.skill, command.version, now.monotonic_ns)
+
+    def on_ask_prices(self, link: bytes, message: messages.AskPrices, now: Now) -> None:
+        """An issuer wants to know the standing prices of a skill."""
+        self._lists.asked(link, message, now.monotonic_ns)
 
     def _cut(self, hosted: HostedSkill, slots: int) -> None:
         """Takes back what exceeds `slots`: reservations first, then the latest grants."""
@@ -196,6 +232,7 @@ class Bidder:
                 taken = min(excess, bid.reserved)
                 bid.reserved -= taken
                 hosted.reserved -= taken
+                hosted.sell(bid.seller, -taken)
         for grant in reversed(tuple(self.grants)):
             excess = hosted.granted + hosted.reserved - slots
             if excess <= 0:
@@ -231,8 +268,13 @@ class Bidder:
         if message.lot in self.grants or not self._is_sound(link, message):
             return
         groups = self.supply.fitting(message.skill, message.version, message.requires)
+        if message.sellers is None:
+            self._lists.mention(link, groups)
+        else:
+            wanted = dict(message.sellers)
+            groups = [each for each in groups if any(it.name in wanted for it in each.sellers)]
         reason = self._objection(link, now) if groups else NO_SKILL
-        ask = ((link, message.requires), message.skill, message.version)
+        ask = ((link, message.requires, message.band), message.skill, message.version)
         mono = now.monotonic_ns
         offers = [] if reason else self._offers(groups, ask, message, mono)
         if not offers:
@@ -242,15 +284,17 @@ class Bidder:
             retry_us = groups[0].mean_us if groups else 0  # until the next task here ends
             self._outbox.send(link, messages.Decline(message.lot, reason, retry_us))
             return
-        hosted, schedule = offers[0]
+        hosted, schedule, seller = offers[0]
         self._waiting.served(hosted, ask)
-        if len(offers) > 1 and len(schedule) < message.units:
-            self._waiting.wants_more(ask, message.priority, mono)
+        if (len(offers) > 1 or seller is not None) and len(schedule) < message.units:
+            self._waiting.wants_more(groups, ask, message, len(schedule), mono)
         bid = Bid(self._me, link, message, hosted, schedule, self._entropy(NONCE_BYTES))
         self._make_room()
         self._bids[bid.lot] = bid
         self._open[link] = self._open.get(link, 0) + 1
         hosted.reserved += bid.reserved
+        bid.seller = seller
+        hosted.sell(seller, bid.reserved)
         self._waiting.offered(groups, ask, message, bid.reserved, mono)
         window_ns = min(message.window_us * MICROSECOND_NS, WINDOW_MOST_NS)
         self._timers.put(bid.lot, now.monotonic_ns + 2 * window_ns + RESERVATION_SLACK_NS)
@@ -258,7 +302,7 @@ class Bidder:
 
     def _offers(
         self, groups: list[HostedSkill], ask: Ask, invite: messages.Invite, now: Instant
-    ) -> list[tuple[HostedSkill, tuple[messages.Unit, ...]]]:
+    ) -> list[tuple[HostedSkill, tuple[messages.Unit, ...], str | None]]:
         """Return the schedules of the groups that have room, the cheapest first.
 
         Of two that cost the same, the one with more labels is kept for the work that needs them.
@@ -270,12 +314,13 @@ class Bidder:
         me = next(each for each in invite.candidates if each.peer == self._me)
         waited, offers = self._waiting.waited(ask, now), []
         for hosted in groups:
-            if units := hosted.offer(
+            units, seller = hosted.offer(
                 invite, waited, self._waiting.kept_from(hosted, ask[0], invite.priority, now)
-            ):
+            )
+            if units:
                 # A schedule is valid only if its scores never fall, under this lot's multiplier.
                 offers.append(
-                    (hosted, tuple(sorted(units, key=score_of)) if hosted.prices else units)
+                    (hosted, tuple(sorted(units, key=score_of)) if hosted.prices else units, seller)
                 )
         if len(offers) > 1:
             offers.sort(
@@ -289,7 +334,9 @@ class Bidder:
         if bid.is_pair:
             bid.phase = REVEALED
             bid.book = bid.pair_book()
-            self._outbox.send(bid.issuer, messages.Reveal(bid.lot, bid.nonce, bid.schedule))
+            self._outbox.send(
+                bid.issuer, messages.Reveal(bid.lot, bid.nonce, bid.schedule, bid.seller)
+            )
 
     def _is_sound(self, link: bytes, invite: messages.Invite) -> bool:
         """Whether an invitation is its sender's own, and for this peer."""
@@ -329,7 +376,7 @@ class Bidder:
             return
         bid.phase = REVEALED
         bid.book = message.sealed
-        reveal = messages.Reveal(bid.lot, bid.nonce, bid.schedule)
+        reveal = messages.Reveal(bid.lot, bid.nonce, bid.schedule, bid.seller)
         for peer in dict.fromkeys((link, *sealed)):
             if peer != self._me or link == self._me:
                 self._outbox.send(peer, reveal)
@@ -394,12 +441,23 @@ class Bidder:
         bid.awarded += wanted
         # What was set aside stays promised, whatever has come without a lot meanwhile.
         room = max(reserved, bid.hosted.free)
+        if bid.seller is not None:
+            seller = bid.hosted.first_with_room(((bid.seller, 0),), bid.hosted.slots)
+            room = min(room, seller.slots) if seller else 0
         taken = min(wanted, room) if self.grants.has_room() else 0
         if taken:
             lease_ns = bid.invite.lease_us * MICROSECOND_NS
             lease_ns = min(max(lease_ns, LEASE_LEAST_NS), LEASE_MOST_NS)
             self.grants.give(
-                bid.lot, bid.issuer, bid.hosted, taken, lease_ns, now, bid.invite.requires
+                bid.lot,
+                bid.issuer,
+                bid.hosted,
+                taken,
+                lease_ns,
+                now,
+                bid.invite.requires,
+                bid.invite.band,
+                bid.seller,
             )
         grant = self.grants.of(bid.lot, bid.issuer)
         if won and (taken < wanted or grant is None):
@@ -429,6 +487,8 @@ class Bidder:
             if message.slots > grant.slots:
                 lacking = message.slots - grant.slots
                 self._forfeit(link, grant.lot, lacking, "not granted", grant.slots)
+            if grant.seller is None:
+                self._lists.mention(link, [grant.hosted])
             if grant.slots:
                 self.grants.extend(grant, now)
                 if message.priority != grant.priority:
@@ -462,6 +522,8 @@ class Bidder:
             if bid.issuer == issuer and is_void(bid.lot):
                 self._drop(bid)
         self._waiting.forget(issuer)
+        if before_boot is None:
+            self._lists.forget(issuer)
         self._waiting.tell(now.monotonic_ns)
 
     def wake(self, now: Now) -> None:
@@ -485,6 +547,7 @@ class Bidder:
 
     def _unreserve(self, bid: Bid) -> None:
         bid.hosted.reserved -= bid.reserved
+        bid.hosted.sell(bid.seller, -bid.reserved)
         bid.reserved = 0
 
     def _close(self, bid: Bid) -> None:
@@ -525,5 +588,7 @@ class Bidder:
             assert hosted.granted == granted.pop(hosted, 0), "one-winner: grants miscounted"
             assert hosted.reserved == reserved.pop(hosted, 0), "one-winner: reservations miscounted"
             assert hosted.granted + hosted.reserved <= hosted.slots, "one-winner: promised twice"
+            promised = hosted.granted + hosted.reserved
+            assert 0 <= sum(hosted.sold.values()) <= promised, "one-winner: sellers miscounted"
         assert not granted, "one-winner: slots of nothing hosted are granted"
         assert not any(reserved.values()), "one-winner: slots of nothing hosted are reserved"

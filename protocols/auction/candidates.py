@@ -111,6 +111,7 @@ class Candidates:
         now: Instant,
         avoid: tuple[bytes, ...] = (),
         requires: tuple[str, ...] = (),
+        among: frozenset[bytes] | None = None,
     ) -> list[bytes]:
         """At most `count` hosts of the skill that have the labels, the less loaded more likely.
 
@@ -121,6 +122,8 @@ class Candidates:
         barred = self._barred.get(key, {})
         hosts = self._hosts.get(key, ())
         known = [peer for peer in hosts if peer not in avoid and peer not in barred]
+        if among is not None:
+            known = [peer for peer in known if peer in among]
         if requires:
             known = [peer for peer in known if self.has(peer, key, requires)]
         pool = [peer for peer in known if not reputations.of(peer).shunned(now)]

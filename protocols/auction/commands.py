@@ -25,15 +25,21 @@ class SetPrice(msgspec.Struct, frozen=True):
     """What one task costs here, millionths of the unit of account."""
     confidence: int = 1_000_000
     """How likely a task is to succeed here, millionths."""
+    agent: str = ""
+    is_unknown: bool = False
+    """The agent has a bid handler, whose price is missing."""
 
 
 class PricedSlots(msgspec.Struct, frozen=True):
-    """A number of slots, and what a task costs in them. The other fields are as in `SetPrice`."""
+    """A number of slots, and what a task costs in them. The other fields are as in `Seller`."""
 
     slots: int
     duration_us: int = 0
     cost: int = 0
     confidence: int = MILLION
+    name: str = ""
+    title: str = ""
+    is_unknown: bool = False
 
     @property
     def score(self) -> int:

@@ -40,7 +40,10 @@ from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, Instant, Now
 from protocols.outbox import Outbox
 from protocols.signals import (
+    SELLERS_LIMIT,
     LotResult,
+    PricesListed,
+    PricesWanted,
     SlotsLost,
     SlotsRecalled,
     SlotsReturned,
@@ -106,7 +109,7 @@ class Issuer:
         """
         if command.units < 0 or command.estimate_us < 0:
             raise Refused("BadDemand", "units and estimate_us must not be negative")
-        key = (command.skill, command.version, command.requires)
+        key = (command.skill, command.version, command.requires, command.band)
         demand = self._demands.get(key)
         if demand is None:
             if not command.units:
@@ -124,6 +127,12 @@ class Issuer:
         demand.trace = command.trace
         demand.avoid = command.avoid
         demand.avoid_until = now.monotonic_ns + AVOID_NS
+        if command.shortlist != demand.shortlist:
+            before = {each[:2] for each in demand.shortlist or ()}
+            demand.shortlist = command.shortlist
+            if not before.issuperset(each[:2] for each in demand.shortlist or ()):
+                # The new sellers have turned nobody away yet.
+                demand.retry_at, demand.failures, demand.has_vacancy = None, 0, True
         self._rank(demand, command, now)
         self._pursue(demand, now)
 
@@ -140,6 +149,18 @@ class Issuer:
                 pause = self._parameters.retry_first_ns if held else 0
                 demand.retry_at = min(demand.retry_at, now.monotonic_ns + pause)
         demand.priority, demand.urgent = command.priority, command.urgent
+
+    def ask_prices(self, command: PricesWanted) -> None:
+        """Ask hosts for their standing prices."""
+        for host in command.hosts:
+            self._outbox.send(host, messages.AskPrices(command.skill, command.version))
+
+    def on_price_list(self, link: bytes, message: messages.PriceList, now: Now) -> None:
+        """Pass a host's standing prices on to the tasks machine, which makes the shortlists."""
+        if sum(len(sellers) for _, sellers in message.groups) <= SELLERS_LIMIT:
+            self._outbox.emit(
+                PricesListed(link, message.skill, message.version, message.serial, message.groups)
+            )
 
     def retry(self, now: Now, skills: tuple[tuple[str, str], ...]) -> None:
         """Somebody hosts these skills now: demands that wait for them wait no longer."""
@@ -187,7 +208,9 @@ class Issuer:
     def _fell_short(self, demand: Demand, now: Now) -> None:
         """The next lot for this demand has to wait a little: 20 ms, doubling to 1 s."""
         parameters = self._parameters
-        pause = min(parameters.retry_first_ns << min(demand.failures, 32), parameters.retry_most_ns)
+        # Each lot from a shortlist has idle slots recalled, so those are repeated more often.
+        doublings = demand.failures if demand.shortlist is None else demand.failures // 3
+        pause = min(parameters.retry_first_ns << min(doublings, 32), parameters.retry_most_ns)
         demand.failures += 1
         if demand.has_vacancy:
             demand.has_vacancy = False
@@ -215,7 +238,15 @@ class Issuer:
         self._timers.put(("lot", lot.id), now.monotonic_ns + self._parameters.window_ns)
         for candidate in lot.candidates:
             if candidate.peer not in lot.unasked:
-                self._outbox.send(candidate.peer, lot.invite)
+                self._invite(lot, candidate.peer, lot.invite)
+
+    def _invite(self, lot: Lot, peer: bytes, invite: messages.Invite) -> None:
+        demand = self._demands[lot.key]
+        if demand.shortlist is not None:
+            sellers = tuple([each[1:] for each in demand.shortlist if each[0] == peer])
+            lot.shortlisted[peer] = [name for name, _ in sellers]
+            invite = msgspec.structs.replace(invite, sellers=sellers)
+        self._outbox.send(peer, invite)
 
     def _lot_for(self, demand: Demand, units: int, now: Now) -> Lot | None:
         """A new lot for a demand, or None where nobody can be invited.
@@ -244,6 +275,7 @@ class Issuer:
             tuple(self._candidate(peer, demand) for peer in invited),
             self.holdings.sum(demand.key),
             requires=demand.requires,
+            band=demand.key[3],
             priority=demand.priority,
             urgent=demand.urgent,
         )
@@ -259,7 +291,8 @@ class Issuer:
 
     def _invited(self, demand: Demand, most: int, now: Instant) -> list[bytes]:
         for avoid in self._avoided(demand, now):
-            is_mine = self._hosts(*demand.key) and self._me not in avoid
+            is_mine = self._hosts(*demand.key[:3]) and self._me not in avoid
+            is_mine = is_mine and (demand.hosts is None or self._me in demand.hosts)
             is_mine = is_mine and not self._candidates.is_barred(demand.skill, self._me)
             mine = [self._me] if is_mine else []
             room = most - len(mine)
@@ -272,7 +305,7 @@ class Issuer:
         self, demand: Demand, room: int, now: Instant, avoid: tuple[bytes, ...]
     ) -> list[bytes]:
         return self._candidates.choose(
-            demand.skill, room, self.reputations, now, avoid, demand.requires
+            demand.skill, room, self.reputations, now, avoid, demand.requires, demand.hosts
         )
 
     def _avoided(self, demand: Demand, now: Instant) -> tuple[tuple[bytes, ...], ...]:
@@ -291,7 +324,8 @@ class Issuer:
         unasked, lot.unasked = lot.unasked, ()
         for peer in unasked:
             if peer not in lot.declines:
-                self._outbox.send(peer, msgspec.structs.replace(lot.invite, seal=seal))
+                invite = msgspec.structs.replace(lot.invite, seal=seal)
+                self._invite(lot, peer, invite)
 
     def _widen(self, lot: Lot, demand: Demand, now: Instant) -> None:
         """Invites as many to a pair as there may be: its issuer has no bid of its own to make.
@@ -432,7 +466,10 @@ class Issuer:
         if len(message.schedule) <= messages.UNITS_PER_BID_LIMIT and opens(
             lot.id, lot.commitments[link], opened
         ):
-            lot.opened[link] = opened
+            if message.seller in lot.shortlisted.get(link, [None]):
+                lot.opened[link], lot.sellers[link] = opened, message.seller
+            else:  # Its slots would be given back and bought again without end.
+                lot.mismatched[link] = None
         else:
             lot.mismatched[link] = None
             self._outbox.blame(link, "reveal does not match its commitment")
@@ -516,8 +553,19 @@ class Issuer:
         if RENEW not in self._timers:
             self._timers.put(RENEW, now.monotonic_ns + self._parameters.lease_ns // 3)
         claimed = lot.opened[bidder].schedule[0].completion_us
-        skill, version, requires = lot.key
-        won = SlotsWon(lot.id, skill, version, bidder, slots, claimed, requires, result)
+        skill, version, requires, band = lot.key
+        won = SlotsWon(
+            lot.id,
+            skill,
+            version,
+            bidder,
+            slots,
+            claimed,
+            requires,
+            result,
+            band,
+            lot.sellers[bidder],
+        )
         self._outbox.emit(won)
 
     def on_accept(self, link: bytes, message: messages.Accept, now: Now) -> None:
@@ -736,8 +784,8 @@ class Issuer:
                         self._window_over(lot, now)
                     else:
                         self._clear(lot, now)
-                case ("demand", (skill, version, requires)):
-                    self._pursue(self._demands[(skill, version, requires)], now)
+                case ("demand", (skill, version, requires, band)):
+                    self._pursue(self._demands[(skill, version, requires, band)], now)
                 case ("award", str(name)):
                     self._award_again(name, now)
                 case _:

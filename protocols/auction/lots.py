@@ -6,20 +6,20 @@ from protocols.auction.events import BidSummary, LotCleared
 from protocols.auction.messages import Award, Candidate, Invite, Opened
 from protocols.auction.sealed_bids import SealedBids
 from protocols.machine import Now
-from protocols.signals import LotBid, LotResult
+from protocols.signals import LotBid, LotResult, Shortlist
 
 WON, LOST, SILENT, UNREVEALED, DECLINED = "won", "lost", "silent", "unrevealed", "declined: "
 
 
-Key = tuple[str, str, tuple[str, ...]]
-"""A demand: skill, version, required labels."""
+Key = tuple[str, str, tuple[str, ...], int]
+"""A demand: skill, version, required labels, band."""
 
 
 class Demand:
     """How many slots of one skill are wanted, and the lot that is open for them.
 
     Attributes:
-        key: (skill, version, required labels); version "" for any.
+        key: (skill, version, required labels, band); version "" for any.
         requests: how often a task is expected to ask the issuer to record steps.
         own_share: the millionths of a task's duration in which it does not wait for that.
         priority, urgent: as in `SlotsWanted`.
@@ -43,6 +43,7 @@ class Demand:
         "priority",
         "requests",
         "retry_at",
+        "shortlist",
         "trace",
         "units",
         "urgent",
@@ -63,11 +64,17 @@ class Demand:
         self.has_vacancy = False
         self.avoid: tuple[bytes, ...] = ()
         self.avoid_until = 0
+        self.shortlist: Shortlist | None = None
 
     @property
     def skill(self) -> tuple[str, str]:
         """What is sought: (skill, version)."""
         return self.key[:2]
+
+    @property
+    def hosts(self) -> frozenset[bytes] | None:
+        """The peers on its shortlist, if it has one."""
+        return None if self.shortlist is None else frozenset(each[0] for each in self.shortlist)
 
     @property
     def requires(self) -> tuple[str, ...]:
@@ -96,6 +103,7 @@ class Lot(SealedBids[Opened]):
     """One lot, from its invitation until every winner has answered.
 
     Attributes:
+        shortlisted: the sellers that each bidder may bid for; `sellers` has the one that it chose.
         winners: slots awarded by bidder; never falls, whatever is lost later.
         unanswered: winners whose `Accept` is awaited.
         limits: how many units count of bidders that forfeited some.
@@ -113,6 +121,8 @@ class Lot(SealedBids[Opened]):
         "key",
         "limits",
         "opened_wall_ns",
+        "sellers",
+        "shortlisted",
         "trace",
         "unanswered",
         "unasked",
@@ -127,6 +137,8 @@ class Lot(SealedBids[Opened]):
         self.trace = trace
         self.opened_wall_ns = now.wall_ns
         self.is_extended = False
+        self.shortlisted: dict[bytes, list[str]] = {}
+        self.sellers: dict[bytes, str | None] = {}
         self.winners: dict[bytes, int] = {}
         self.unanswered: dict[bytes, None] = {}
         self.limits: dict[bytes, int] = {}

@@ -7,7 +7,14 @@ import msgspec
 
 from protocols.identity import text_id
 from protocols.quotes import QUOTES_PER_PEER_LIMIT, Quote, QuoteRequest
-from protocols.signals import LabelsField, PriorityField
+from protocols.signals import (
+    SELLERS_LIMIT,
+    LabelsField,
+    PriorityField,
+    SellerGroups,
+    SellerName,
+    ShareField,
+)
 from protocols.wire import CountField, Message, NameField, PeerIdField
 
 BIDDERS_PER_LOT_LIMIT = 64
@@ -49,6 +56,11 @@ class Candidate(msgspec.Struct, frozen=True, array_like=True):
     """The round trips that a task at this peer would take, as the issuer has it; 0 for itself."""
 
 
+Sellers = Annotated[
+    tuple[tuple[SellerName, ShareField], ...], msgspec.Meta(max_length=SELLERS_LIMIT)
+]
+
+
 class Invite(Message, frozen=True, array_like=True, tag="auction.invite"):
     """An issuer opens a lot. Candidates, multipliers and tie-break seed are fixed here."""
 
@@ -70,6 +82,9 @@ class Invite(Message, frozen=True, array_like=True, tag="auction.invite"):
     priority: PriorityField = 0
     urgent: CountField = 0
     """The highest priority in the issuer's queue, and about how many tasks wait with it."""
+    band: CountField = 0
+    sellers: Sellers | None = None
+    """The recipient's part of the shortlist. It bids for the first of these that has room."""
 
 
 class Commit(Message, frozen=True, array_like=True, tag="auction.commit"):
@@ -108,6 +123,7 @@ class Reveal(Message, frozen=True, array_like=True, tag="auction.reveal"):
     lot: LotId
     nonce: HashField
     schedule: Schedule
+    seller: SellerName | None = None
 
 
 class InviteQuotes(Message, frozen=True, array_like=True, tag="auction.invite-quotes"):
@@ -212,6 +228,22 @@ class Recall(Message, frozen=True, array_like=True, tag="auction.recall"):
     """It is the turn of the lower priorities, so the holder's own priority does not count."""
 
 
+class AskPrices(Message, frozen=True, array_like=True, tag="auction.ask-prices"):
+    """An issuer asks for a skill's `PriceList`, now and whenever it changes in the near future."""
+
+    skill: NameField
+    version: Annotated[str, msgspec.Meta(max_length=32)]
+
+
+class PriceList(Message, frozen=True, array_like=True, tag="auction.price-list"):
+    """A host's sellers of a skill, by their labels. `serial` is its boot and a counter."""
+
+    skill: NameField
+    version: Annotated[str, msgspec.Meta(max_length=32)]
+    serial: tuple[CountField, CountField]
+    groups: SellerGroups
+
+
 @lru_cache(maxsize=PREFIXES_LIMIT)
 def lot_prefix(issuer: bytes) -> str:
     """How the names of all lots of an issuer begin."""
@@ -262,4 +294,6 @@ KINDS = (
     Release,
     Vacancy,
     Recall,
+    AskPrices,
+    PriceList,
 )

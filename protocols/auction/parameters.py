@@ -32,6 +32,8 @@ USED_WITHIN_NS = 50 * MILLISECOND_NS
 """Slots that were granted so lately are about to be used, though nothing runs there yet."""
 IDLE_AGAIN_NS = 100 * MILLISECOND_NS
 """How often holders are asked for idle slots while others wait."""
+IDLE_RECALLS_LIMIT = 64
+"""Grants whose idle slots one invitation recalls."""
 DEMANDS_LIMIT = 1024
 """Skills sought at one time."""
 LOTS_LIMIT = 1024
@@ -41,6 +43,8 @@ BARRED_LIMIT = 4096
 """Peers that may not be invited for some skill; beyond, they are invited."""
 PRICES_LIMIT = 1024
 """Skills whose agents ask a price of their own."""
+WATCHERS_LIMIT = 4096
+"""Pairs of issuer and skill that are told of changed prices. The others learn by asking."""
 HISTORY_LIMIT = 1024
 """Stories of awarded lots that are kept, and survive a restart."""
 FAILED_HISTORY_LIMIT = 64

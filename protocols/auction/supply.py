@@ -6,9 +6,12 @@ Invariant, of every skill at all times: granted + reserved <= slots.
 """
 
 from collections.abc import Iterator
+from zlib import crc32
 
-from protocols.auction.commands import PricedSlots, SetGroupPrices, SetPrice
-from protocols.auction.messages import UNITS_PER_BID_LIMIT, Invite, Unit
+import msgspec
+
+from protocols.auction.commands import PricedSlots, SetPrice
+from protocols.auction.messages import UNITS_PER_BID_LIMIT, Invite, Sellers, Unit
 from protocols.auction.parameters import (
     ESTIMATE_UNKNOWN_US,
     GRANTS_LIMIT,
@@ -19,10 +22,12 @@ from protocols.auction.timers import Timers
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.signals import Group, Labels, SlotsGranted
+from protocols.scores import MILLION
+from protocols.signals import NO_PRICE, Group, Labels, Seller, SlotsGranted
+from protocols.wire import NAME_LIMIT, encode
 
-Holder = tuple[bytes, Labels]
-"""An issuer, and the labels that it requires. Slots are shared fairly between these."""
+Holder = tuple[bytes, Labels, int]
+"""An issuer, the labels that it requires, and its band. Slots are shared fairly between these."""
 
 
 def schedule(
@@ -72,6 +77,7 @@ class HostedSkill:
         direct: places taken by tasks that hold no slot (`WorkObserved`).
         price: what the skill's agent asks, where it asks for anything.
         prices: what the remote workers of its group ask instead, the cheapest first.
+        sold: the granted and reserved slots of each seller that was on a shortlist.
     """
 
     __slots__ = (
@@ -85,6 +91,7 @@ class HostedSkill:
         "reserved",
         "skill",
         "slots",
+        "sold",
         "version",
     )
 
@@ -102,6 +109,7 @@ class HostedSkill:
         self.mean_us = 0
         self.price = price or SetPrice(skill, version)
         self.direct = 0
+        self.sold: dict[str, int] = {}
 
     @property
     def unpromised(self) -> int:
@@ -113,8 +121,52 @@ class HostedSkill:
         """Slots that can be offered: neither promised nor taken by tasks without a slot."""
         return max(0, self.unpromised - self.direct)
 
-    def offer(self, invite: Invite, waited_ns: int, kept: int = 0) -> tuple[Unit, ...]:
-        """The schedule for an invitation of an issuer that was turned away so long ago.
+    @property
+    def is_priced(self) -> bool:
+        """Whether any of its agents states a price."""
+        own = self.price
+        return bool(self.prices) or (own.duration_us, own.cost, own.confidence) != NO_PRICE
+
+    @property
+    def sellers(self) -> tuple[Seller, ...]:
+        """Its slots by price, the cheapest first."""
+        if self.group is None:
+            own = self.price
+            price = (own.duration_us, own.cost, own.confidence, own.is_unknown)
+            return (Seller("", own.agent[:NAME_LIMIT], self.slots, *price),)
+        return tuple(
+            Seller(
+                it.name, it.title, it.slots, it.duration_us, it.cost, it.confidence, it.is_unknown
+            )
+            for it in self.prices
+        ) or (Seller(f"all-{crc32(encode(self.group)):x}", "remote workers", self.slots),)
+
+    def sell(self, seller: str | None, slots: int) -> None:
+        """Count slots of a seller as promised, or with a negative number as free again."""
+        if seller is not None and (sold := self.sold.pop(seller, 0) + slots):
+            self.sold[seller] = sold
+
+    def first_with_room(self, wanted: Sellers, free: int) -> Seller | None:
+        """Return the first wanted seller that has room, with that room and corrected confidence."""
+        rooms: dict[str, tuple[Seller, int]] = {}
+        # Jobs that are not bound to a seller go to the cheapest ones.
+        unbound = max(0, self.slots - free - sum(self.sold.values()))
+        for seller in self.sellers:
+            unsold = max(0, seller.slots - self.sold.get(seller.name, 0))
+            if unsold > unbound:
+                rooms[seller.name] = (seller, unsold - unbound)
+            unbound = max(0, unbound - unsold)
+        for name, correction in wanted:
+            if name in rooms:
+                seller, room = rooms[name]
+                confidence = seller.confidence * correction // MILLION
+                return msgspec.structs.replace(seller, slots=room, confidence=confidence)
+        return None
+
+    def offer(
+        self, invite: Invite, waited_ns: int, kept: int = 0
+    ) -> tuple[tuple[Unit, ...], str | None]:
+        """The schedule for an issuer that was turned away so long ago, and its seller if any.
 
         Empty where nothing is free beside what is kept for others. A stream of tasks
         without slots does not shut out an issuer for ever: once those before it should
@@ -125,7 +177,15 @@ class HostedSkill:
         free = self.unpromised if is_its_turn else self.free
         offered = min(invite.units, free - kept, UNITS_PER_BID_LIMIT)
         if offered <= 0:
-            return ()
+            return (), None
+        if invite.sellers is not None:
+            if (seller := self.first_with_room(invite.sellers, free)) is None:
+                return (), None
+            return schedule(
+                min(offered, seller.slots), self.slots, self.queued,
+                seller.duration_us or self.mean_us, invite.estimate_us, seller.cost,
+                seller.confidence,
+            ), seller.name  # fmt: skip
         units: list[Unit] = []
         # Jobs go to the cheapest workers, so those are the ones whose slots are taken.
         taken = self.slots - free
@@ -145,7 +205,7 @@ class HostedSkill:
                     price.cost,
                     price.confidence,
                 )
-        return tuple(units)
+        return tuple(units), None
 
 
 class Supply:
@@ -172,11 +232,6 @@ class Supply:
             (version, group), HostedSkill(skill, version, price, group)
         )
 
-    def price_group(self, command: SetGroupPrices) -> None:
-        """Take the prices of a group of remote workers. They are forgotten with the group."""
-        if (hosted := self.exact(command.skill, command.version, command.group)) is not None:
-            hosted.prices = command.prices
-
     def price(self, command: SetPrice) -> None:
         """Takes what an agent asks. Numbers out of range are brought into it.
 
@@ -185,8 +240,10 @@ class Supply:
         """
         key = (command.skill, command.version)
         asked = PricedSlots(0, command.duration_us, command.cost, command.confidence).bounded()
-        price = SetPrice(*key, asked.duration_us, asked.cost, asked.confidence)
-        if price == SetPrice(*key):
+        price = SetPrice(
+            *key, asked.duration_us, asked.cost, asked.confidence, command.agent, command.is_unknown
+        )
+        if price == SetPrice(*key, agent=command.agent):
             self._prices.pop(key, None)
         elif key not in self._prices and len(self._prices) >= PRICES_LIMIT:
             raise Refused(
@@ -242,6 +299,7 @@ class Grant:
         "priority",
         "recalled",
         "recalled_at",
+        "seller",
         "slots",
     )
 
@@ -251,6 +309,7 @@ class Grant:
         self.issuer = holder[0]
         self.hosted = hosted
         self.lease_ns = lease_ns
+        self.seller: str | None = None
         self.given_at = 0
         self.asked_at = 0
         """When its issuer was asked last for what idles."""
@@ -296,14 +355,18 @@ class Grants:
         lease_ns: int,
         now: Now,
         requires: Labels = (),
+        band: int = 0,
+        seller: str | None = None,
     ) -> None:
         """Grants slots, beside those of the same lot that are granted already."""
         grant = self._grants.get(lot)
         if grant is None:
-            grant = self._grants[lot] = Grant(lot, (issuer, requires), hosted, lease_ns)
+            grant = self._grants[lot] = Grant(lot, (issuer, requires, band), hosted, lease_ns)
         grant.slots += slots
         grant.given_at = now.monotonic_ns
         hosted.granted += slots
+        grant.seller = seller
+        hosted.sell(seller, slots)
         self.extend(grant, now)
         self._tell(grant)
 
@@ -319,6 +382,7 @@ class Grants:
         grant.slots -= lost
         grant.recalled = max(0, grant.recalled - lost)
         grant.hosted.granted -= lost
+        grant.hosted.sell(grant.seller, -lost)
         if not grant.slots:
             del self._grants[grant.lot]
             self._leases.drop(grant.lot)
@@ -338,7 +402,13 @@ class Grants:
         hosted = grant.hosted
         self._outbox.emit(
             SlotsGranted(
-                grant.lot, grant.issuer, hosted.skill, hosted.version, grant.slots, hosted.group
+                grant.lot,
+                grant.issuer,
+                hosted.skill,
+                hosted.version,
+                grant.slots,
+                hosted.group,
+                (grant.seller or "") if hosted.prices else "",
             )
         )
 

@@ -10,13 +10,14 @@ from protocols.auction import messages
 from protocols.auction.parameters import (
     CLAIM_NS,
     IDLE_AGAIN_NS,
+    IDLE_RECALLS_LIMIT,
     TENURE_NS,
     USED_WITHIN_NS,
     VACANCIES_PER_STEP,
     WAITED_NS,
     WAITING_LIMIT,
 )
-from protocols.auction.supply import Grants, Holder, HostedSkill, Supply
+from protocols.auction.supply import Grant, Grants, Holder, HostedSkill, Supply
 from protocols.auction.urgency import Urgency
 from protocols.machine import NEVER, Instant
 from protocols.outbox import Outbox
@@ -50,6 +51,8 @@ class Waiting:
         """Those that have not heard of room yet, with their priorities."""
         self._spans: dict[Ask, tuple[Instant, Instant]] = {}
         """When each was turned away first, and last, since it was served."""
+        self._sellers: dict[Ask, messages.Sellers] = {}
+        """The only sellers that each one waits for, if it has a shortlist."""
         self._claims: dict[HostedSkill, Claim] = {}
         self._look_at = NEVER
         """When to look again for slots that idle."""
@@ -72,12 +75,13 @@ class Waiting:
         self, groups: list[HostedSkill], ask: Ask, invite: messages.Invite, now: Instant
     ) -> None:
         """An issuer finds no room: it waits, and others may have to give some back."""
-        self._add(ask, invite.priority, now)
+        self._add(ask, invite, now)
         urgent = min(invite.urgent, invite.units)
         for hosted in groups:
             self.urgency.lacks(hosted, ask[0], invite.priority, urgent, now)
         if self.waited(ask, now) >= TENURE_NS or self._is_shut_out(groups, invite, now):
             self._recall(groups, ask[0], invite, now)
+        self._recall_shortlisted(groups, ask[0], invite, invite.units)
         for hosted in groups:
             self.recall_idle(hosted, now)
 
@@ -91,17 +95,45 @@ class Waiting:
             each.hosted in groups and now >= each.given_at + TENURE_NS for each in self._grants
         )
 
-    def wants_more(self, ask: Ask, priority: int, now: Instant) -> None:
-        """Note that an issuer is to hear of room in other groups than the one that has bid."""
-        self._add(ask, priority, now)
+    def wants_more(
+        self,
+        groups: list[HostedSkill],
+        ask: Ask,
+        invite: messages.Invite,
+        offered: int,
+        now: Instant,
+    ) -> None:
+        """Note that an issuer is to hear of room beyond what has been offered to it."""
+        self._add(ask, invite, now)
+        self._recall_shortlisted(groups, ask[0], invite, invite.units - offered)
 
-    def _add(self, ask: Ask, priority: int, now: Instant) -> None:
+    def _recall_shortlisted(
+        self, groups: list[HostedSkill], issuer: Holder, invite: messages.Invite, lacking: int
+    ) -> None:
+        """Recall idle slots at once for an issuer that would otherwise buy worse ones."""
+        if invite.sellers is not None:
+            others = [it for it in self._wanted(groups, invite) if it.holder != issuer]
+            for grant in others[-IDLE_RECALLS_LIMIT:]:
+                recall = messages.Recall(grant.lot, min(grant.slots, lacking), 0, if_idle=True)
+                self._outbox.send(grant.issuer, recall)
+
+    def _wanted(self, groups: list[HostedSkill], invite: messages.Invite) -> list[Grant]:
+        """Return the grants whose slots an issuer would take."""
+        grants = [grant for grant in self._grants if grant.hosted in groups]
+        if invite.sellers is None:
+            return grants
+        names = dict(invite.sellers)
+        return [grant for grant in grants if grant.seller is None or grant.seller in names]
+
+    def _add(self, ask: Ask, invite: messages.Invite, now: Instant) -> None:
         """Remembers who was turned away; the longest wait is forgotten when there are too many."""
         first = now - self.waited(ask, now)
-        for table in (self._untold, self._spans):
-            if ask not in table and len(table) >= WAITING_LIMIT:
-                del table[next(iter(table))]
-        self._untold[ask] = priority
+        if ask not in self._spans and len(self._spans) >= WAITING_LIMIT:
+            self._forget_ask(next(iter(self._spans)))
+        self._untold[ask] = invite.priority
+        self._sellers.pop(ask, None)
+        if invite.sellers is not None:
+            self._sellers[ask] = invite.sellers
         self._spans[ask] = (first, now)
 
     def _recall(
@@ -111,7 +143,7 @@ class Waiting:
         if any(now < self._claims[each].again_at for each in groups if each in self._claims):
             return
         held = {issuer: 0}
-        grants = [grant for grant in self._grants if grant.hosted in groups]
+        grants = self._wanted(groups, invite)
         grants = [g for g in grants if g.priority == invite.priority or g.holder == issuer]
         for grant in grants:
             held[grant.holder] = held.get(grant.holder, 0) + grant.slots
@@ -176,12 +208,13 @@ class Waiting:
         for hosted in groups:
             self.urgency.served(hosted, ask[0], now)
             if lacking > 0 and self.urgency.outranks_any(hosted, invite.priority, now):
-                self._add(ask, invite.priority, now)
+                self._add(ask, invite, now)
                 self.urgency.lacks(hosted, ask[0], invite.priority, lacking, now)
 
     def _forget_ask(self, ask: Ask) -> None:
         self._untold.pop(ask, None)
         self._spans.pop(ask, None)
+        self._sellers.pop(ask, None)
 
     def forget(self, issuer: bytes) -> None:
         """The issuer is gone."""
@@ -200,7 +233,9 @@ class Waiting:
         for ask, priority in self._untold.items():
             issuer, skill, version = ask
             groups = self._supply.fitting(skill, version, issuer[1])
-            free = (group for group in groups if group.free)
+            free = [group for group in groups if group.free]
+            if ask in self._sellers:
+                free = [it for it in free if it.first_with_room(self._sellers[ask], it.free)]
             hosted = next(
                 (g for g in free if g.free > self.kept_from(g, issuer, priority, now)), None
             )

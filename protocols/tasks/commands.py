@@ -158,6 +158,12 @@ class AwaitTasks(msgspec.Struct, frozen=True):
     tasks: tuple[str, ...]
 
 
+class SetName(msgspec.Struct, frozen=True):
+    """The name under which this peer appears in awards and messages."""
+
+    name: str
+
+
 class HostSkills(msgspec.Struct, frozen=True):
     """Every skill that this peer hosts now, with its slots. It replaces the previous list."""
 

@@ -715,6 +715,8 @@ class RunJob(msgspec.Struct, frozen=True):
     group: tuple[str, ...] | None = None
     """The labels of the remote workers that are to run it, or None for the peer's own agents."""
     sensitive: bytes = b""
+    seller: str = ""
+    """The remote worker whose price was accepted, or "" if any of the group may run it."""
 
 
 class RunQuote(msgspec.Struct, frozen=True, tag="tasks.run-quote"):

@@ -28,6 +28,7 @@ from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.lifecycle.reclaiming import Reclaiming
 from protocols.tasks.lifecycle.result_watchers import ResultWatchers
+from protocols.tasks.lifecycle.standing_prices import StandingPrices
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.stray_results import StrayResults
 from protocols.tasks.lifecycle.submission import Submissions
@@ -69,6 +70,7 @@ from protocols.tasks.placement.breakers import Breakers
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.price_book import PriceBook
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.registers import Registers
@@ -178,9 +180,11 @@ class TaskLeader:
         self.quoted = QuotedTasks(
             catalogue, pools, gate, absent, self.attempts, outcomes, outbox, rng, version
         )
+        price_book = PriceBook(catalogue, absent, pools.track_records, outbox)
+        self.prices = StandingPrices(price_book, pools, self.attempts, outcomes)
         self.dispatcher = Dispatcher(
             store, timers, breakers, pools, gate, self.attempts, direct, self.quoted,
-            self.reclaiming, self.stopping, self.task_timers, outbox,
+            self.reclaiming, self.prices, self.stopping, self.task_timers, outbox,
         )  # fmt: skip
         self.channels = Channels(leaders, partitions, outbox)
         self.cleaning = Cleaning(partitions, outbox)
@@ -324,7 +328,7 @@ class TaskLeader:
         self.pager.is_needed = self.redrives.need
 
         self.parts: tuple[Part, ...] = (
-            absent, self.quoted,
+            absent, self.quoted, price_book, self.prices,
             self.task_timers, open_steps, self.step_requests, self.register_rows, fork_groups,
             self.liveness, store, local, direct, breakers, pools, self.pager, self.loader,
             self.redrives, forks, self.indexer, self.mailboxes, self.cleaning, self.versions,

@@ -29,6 +29,7 @@ from protocols.signals import (
     PartitionLed,
     PartitionLost,
     PartitionRouted,
+    PricesListed,
     RowsCommitted,
     SlotsGranted,
     SlotsLost,
@@ -438,6 +439,9 @@ class Tasks:
     def _on_slots_held(self, command: SlotsWon, now: Now) -> None:
         self._leader.pools.touch(self._leader.pools.held(command, now.monotonic_ns))
 
+    def _on_prices_listed(self, command: PricesListed, now: Now) -> None:
+        self._leader.prices.listed(command, now)
+
     def _on_slots_gone(self, command: SlotsLost, now: Now) -> None:
         self._leader.pools.gone(command)
 
@@ -445,6 +449,9 @@ class Tasks:
         pool = self._leader.pools.recalled(command, now.monotonic_ns)
         if pool is not None:
             self._leader.pools.touch(pool)
+
+    def _on_set_name(self, command: commands.SetName, now: Now) -> None:
+        self._catalogue.own_name = command.name
 
     def _on_member_load(self, command: LoadChanged, now: Now) -> None:
         self._catalogue.loaded(command)
@@ -590,6 +597,8 @@ class Tasks:
         QuotesAsked: lambda self, command, now: self._quoting.asked(command, now),
         QuotesOpened: lambda self, command, now: self._leader.quoted.opened(command, now),
         SlotsWon: _on_slots_held,
+        commands.SetName: _on_set_name,
+        PricesListed: _on_prices_listed,
         SlotsLost: _on_slots_gone,
         SlotsRecalled: _on_slots_recalled,
         commands.OfferSeen: lambda self, command, now: self._board_claims.offered(command, now),

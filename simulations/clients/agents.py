@@ -36,6 +36,8 @@ class AgentLoad(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     """A submission that is handed out without an auction."""
     poison: int = 0
     """A task that ends every worker process that runs it, with all that runs beside it."""
+    priced_calls: int = 0
+    """A call that may limit its cost. Each peer then has a fixed price, so leave `prices` at 0."""
 
 
 class AgentClients:

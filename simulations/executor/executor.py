@@ -54,6 +54,7 @@ from simulations.executor.port import JobPort
 from simulations.executor.real_loops import mixed
 from simulations.executor.recording import Asked, ending_of
 from simulations.executor.scripts import CoroutineScript, Script, ThreadScript
+from simulations.executor.standing_prices import poll_price
 from simulations.executor.steps import StepFunctions
 from simulations.executor.waits import VirtualWaits
 from simulations.world.observations import JobFinished, JobHanded
@@ -159,6 +160,8 @@ class HandlerExecutor:
         self._number = 0
         self.waits = VirtualWaits(world, self.after)
         self.server = SimulatedLocalServer(world, peer, rng, agents.files, self.after)
+        for key, hosted in self._hosted.items():
+            poll_price(hosted, partial(self._running.__getitem__, key), peer.submit, self.after)
 
     # From the core.
 

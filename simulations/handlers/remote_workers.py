@@ -88,7 +88,8 @@ class _Host:
 
     def _place(self, run: RunJob, group: tuple[str, ...]) -> None:
         self._count += 1
-        if chosen := self.fleet.place((run.skill, run.version, group), (self._count,)):
+        key = (run.skill, run.version, group)
+        if chosen := self.fleet.place(key, (self._count,), seller=run.seller):
             self.numbers[run.custodian, run.task, run.attempt] = self._count
             chosen[0].execute(RunJobs((run,)))
         else:

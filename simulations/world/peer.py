@@ -19,6 +19,7 @@ from mesh.core.peer import PeerCore
 from mesh.core.records import StepRecord, sort_records
 from mesh.core.routing import RECORD_KINDS
 from mesh.core.schemas import compile_schema
+from protocols.auction.commands import SetPrice
 from protocols.blobs.jobs import JOBS as BLOB_JOBS
 from protocols.credentials import NO_CURVE
 from protocols.errors import Refused, StorageCorrupt
@@ -94,6 +95,7 @@ class SimulatedPeer:
         self.paused_until: Instant = 0
         self.speed = 1.0
         self.skills: tuple[HostedSkill, ...] = ()
+        self.prices: tuple[SetPrice, ...] = ()
         self.sick: tuple[tuple[str, str], ...] = ()
         self.labels: tuple[str, ...] = ()
         self.with_remote_workers: Callable[[HostSkills], HostSkills] = lambda own: own
@@ -170,6 +172,8 @@ class SimulatedPeer:
             self.submit(RetireReplicas())
         self.submit(Announce(self.name, self.door))
         self.sick = ()
+        for price in self.prices:
+            self.submit(price)
         if agents_ns:
             world.after(agents_ns, lambda: self.host() if self.core is core else None)
         else:

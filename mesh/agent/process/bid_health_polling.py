@@ -120,9 +120,11 @@ class BidHealthPolling:
         self._sick: str | None = None
 
     def look(self) -> None:
-        """Asks for the health for the first time, before the peer knows of any skill."""
+        """Asks for health and price for the first time, before the peer knows of any skill."""
         if self._health is not None:
             self._look()
+        if self._bid is not None:
+            self._price()
 
     def start(self) -> None:
         """Asks from now on."""

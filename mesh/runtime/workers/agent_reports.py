@@ -3,6 +3,9 @@
 A price holds for as long as its worker said, so that one that says nothing more does
 not bind the peer for ever. Where several local workers price one skill, its slots are offered
 at the least favourable of what they ask, for nobody knows which of them will serve.
+
+While a handler gives no price, or its worker is being replaced, the price is *unknown*. The skill
+then bids from measurements, but gets no task whose caller has set a limit.
 """
 
 from collections.abc import Callable
@@ -10,7 +13,7 @@ from typing import Any
 
 import trio
 
-from mesh.local.messages import Health, Price, SkillPrice
+from mesh.local.messages import Health, Price, Register, SkillPrice
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.ticks import next_tick
 from mesh.runtime.workers.attempts import WorkerLink
@@ -31,6 +34,7 @@ class _Priced:
     def __init__(self) -> None:
         self.prices: dict[Key, SkillPrice] = {}
         self.holds_until = 0.0
+        self.skills: tuple[Key, ...] = ()
         self.fault = ""
 
 
@@ -57,6 +61,8 @@ class AgentReports:
         self._declare = declare
         self._priced: dict[tuple[WorkerLink, str], _Priced] = {}
         self._told: dict[Key, SetPrice] = {}
+        self._orphans: list[Key] = []
+        """The priced skills whose worker has gone, and which no other has registered since."""
 
     def heard(self, worker: WorkerLink, message: Price | Health) -> None:
         """A worker says something of an agent."""
@@ -65,11 +71,20 @@ class AgentReports:
         else:
             self._health(worker, message)
 
+    def registered(self, worker: WorkerLink, message: Register) -> None:
+        """A worker names an agent's skills. The first price of a bid handler comes before."""
+        skills = tuple((skill.name, skill.version) for skill in message.skills[:PRICES_LIMIT])
+        if (priced := self._priced.get((worker, message.agent))) is not None:
+            priced.skills = skills
+        self._orphans = [key for key in self._orphans if key not in skills]
+        self._tell()
+
     def left(self, worker: WorkerLink) -> None:
         """A worker is gone, and nothing that it asked holds."""
         gone = [key for key in self._priced if key[0] is worker]
         for key in gone:
-            del self._priced[key]
+            lost = [each for each in self._priced.pop(key).skills if not self._skills.links(*each)]
+            self._orphans = [*self._orphans, *lost][-PRICES_LIMIT:]
         if gone:
             self._tell()
 
@@ -113,10 +128,10 @@ class AgentReports:
 
     def _tell(self) -> None:
         """Tells the auction of every price that is not what it was told last."""
-        asked: dict[Key, SetPrice] = {}
-        for priced in self._priced.values():
-            for key, price in priced.prices.items():
-                asked[key] = _dearer(asked.get(key), _command(price))
+        asked = {key: SetPrice(*key, is_unknown=True) for key in self._orphans}
+        for (_, agent), priced in self._priced.items():
+            for key in dict.fromkeys((*priced.prices, *priced.skills)):
+                asked[key] = _dearer(asked.get(key), _command(key, priced.prices.get(key), agent))
         for key in [key for key in self._told if key not in asked]:
             del self._told[key]
             self._driver.submit(SetPrice(*key))
@@ -135,8 +150,10 @@ def valid_s(message: Price) -> float:
     return min(max(message.valid_ms, VALID_LEAST_MS), VALID_MOST_MS) / 1000
 
 
-def _command(price: SkillPrice) -> SetPrice:
-    return SetPrice(price.name, price.version, price.duration_us, price.cost, price.confidence)
+def _command(key: Key, price: SkillPrice | None, agent: str) -> SetPrice:
+    if price is None:
+        return SetPrice(*key, agent=agent, is_unknown=True)
+    return SetPrice(*key, price.duration_us, price.cost, price.confidence, agent)
 
 
 def _dearer(one: SetPrice | None, other: SetPrice) -> SetPrice:
@@ -148,4 +165,6 @@ def _dearer(one: SetPrice | None, other: SetPrice) -> SetPrice:
         max(one.duration_us, other.duration_us),
         max(one.cost, other.cost),
         min(one.confidence, other.confidence),
+        one.agent if one.agent == other.agent else "",
+        one.is_unknown or other.is_unknown,
     )

@@ -2,7 +2,8 @@
 
 The workers that have the same labels form a *group* for each of their skills. The core knows only
 groups, so a worker that joins or leaves an existing group changes nothing that other peers know.
-The auction chooses a job's group, and this module chooses the cheapest free worker in it.
+The auction chooses a job's group, and its worker too if that was chosen for its price. Otherwise
+this module chooses the cheapest free worker in the group.
 
 There is no I/O here and no clock, so the simulator runs this code too.
 """
@@ -10,6 +11,7 @@ There is no I/O here and no clock, so the simulator runs this code too.
 import heapq
 from collections.abc import Callable, Iterable, Iterator
 from typing import Generic, TypeVar
+from zlib import crc32
 
 import msgspec
 
@@ -27,7 +29,7 @@ from protocols.auction.commands import PricedSlots, SetGroupPrices
 from protocols.errors import Refused
 from protocols.gossip.messages import SKILLS_PER_PEER_LIMIT
 from protocols.quotes import MARK, remote_group
-from protocols.signals import LABEL_LIMIT, LABELS_LIMIT, Labels, QuoteTerms
+from protocols.signals import LABEL_LIMIT, LABELS_LIMIT, NO_PRICE, Labels, QuoteTerms
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.rosters import WorkerRow
 from protocols.tasks.skill_specs import SkillSpec, SlotGroup
@@ -64,8 +66,12 @@ class _Slots(Generic[L]):
 
 
 class _Worker(Generic[L]):
-    def __init__(self, name: str) -> None:
+    def __init__(self, name: str, seller: str) -> None:
         self.name = name
+        self.seller = seller
+        """Its short name in price lists, which no other worker here has."""
+        self.bidders: set[str] = set()
+        """Its agents that have a bid handler."""
         self.code = ""
         self.labels: Labels = ()
         self.skills: dict[tuple[str, ...], _Slots[L]] = {}
@@ -80,7 +86,12 @@ class _Worker(Generic[L]):
         for slots in self.skills.values():
             price = None if slots.quote else asked.get(slots.key)
             terms = () if price is None else (price.duration_us, price.cost, price.confidence)
-            slots.price = PricedSlots(slots.count, *terms).bounded()
+            slots.price = msgspec.structs.replace(
+                PricedSlots(slots.count, *terms).bounded(),
+                name=self.seller,
+                title=f"{slots.agent} on {self.name}"[:NAME_LIMIT],
+                is_unknown=price is None and not slots.quote and slots.agent in self.bidders,
+            )
 
 
 class Fleet(Generic[L]):
@@ -100,7 +111,10 @@ class Fleet(Generic[L]):
 
     def attach(self, link: L, name: str) -> None:
         """Add a worker, which offers nothing until it has registered all its agents."""
-        self._workers[link] = _Worker(name[:NAME_LIMIT])
+        number, taken = crc32(name.encode()), {each.seller for each in self._workers.values()}
+        while f"{number:x}" in taken:
+            number += 1
+        self._workers[link] = _Worker(name[:NAME_LIMIT], f"{number:x}")
 
     def register(self, link: L, message: Register, own: HostSkills) -> None:
         """Take an agent's skills. `own` is what the peer hosts without remote workers.
@@ -164,6 +178,8 @@ class Fleet(Generic[L]):
             self._regroup()
             return
         worker.prices.pop(agent, None)
+        if len(worker.bidders) < AGENTS_LIMIT:
+            worker.bidders.add(agent)
         if not message.fault and len(worker.prices) < AGENTS_LIMIT:
             kept = msgspec.structs.replace(message, prices=message.prices[:PRICES_LIMIT])
             worker.prices[agent] = (now_s + valid_s(message), kept)
@@ -237,7 +253,10 @@ class Fleet(Generic[L]):
         told, self._told = self._told, {}
         for key, group in self._groups.items():
             prices = sorted((slots.price for slots in group), key=lambda price: price.score)
-            is_priced = any(price != PricedSlots(price.slots) for price in prices)
+            is_priced = any(
+                it.is_unknown or (it.duration_us, it.cost, it.confidence) != NO_PRICE
+                for it in prices
+            )
             self._told[key] = tuple(prices) if is_priced else ()
         return [
             SetGroupPrices(*key, prices)
@@ -252,12 +271,15 @@ class Fleet(Generic[L]):
         group: GroupKey,
         jobs: Iterable[int],
         suits: Callable[[L, int], bool] = lambda link, job: True,
+        seller: str = "",
     ) -> list[L]:
         """Return a worker for each of these jobs, or nothing if the group has none left.
 
-        A job goes to a worker that it `suits`, if there is one.
+        A job goes to a worker that it `suits`, if there is one. With `seller`, only to that one.
         """
         members = self._groups.get(group, [])
+        if seller:
+            members = [slots for slots in members if slots.price.name == seller]
         heap = [(slots.rank(), at) for at, slots in enumerate(members)]
         heapq.heapify(heap)
         links = []

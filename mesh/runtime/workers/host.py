@@ -318,7 +318,12 @@ class WorkerHost:
                 elif is_own(first.group):
                     self._place_with_agent((first.skill, first.version, first.group), jobs)
                 else:
-                    self._place_remotely((first.skill, first.version, first.group), jobs)
+                    group = (first.skill, first.version, first.group)
+                    by_seller: dict[str, list[LocalJob]] = {}
+                    for run, taken in zip(job.jobs, jobs, strict=True):
+                        by_seller.setdefault(run.seller, []).append(taken)
+                    for seller, theirs in by_seller.items():
+                        self._place_remotely(group, theirs, seller)
             case RunQuote():
                 owner = self._skills if is_own(job.group) else self.fleet
                 group = (job.request.skill, job.request.version, job.group)
@@ -369,9 +374,11 @@ class WorkerHost:
         if homeless:
             self._attempts.end(homeless)
 
-    def _place_remotely(self, group: GroupKey, jobs: list[LocalJob]) -> None:
+    def _place_remotely(self, group: GroupKey, jobs: list[LocalJob], seller: str) -> None:
         by_number = {job.job: job for job in jobs}
-        links = self.fleet.place(group, by_number, lambda link, n: link.can_replay(by_number[n]))
+        links = self.fleet.place(
+            group, by_number, lambda link, n: link.can_replay(by_number[n]), seller
+        )
         self._give(jobs, links)
 
     def _place_with_agent(self, group: GroupKey, jobs: list[LocalJob]) -> None:
@@ -516,6 +523,7 @@ class WorkerHost:
     def _register(self, worker: WorkerLink, message: Register) -> None:
         self._skills.label(worker, worker.process, message.agent, message.labels)
         worker.memory.append(message.memory)
+        self._reports.registered(worker, message)
         worker.registered(message)
         if worker.process is not None:
             worker.process.code = message.code

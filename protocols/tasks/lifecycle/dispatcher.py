@@ -7,6 +7,7 @@ from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.direct import DirectTasks
 from protocols.tasks.lifecycle.quoted_tasks import QuotedTasks
 from protocols.tasks.lifecycle.reclaiming import Reclaiming
+from protocols.tasks.lifecycle.standing_prices import StandingPrices
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.lifecycle.task_timers import TaskTimers
 from protocols.tasks.parts import Part
@@ -32,6 +33,7 @@ class Dispatcher(Part):
         direct: DirectTasks,
         quoted: QuotedTasks,
         reclaiming: Reclaiming,
+        prices: StandingPrices,
         stopping: Stopping,
         task_timers: TaskTimers,
         outbox: CommitOutbox,
@@ -45,6 +47,7 @@ class Dispatcher(Part):
         self._direct = direct
         self._quoted = quoted
         self._reclaiming = reclaiming
+        self._prices = prices
         self._stopping = stopping
         self._task_timers = task_timers
         self._outbox = outbox
@@ -70,7 +73,7 @@ class Dispatcher(Part):
                     self._quoted.fill(pool, now)
                     continue
                 has_host = not pool.to or self._direct.tend(pool, mono)
-                if has_host and len(pool.queue):
+                if not self._prices.fill(pool, now) and has_host and len(pool.queue):
                     attempts.fill(pool, now)
                 self._reclaiming.sent_ahead(pool, now)
                 self._pools.settle_demand(pool, mono)

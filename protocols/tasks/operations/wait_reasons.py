@@ -163,4 +163,10 @@ def _of_queued(task: Task, now: Now) -> str:
         return "a free slot at another host than that of its last attempt"
     if task.suspicions:
         return "a free slot at a host without another task that is suspected of crashing workers"
+    if pool.ranking is not None and task.bid_limits is not None:
+        if pool.ranking.admitted:
+            return "a free slot at a host that bids within its max_cost and min_confidence"
+        return "a host that is away or has no price, as no other bids within its limits"
+    if pool.ranking is not None and pool.ranking.is_holding_out:
+        return "a free slot at the host with the best price, for a moment"
     return ""

@@ -40,6 +40,7 @@ from protocols.tasks.parameters import NEVER, OFFER_UNITS_LIMIT, PLACES_LIMIT, T
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.breakers import CLOSED, HALF_OPEN, OPEN, Breakers
 from protocols.tasks.placement.breakers import Key as BreakerKey
+from protocols.tasks.placement.ranking import Ranking, band_of
 from protocols.tasks.placement.scheduler import (
     DIRECT_SLOTS,
     SUSPECT_PAUSE_NS,
@@ -99,7 +100,10 @@ class Pools(Part):
         """Return the pool for tasks with this envelope."""
         strategy = envelope.strategy
         placing = strategy if strategy in (LEAST_LOADED, BOARD) else ""
-        return self.get(envelope.skill, envelope.version, envelope.to, envelope.requires, placing)
+        band = 0 if envelope.bid_limits is None else band_of(envelope.bid_limits)
+        return self.get(
+            envelope.skill, envelope.version, envelope.to, envelope.requires, placing, band
+        )
 
     def get(
         self,
@@ -108,9 +112,12 @@ class Pools(Part):
         to: bytes,
         requires: tuple[str, ...] = (),
         placing: str = "",
+        band: int = 0,
     ) -> Pool:
         """Return or create the pool for a skill, optionally for one peer or for certain labels."""
-        key = (skill, version, to, requires, placing)
+        key: Key = (skill, version, to, requires, placing)
+        if band:
+            key = (skill, version, to, requires, placing, band)
         pool = self._pools.get(key)
         if pool is None:
             if len(self._pools) >= POOLS_LIMIT:
@@ -161,9 +168,10 @@ class Pools(Part):
 
     def held(self, command: SlotsWon, now: int) -> Pool:
         """Add the slots that an auction has won. At a half-open peer, keep only one."""
-        pool = self.get(command.skill, command.version, b"", command.requires)
+        pool = self.get(command.skill, command.version, b"", command.requires, "", command.band)
         if command.slots > 0:
             slots = pool.hold(command.lot, command.bidder, command.slots, command.completion_us)
+            slots.seller, slots.result = command.seller, command.result
             if command.result is not None and self._version.allows(awards.FORMAT):
                 award = awards.award_of_lot(command.result, slots.peer, self._catalogue.name_of)
                 slots.award = award.encoded()
@@ -198,6 +206,8 @@ class Pools(Part):
             slots = pool.slots.get((command.lot, command.bidder))
             if slots is not None and command.slots > 0 and not pool.has_no_lots:
                 pool.drop(slots, min(command.slots, slots.count))
+                if pool.ranking is not None:
+                    self.touch(pool)
                 return
 
     def recalled(self, command: SlotsRecalled, now: int) -> Pool | None:
@@ -253,6 +263,25 @@ class Pools(Part):
         if pool.to and not pool.slots:
             pool.hold("", pool.to, DIRECT_SLOTS, 0)
 
+    # Prices.
+
+    def apply_ranking(self, pool: Pool, ranking: Ranking, now: int) -> None:
+        """Restrict a pool to a shortlist, and give back the idle slots of other sellers."""
+        pool.ranking = ranking
+        for slots in [it for it in pool.free if (it.peer, it.seller) not in ranking.admitted]:
+            if (idle := slots.count - len(slots.running)) > 0:
+                if pool.shortlist != ranking.shortlist:  # Or the auction would buy them again.
+                    self._ask(pool, pool.demand(self._parameters.units, now))
+                self._give_back(pool, slots, idle)
+
+    def drop_ranking(self, pool: Pool, now: int) -> None:
+        """Let a pool use any host again. The leases that were made at a price end."""
+        pool.ranking = None
+        self._ask(pool, pool.demand(self._parameters.units, now))
+        for slots in pool.slots.values():
+            slots.owed = slots.count
+            pool.owing.setdefault(slots, False)
+
     # Demand.
 
     def settle_demand(self, pool: Pool, now: int) -> None:
@@ -269,6 +298,11 @@ class Pools(Part):
             self._ask(pool, wanted, pool.avoided(now))
         elif pool.asked and pool.has_urgency_changed() and self._version.allows(ONE_ORDER):
             self._ask(pool, pool.asked, pool.avoided(now))
+        elif pool.ranking is not None and pool.asked > pool.total:
+            # Lots for slots that are no longer needed would have idle ones recalled from others.
+            is_met = wanted <= pool.total
+            if is_met or pool.shortlist != pool.ranking.shortlist:
+                self._ask(pool, wanted)
         if pool.check_at == NEVER and (wanted < pool.asked or pool.has_idle()):
             pool.check_at = now + self._parameters.idle_ns
         self._time(pool)
@@ -303,6 +337,7 @@ class Pools(Part):
 
     def _ask(self, pool: Pool, units: int, avoid: tuple[bytes, ...] = ()) -> None:
         pool.asked = units
+        pool.shortlist = None if pool.ranking is None else pool.ranking.shortlist
         if self._version.allows(ONE_ORDER):
             pool.asked_priority, pool.asked_urgent = pool.queue.priority, pool.queue.urgent
         trace = ""
@@ -313,6 +348,7 @@ class Pools(Part):
             pool.skill, pool.version, units, pool.estimate_us(), trace[3:35], avoid, pool.requires,
             round(pool.recording.requests), pool.recording.own_share,
             priority=pool.asked_priority, urgent=pool.asked_urgent,
+            band=pool.band, shortlist=pool.shortlist,
         )  # fmt: skip
         self._outbox.emit(wanted)
 

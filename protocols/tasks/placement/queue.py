@@ -44,12 +44,15 @@ class Queue(ServiceOrder[Task]):
         for task in leaving:
             self.remove(task)
 
+    def head(self, is_saturated: bool) -> Task | None:
+        """Return the next task that may start, or None."""
+        if not is_saturated:
+            return self.first()
+        return self.first_beside(self._is_held) if self.unheld else None
+
     def pop(self, is_saturated: bool = False) -> Task | None:
         """Remove and return the next task that may start, or None."""
-        if not is_saturated:
-            task = self.first()
-        else:
-            task = self.first_beside(self._is_held) if self.unheld else None
+        task = self.head(True) if is_saturated else self.first()
         if task is not None:
             self.take(task, is_saturated)
         return task

@@ -12,16 +12,19 @@ from collections.abc import Iterator
 from itertools import chain, islice
 
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS
+from protocols.signals import LotResult, Shortlist
 from protocols.tasks.messages import BATCH_LIMIT
 from protocols.tasks.parameters import NEVER, PARKED_PER_SLOT, PARKED_SPARE
 from protocols.tasks.placement.breakers import CLOSED, HALF_OPEN, Breaker, Breakers
 from protocols.tasks.placement.queue import Queue
+from protocols.tasks.placement.ranking import Ranking, needs_of
 from protocols.tasks.skill_specs import KnownSkill
 from protocols.tasks.state.task import Task
 
-Key = tuple[str, str, bytes, tuple[str, ...], str]
+Key = tuple[str, str, bytes, tuple[str, ...], str, *tuple[int, ...]]
 """The skill, its version, the peer for ``direct`` (otherwise empty), the required labels, and the
-strategy if it is ``least_loaded`` or ``board`` (otherwise empty)."""
+strategy if it is ``least_loaded`` or ``board`` (otherwise empty). The band follows only for tasks
+with limits on bids, because the names of stored lanes are made from these keys."""
 
 MEMORY = 32
 """After this many samples, the mean becomes a moving average with a weight of 1/32 per sample."""
@@ -172,7 +175,9 @@ class Slots:
         "peak",
         "peer",
         "pool",
+        "result",
         "running",
+        "seller",
         "told",
         "window",
     )  # fmt: skip
@@ -186,6 +191,8 @@ class Slots:
         self.count = 0
         self.owed = 0
         self.claimed_us = claimed_us
+        self.seller: str | None = None
+        self.result: LotResult | None = None
         self.award = b""
         self.claim: tuple[str, int] | None = None
         """The next attempts get these two; see `Attempt`."""
@@ -232,7 +239,13 @@ class Pool:
         self.key = key
         self.home = home
         """This peer. Its own slots have no round trip."""
-        self.skill, self.version, self.to, self.requires, self.placing = key
+        self.skill, self.version, self.to, self.requires, self.placing = key[:5]
+        self.band = key[5] if len(key) > 5 else 0
+        self.ranking: Ranking | None = None
+        """Whose slots the next task may use, if prices matter. `ranked` says how recent it is."""
+        self.ranked = (0, 0, 0)
+        self.shortlist: Shortlist | None = None
+        """The sellers that the auction was last told to buy from."""
         self.queue = Queue()
         self.slots: dict[tuple[str, bytes], Slots] = {}
         self.paces: dict[bytes, Pace] = {}
@@ -345,6 +358,9 @@ class Pool:
         for slots in self.crowded:
             if now >= slots.heard_at + RECLAIMED_NS:
                 wanted -= len(slots.running) - slots.count
+        if self.ranking is not None:
+            # Even with `most` slots held, those of a better seller are still wanted.
+            most = max(most, self.ranking.capacity) if self.ranking.admitted else self.total
         return min(most, wanted)
 
     def has_urgency_changed(self) -> bool:
@@ -396,7 +412,9 @@ class Pool:
         if not len(self.queue) or not self.free:
             return
         ready = list(self.free)
-        if len(ready) > 1:
+        if self.ranking is not None:
+            ready = _by_score(ready, self.ranking)
+        elif len(ready) > 1:
             ready.sort(key=Slots.answer_us)
         for slots in ready:
             if not len(self.queue):
@@ -411,6 +429,8 @@ class Pool:
                 continue
             tasks = self._take(slots, self._share(slots, room), now)
             if tasks:
+                if self.ranking is not None:
+                    _price(slots, self.ranking)
                 yield slots, tasks
 
     def _room(self, slots: Slots, now: int) -> int:
@@ -505,6 +525,10 @@ class Pool:
             self._look_again(now + max(pause, MILLISECOND_NS))
             return tasks
         while len(tasks) < most and len(aside) < TAIL_LOOK_LIMIT:
+            if self.ranking is not None:
+                head = queue.head(is_saturated)
+                if head is not None and needs_of(head, now) != self.ranking.needs:
+                    break
             task = queue.pop(is_saturated)
             if task is None:
                 break
@@ -538,7 +562,7 @@ class Pool:
 
     def _is_worth(self, slots: Slots, now: int) -> bool:
         """Return whether a task would end here before faster slots could finish the queue."""
-        if len(self.slots) == 1 or len(self.queue) > TAIL_LOOK_LIMIT:
+        if len(self.slots) == 1 or len(self.queue) > TAIL_LOOK_LIMIT or self.ranking is not None:
             return True
         tasks = self.queue.upcoming()
         first = next(tasks)
@@ -601,6 +625,24 @@ class Pool:
         assert self.seated == sum(len(each.running) for each in held), "slots-add-up: seated"
         crowded = {each for each in held if len(each.running) > each.count}
         assert self.crowded.keys() == crowded, "slots-add-up: crowded slots"
+
+
+def _by_score(free: list[Slots], ranking: Ranking) -> list[Slots]:
+    """Return the slots of the sellers on the shortlist, the best first."""
+
+    def preference(slots: Slots) -> tuple[int, float]:
+        delay_us = slots.answer_us() - slots.expected_us(0)
+        return ranking.preference(ranking.admitted[slots.peer, slots.seller], delay_us)
+
+    return sorted((it for it in free if (it.peer, it.seller) in ranking.admitted), key=preference)
+
+
+def _price(slots: Slots, ranking: Ranking) -> None:
+    """Give the next attempts in these slots the current prices as their award."""
+    assert slots.result is not None, "a seller's slots come from a lot"
+    rank = ranking.admitted[slots.peer, slots.seller]
+    seller = ranking.entries[rank].seller
+    slots.award, slots.claim = ranking.award(rank, slots.result), (seller.name, seller.confidence)
 
 
 def _gain_ns(slots: Slots, quickest_us: float) -> int:

@@ -35,6 +35,8 @@ class TrackRecords:
     def __init__(self) -> None:
         self._records: dict[tuple[str, str, bytes, str], _Record] = {}
         self._outcomes: dict[tuple[str, str], int] = {}
+        self.failures = 0
+        """How many there have been in all. Scores that were computed before one are outdated."""
 
     def correction(self, skill: str, version: str, peer: bytes, agent: str, now: int) -> int:
         """Return what an agent's confidence is multiplied by, in millionths."""
@@ -49,6 +51,7 @@ class TrackRecords:
         outcomes = self._outcomes[skill, version] = self._outcomes.pop((skill, version), 0) + 1
         successes, claimed = self._sums(key, now)
         self._records.pop(key, None)
+        self.failures += not is_ok
         self._records[key] = _Record(
             successes * OWN_KEPT + is_ok, claimed * OWN_KEPT + claim[1] / MILLION, outcomes, now
         )

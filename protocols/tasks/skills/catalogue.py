@@ -74,6 +74,7 @@ class Catalogue(Part):
     ) -> None:
         self._trust = trust
         self._me = me
+        self.own_name = "its leader"
         self._parameters = parameters
         self._compile = compile_schema
         self._outbox = outbox
@@ -296,7 +297,7 @@ class Catalogue(Part):
     def name_of(self, peer: bytes) -> str:
         """Return the name under which a peer is shown to users."""
         name = self._names.get(peer) or self._remembered.get(peer)
-        return name or ("its custodian" if peer == self._me else text_id(peer))
+        return name or (self.own_name if peer == self._me else text_id(peer))
 
     def acquaintances(self) -> tuple[bytes, ...]:
         """Return the peers that are members or have been, also before this peer restarted."""

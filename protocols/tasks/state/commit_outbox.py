@@ -41,6 +41,7 @@ from protocols.signals import (
     CompletionObserved,
     LoadChanged,
     PeerBarred,
+    PricesWanted,
     RowChanges,
     RowsChanged,
     SlotsRecalled,
@@ -63,6 +64,7 @@ POSTPONED_NS = 10 * MILLISECOND_NS
 
 SIGNALS = frozenset(
     (
+        PricesWanted,
         SlotsWanted, SlotsReturned, SlotsRecalled, WorkObserved, PeerBarred, CapacityChanged,
         CompletionObserved, LoadChanged, events.LoadObserved, events.OfferPosted,
         events.PlacesClaimed, events.ClaimsDecided, events.LeaseAsked, events.BreakerChanged,

@@ -52,9 +52,28 @@ class HeldJob:
     """One attempt that this peer holds for a leader."""
 
     __slots__ = (
-        "custodian", "deadline", "due", "handed_at", "hosted", "is_begun", "is_direct",
-        "is_stalled", "is_stopped", "is_suspect", "job", "key", "lease_until",
-        "lot", "origin", "progress", "size", "state", "taken_at", "term", "time_up",
+        "custodian",
+        "deadline",
+        "due",
+        "handed_at",
+        "hosted",
+        "is_begun",
+        "is_direct",
+        "is_stalled",
+        "is_stopped",
+        "is_suspect",
+        "job",
+        "key",
+        "lease_until",
+        "lot",
+        "origin",
+        "progress",
+        "seller",
+        "size",
+        "state",
+        "taken_at",
+        "term",
+        "time_up",
         "worker_version",
     )  # fmt: skip
 
@@ -79,6 +98,7 @@ class HeldJob:
         self.lot = lot
         """The lot whose slot the job holds, or "" if it came without one or the lot has ended."""
         self.is_direct = not lot
+        self.seller = ""
         self.size = len(job.input)
         self.deadline = now + job.deadline_ms * MILLISECOND_NS if job.deadline_ms else NEVER
         self.lease_until = lease_until(job.lease_ends_ms, at) if job.fencing_token else NEVER

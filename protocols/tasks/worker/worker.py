@@ -326,6 +326,8 @@ class Worker(Part):
             else:
                 held = HeldJob(link, key, job, hosted, message.lot, now)
                 jobs[key] = held
+                if grant is not None:
+                    held.seller = grant.seller
                 self._bytes += held.size
                 hosted.take(held)
                 if len(groups) > 1:
@@ -714,6 +716,7 @@ def run_of(held: HeldJob, now: int) -> RunJob:
         job.timeout_ms, deadline_ms, job.depth, job.traceparent, job.parent, job.space,
         job.principal, job.fencing_token, job.tracestate, job.steps, job.state, job.budget,
         job.workflow, job.scheduled_ms, job.event, job.keyed_ms, held.hosted.group, job.sensitive,
+        seller=held.seller,
     )  # fmt: skip
 
 

@@ -2,6 +2,7 @@
 
 import contextlib
 import shutil
+import signal
 
 import httpx
 import pytest
@@ -46,6 +47,39 @@ def test_workers_of_one_peer_keep_their_own_labels_and_prices(tmp_path, start):
         cheap.kill()
         assert call.result(PATIENCE_S) == dear.pid
         assert len(client.ask("workers")["workers"]) == 2
+
+
+def test_prices_and_limits_hold_while_a_leader_is_frozen_and_killed(tmp_path, start):
+    with local_mesh(tmp_path / "mesh", 3) as mesh:
+        token = invite(mesh)
+        start(token, "dear", cost=77)
+        cheap = start(token, "cheap", "--slots", "4", cost=0.01)
+        hosts = {row["peer"] for row in mesh.cli("workers").rows}
+        victim = min(set(mesh.names()) - hosts)
+        with mesh.client(min(hosts)) as client:
+
+            def run(name, **limits):
+                for number in range(20):
+                    task = client.options(key=f"{name}-{number}-x", **limits).submit("render")
+                    yield task.id, task.result(PATIENCE_S)
+
+            before = dict(run("before"))
+            assert list(before.values()).count(cheap.pid) >= 19
+            lots = {task: client.why(task)["lots"] for task in before}
+            mesh.signal(victim, signal.SIGSTOP)
+            assert set(dict(run("frozen", max_cost=1)).values()) == {cheap.pid}
+            mesh.kill(victim)
+            assert list(dict(run("after")).values()).count(cheap.pid) >= 19
+            assert {task: client.why(task)["lots"] for task in before} == lots
+        bids = lots.popitem()[1][0]["bids"]
+        assert {bid["agent"]: bid["cost"] for bid in bids} == {
+            "elastic on cheap": 0.01,
+            "elastic on dear": 77,
+        }
+        assert (
+            mesh.cli("call", "render", "--max-cost", "0", expect=1).row["error"]["kind"]
+            == "NoBidder"
+        )
 
 
 def test_a_peer_that_never_saw_a_worker_accepts_and_reports_its_work(tmp_path, start):

@@ -6,10 +6,12 @@ from protocols.auction import messages
 from protocols.auction.bidder import Bidder
 from protocols.auction.clearing import clear, scores
 from protocols.auction.commands import PricedSlots, SetGroupPrices
-from protocols.auction.parameters import TENURE_NS
+from protocols.auction.parameters import TENURE_NS, WATCHERS_LIMIT
 from protocols.machine import Now
 from protocols.outbox import Outbox
-from protocols.signals import CapacityChanged
+from protocols.signals import SELLERS_LIMIT, CapacityChanged
+from protocols.versions import ActiveVersion
+from protocols.wire import MESSAGE_LIMIT, encode
 
 ME, ISSUER, SEED = b"m" * 32, b"i" * 32, bytes(32)
 
@@ -17,17 +19,19 @@ ME, ISSUER, SEED = b"m" * 32, b"i" * 32, bytes(32)
 class Peer:
     def __init__(self, groups):
         self.outbox, self.now, self.lots = Outbox(), Now(1, 1), 0
-        self.bidder = Bidder(ME, bytes, self.outbox)
+        self.bidder = Bidder(ME, bytes, self.outbox, 1, ActiveVersion(9))
         for labels, prices in groups.items():
             slots = sum(price.slots for price in prices)
             self.bidder.set_capacity(CapacityChanged("s", "1", slots, labels), self.now)
-            self.bidder.supply.price_group(SetGroupPrices("s", "1", labels, tuple(prices)))
+            self.bidder.set_price(SetGroupPrices("s", "1", labels, tuple(prices)), self.now)
 
-    def auction(self, units, requires=(), multiplier=1_000_000):
+    def auction(self, units, requires=(), multiplier=1_000_000, **fields):
         """Runs a lot that only this peer bids in. Returns its messages and events by kind."""
         self.lots += 1
         lot, invited = messages.lot_id(ISSUER, 1, self.lots), (messages.Candidate(ME, multiplier),)
-        invite = messages.Invite(lot, "s", "1", units, 0, 1, 1, SEED, invited, requires=requires)
+        invite = messages.Invite(
+            lot, "s", "1", units, 0, 1, 1, SEED, invited, requires=requires, **fields
+        )
         self.bidder.on_invite(ISSUER, invite, self.now)
         said = self.said()
         if reveal := said.get("Reveal"):
@@ -79,3 +83,43 @@ def test_an_issuers_unlabelled_work_makes_room_for_its_labelled_work():
     assert "Recall" not in peer.auction(4, ("gpu",))
     peer.now = Now(1 + TENURE_NS, 1)
     assert peer.auction(4, ("gpu",))["Recall"].slots == 2
+
+
+WORKERS = [PricedSlots(2, cost=1, name="cheap"), PricedSlots(2, cost=9, name="dear")]
+
+
+def test_only_the_slots_of_a_shortlisted_worker_are_sold_and_recalled():
+    peer, cheap = Peer({(): WORKERS}), (("cheap", 500_000),)
+    said = peer.auction(4, sellers=cheap)
+    assert [(unit.cost, unit.confidence) for unit in said["Reveal"].schedule] == [(1, 500_000)] * 2
+    assert said["SlotsGranted"].seller == "cheap"
+    assert "Vacancy" not in said
+    assert peer.auction(1, sellers=(*cheap, ("dear", 1)))["SlotsGranted"].seller == "dear"
+    other = peer.auction(1, sellers=cheap, band=1)
+    assert other["Decline"].reason == "busy"
+    assert (other["Recall"].lot, other["Recall"].if_idle) == (said["Reveal"].lot, True)
+
+
+def test_a_lease_ends_with_its_worker():
+    peer = Peer({(): WORKERS})
+    peer.auction(1, sellers=(("cheap", 1),))
+    peer.bidder.set_price(SetGroupPrices("s", "1", (), (WORKERS[1],)), peer.now)
+    assert peer.said()["Forfeit"].reason == "its seller is gone"
+
+
+def test_the_longest_price_list_fits_into_a_message():
+    workers = [PricedSlots(9, 2**62, 2**62, name=f"{n:8x}", title="é" * 99) for n in range(1100)]
+    peer = Peer({(): workers})
+    peer.bidder.on_ask_prices(ISSUER, messages.AskPrices("s", "1"), peer.now)
+    listed = peer.said()["PriceList"]
+    assert len(listed.groups[0][1]) == SELLERS_LIMIT
+    assert len(encode(listed)) < MESSAGE_LIMIT
+
+
+def test_a_limited_number_of_issuers_hear_of_changes():
+    peer = Peer({(): WORKERS})
+    for issuer in range(WATCHERS_LIMIT + 1):
+        peer.bidder.on_ask_prices(issuer.to_bytes(32), messages.AskPrices("s", "1"), peer.now)
+    peer.said()
+    peer.bidder.set_price(SetGroupPrices("s", "1", (), ()), peer.now)
+    assert len(peer.outbox.take()) == WATCHERS_LIMIT

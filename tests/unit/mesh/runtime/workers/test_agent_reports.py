@@ -6,7 +6,7 @@ import msgspec
 import trio
 import trio.testing
 
-from mesh.local.messages import Price, SkillPrice
+from mesh.local.messages import Price, Register, SkillDeclaration, SkillPrice
 from mesh.runtime.workers.agent_reports import AgentReports
 from mesh.runtime.workers.attempts import WorkerLink
 from mesh.runtime.workers.hosted_skills import HostedSkills
@@ -48,12 +48,12 @@ async def test_a_price_is_told_once_and_taken_back_when_nothing_more_is_heard(
         nursery.start_soon(peer.reports.run)
         for _ in range(3):
             peer.hears(one, cost=5)
-        assert peer.told == [SetPrice("s", "1", cost=5)]
+        assert peer.told == [SetPrice("s", "1", cost=5, agent="a")]
         await trio.sleep(10)
         assert peer.told[1:] == [SetPrice("s", "1")]
         assert [event["event"] for event in peer.events] == ["agent.bid-failed"]
         peer.hears(one, cost=5)
-        assert peer.told[2:] == [SetPrice("s", "1", cost=5)]
+        assert peer.told[2:] == [SetPrice("s", "1", cost=5, agent="a")]
         assert [event["event"] for event in peer.events][1:] == ["agent.bid-restored"]
         nursery.cancel_scope.cancel()
 
@@ -72,9 +72,9 @@ async def test_several_workers_offer_a_skill_at_the_least_favourable_of_their_pr
     peer, one, two = Peer(), worker(), worker()
     peer.hears(one, duration_us=9, cost=1, confidence=900_000)
     peer.hears(two, duration_us=3, cost=5, confidence=990_000)
-    assert peer.told[-1] == SetPrice("s", "1", 9, 5, 900_000)
+    assert peer.told[-1] == SetPrice("s", "1", 9, 5, 900_000, "a")
     peer.reports.left(one)
-    assert peer.told[-1] == SetPrice("s", "1", 3, 5, 990_000)
+    assert peer.told[-1] == SetPrice("s", "1", 3, 5, 990_000, "a")
     peer.reports.left(two)
     assert peer.told[-1] == SetPrice("s", "1")
 
@@ -84,3 +84,14 @@ async def test_a_price_that_the_auction_does_not_take_is_an_event() -> None:
     peer.is_full = True
     peer.hears(worker(), cost=5)
     assert [event["event"] for event in peer.events] == ["agent.bid-refused"]
+
+
+async def test_a_price_is_unknown_while_its_handler_fails_or_its_worker_is_replaced() -> None:
+    peer, one = Peer(), worker()
+    registration = Register(agent="a", skills=[SkillDeclaration(name="s")])
+    peer.hears(one, fault="it raised")
+    peer.reports.registered(one, registration)
+    peer.hears(one, cost=5)
+    peer.reports.left(one)
+    peer.reports.registered(worker(), registration)  # Its new code has no bid handler.
+    assert [told.is_unknown for told in peer.told] == [True, False, True, False]

@@ -67,6 +67,16 @@ def test_jobs_go_to_the_cheapest_free_slot_and_parked_ones_take_none(fleet):
     assert fleet.place(GROUP, [6, 7], lambda link, job: link == "dear") == ["dear", "dear"]
 
 
+def test_a_job_that_was_won_at_a_workers_price_goes_to_no_other(fleet):
+    for name, cost in ("cheap", 1), ("dear", 9):
+        join(fleet, name, slots=1)
+        ask(fleet, name, cost)
+    seller = fleet.changed_prices()[0].prices[0].name
+    assert fleet.place(GROUP, [1, 2], seller=seller) == ["cheap", "cheap"]
+    fleet.detach("cheap")
+    assert fleet.place(GROUP, [3], seller=seller) == []
+
+
 def test_prices_are_bounded_told_once_and_expire(fleet):
     join(fleet, "a", slots=2**40)
     ask(fleet, "a", 2**70)
@@ -74,7 +84,7 @@ def test_prices_are_bounded_told_once_and_expire(fleet):
     assert (price.slots, price.cost) == (SLOTS_LIMIT, 2**62)
     assert fleet.changed_prices() == []
     fleet.expire_prices(2)
-    assert fleet.changed_prices()[0].prices == ()
+    assert [(it.cost, it.is_unknown) for it in fleet.changed_prices()[0].prices] == [(0, True)]
     for agent in range(AGENTS_LIMIT + 1):
         ask(fleet, "a", agent, str(agent))
     assert fleet.changed_prices()[0].prices[0].cost == AGENTS_LIMIT - 1

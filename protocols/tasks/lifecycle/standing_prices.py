@@ -1,0 +1,135 @@
+"""Fills the pools whose hosts state prices, or whose tasks limit them.
+
+The pool is given a `Ranking` for the task at the head of its queue. It fills only the slots of that
+ranking's shortlist, and the auction buys no others. So a changed price applies to the very next
+task, also in slots that are already held. docs/protocols/auction.md has the rules.
+"""
+
+from dataclasses import dataclass
+
+from protocols.machine import MILLISECOND_NS, NEVER, Now
+from protocols.signals import PricesListed
+from protocols.tasks.awards import NO_BIDDER, no_bidder_text
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.parts import TimedPart
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.price_book import Market, PriceBook
+from protocols.tasks.placement.ranking import Needs, Ranking, needs_of
+from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.state.task import DEAD
+
+RANKED_NS = 50 * MILLISECOND_NS
+"""How long a ranking is reused while no price changes and no attempt fails."""
+ROUNDS_LIMIT = 64
+"""How many tasks with different needs, or without a bidder, one input handles in a pool."""
+
+
+@dataclass(slots=True)
+class _Wait:
+    """Since when a queue has been neither empty nor gaining slots, and the most that it had."""
+
+    since: int
+    slots: int
+
+
+class StandingPrices(TimedPart):
+    """Places one leader's tasks by price."""
+
+    def __init__(
+        self, book: PriceBook, pools: Pools, attempts: Attempts, outcomes: Outcomes
+    ) -> None:
+        self._book = book
+        self._pools = pools
+        self._attempts = attempts
+        self._outcomes = outcomes
+        self._waits: dict[Pool, _Wait] = {}
+        self._hopeless: dict[Pool, None] = {}
+        """The pools for whose next task no host is within the limits."""
+        self.due = NEVER
+
+    def wake(self, now: Now) -> None:
+        """End a portion of the tasks for which no host is within the limits."""
+        if not self._hopeless:
+            return
+        mono, pools, self._hopeless, self.due = now.monotonic_ns, self._hopeless, {}, NEVER
+        for pool in pools:
+            self._pools.touch(pool)
+            market = self._book.market((pool.skill, pool.version))
+            for _ in range(max(1, ROUNDS_LIMIT // len(pools))):
+                task = pool.queue.head(pool.is_saturated)
+                if task is None or task.bid_limits is None:
+                    break
+                if not self._book.is_hopeless(market, pool, task.bid_limits, mono):
+                    break
+                ranking = self._book.rank(market, pool, needs_of(task, mono), mono)
+                text = no_bidder_text(pool.skill, [entry.bid for entry in ranking.entries])
+                self._outcomes.end(task, DEAD, NO_BIDDER, text, now, None)
+
+    def listed(self, listed: PricesListed, now: Now) -> None:
+        """Take a host's prices."""
+        self._book.listed(listed, now.monotonic_ns)
+        for pool in self._pools.all():
+            if pool.skill == listed.skill and len(pool.queue):
+                self._pools.touch(pool)
+
+    def hosts_changed(self, now: Now) -> None:
+        """Rank the sellers again."""
+        for market in self._book.markets.values():
+            market.revision += 1
+        self._waits = {pool: wait for pool, wait in self._waits.items() if len(pool.queue)}
+        for pool in self._waits:
+            self._pools.touch(pool)
+
+    def fill(self, pool: Pool, now: Now) -> bool:
+        """Place a pool's tasks if prices matter to it, and return whether they do."""
+        if not (self._book.markets or pool.band) or pool.has_no_lots:
+            return False
+        skill = (pool.skill, pool.version)
+        market = self._book.market(skill) if pool.band else self._book.markets.get(skill)
+        if market is None or not (market.is_priced or pool.band):
+            if pool.ranking is not None:
+                self._waits.pop(pool, None)
+                self._pools.drop_ranking(pool, now.monotonic_ns)
+            return False
+        again_at = self._place(market, pool, now)
+        if len(pool.queue):
+            pool.again_at = min(pool.again_at, again_at)
+        else:
+            self._waits.pop(pool, None)
+        return True
+
+    def _place(self, market: Market, pool: Pool, now: Now) -> int:
+        """Place the tasks at the head of a queue. Return when to try again."""
+        mono = now.monotonic_ns
+        for _ in range(ROUNDS_LIMIT):
+            if (task := pool.queue.head(pool.is_saturated)) is None:
+                return NEVER
+            needs = needs_of(task, mono)
+            ranking, again_at = self._shortlist(market, pool, needs, mono)
+            self._pools.apply_ranking(pool, ranking, mono)
+            if ranking.admitted:
+                self._attempts.fill(pool, now)
+            elif needs.limits and self._book.is_hopeless(market, pool, needs.limits, mono):
+                # This input has reported its ends already.
+                self._hopeless[pool], self.due = None, min(self.due, mono + MILLISECOND_NS)
+            if (task := pool.queue.head(pool.is_saturated)) is None or needs_of(
+                task, mono
+            ) == needs:
+                return min(again_at, market.ask_at)
+        return mono + MILLISECOND_NS
+
+    def _shortlist(self, market: Market, pool: Pool, needs: Needs, now: int) -> tuple[Ranking, int]:
+        """Return the ranking with the sellers that may be used now, and when that changes."""
+        answered_by = self._book.ask(market, pool, now)
+        stamp = (market.revision, self._pools.track_records.failures, now // RANKED_NS)
+        ranking, wait = pool.ranking, self._waits.setdefault(pool, _Wait(now, pool.seated))
+        is_gaining = pool.total > wait.slots
+        if ranking is None or not ranking.admitted or (is_gaining and not ranking.is_widened):
+            wait.since, wait.slots = now, pool.total
+        if ranking is None or (ranking.needs, pool.ranked) != (needs, stamp):
+            ranking, pool.ranked = self._book.rank(market, pool, needs, now), stamp
+        if now < answered_by:
+            ranking.admit(-1)
+            return ranking, answered_by
+        return ranking, wait.since + ranking.admit(now - wait.since)

@@ -1,0 +1,218 @@
+"""The standing prices that a leader knows, and the scores that follow from them.
+
+A skill gets a `Market` when a host mentions a price, or a caller sets a limit. While its tasks are
+queued, all its hosts are asked once a second. That renews the subscription under which they report
+changes at once, and makes up for a report that was lost. Nothing here is stored.
+"""
+
+from collections import deque
+from collections.abc import Iterator
+
+import msgspec
+
+from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Now
+from protocols.scores import MILLION, score_of
+from protocols.signals import (
+    NO_PRICE,
+    PRICES_VALID_NS,
+    Labels,
+    MemberUp,
+    PricesListed,
+    PricesWanted,
+    Seller,
+)
+from protocols.tasks.awards import LOST, ScoredBid
+from protocols.tasks.bounds import BidLimits
+from protocols.tasks.outbox import TaskOutbox
+from protocols.tasks.parts import Part
+from protocols.tasks.placement.absent_hosts import RETURN_NS, AbsentHosts
+from protocols.tasks.placement.breakers import OPEN
+from protocols.tasks.placement.ranking import FAILED_BEFORE, Entry, Needs, Ranking
+from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.placement.track_records import TrackRecords
+from protocols.tasks.skills.catalogue import Catalogue
+
+Skill = tuple[str, str]
+MARKETS_LIMIT = 1024
+ASK_EVERY_NS = SECOND_NS
+ANSWER_NS = 250 * MILLISECOND_NS
+"""How long tasks wait for the first list of a host."""
+VANISHED_LIMIT = 256
+"""How many sellers of a skill that have vanished from live peers are expected back."""
+UNKNOWN_US = 1_000
+SAMPLES_BELIEVED = 8
+"""After so many results, a host's measured duration counts as much as its claim or the average."""
+DISCREDITED = "under min_confidence after correction"
+
+
+class Market:
+    """The price lists of one skill, each with the time of its arrival."""
+
+    def __init__(self) -> None:
+        self.lists: dict[bytes, tuple[int, PricesListed]] = {}
+        self.is_priced = False
+        self.revision = 0
+        self.ask_at = 0
+        self.awaited: dict[bytes, int] = {}
+        """Until when tasks wait for each host whose prices are not known."""
+        self.vanished: deque[tuple[int, Seller]] = deque(maxlen=VANISHED_LIMIT)
+
+    def knows(self, peer: bytes, since: int) -> bool:
+        """Return whether a host's list has arrived since that time."""
+        return peer in self.lists and self.lists[peer][0] >= since
+
+    def sellers(self, peer: bytes, requires: Labels = ()) -> Iterator[Seller]:
+        """Yield the sellers with these labels in a host's last list."""
+        for labels, sellers in self.lists[peer][1].groups if peer in self.lists else ():
+            if set(requires).issubset(labels):
+                yield from sellers
+
+    def revise(self) -> None:
+        """Note that a list has changed."""
+        self.revision += 1
+        self.is_priced = any(
+            seller.price != NO_PRICE for peer in self.lists for seller in self.sellers(peer)
+        )
+
+
+class PriceBook(Part):
+    """The markets of one leader."""
+
+    def __init__(
+        self, catalogue: Catalogue, absent: AbsentHosts, records: TrackRecords, outbox: TaskOutbox
+    ) -> None:
+        self._catalogue = catalogue
+        self._absent = absent
+        self._records = records
+        self._outbox = outbox
+        self.markets: dict[Skill, Market] = {}
+
+    def market(self, skill: Skill) -> Market:
+        """Return or create the market of a skill."""
+        if skill not in self.markets:
+            if len(self.markets) >= MARKETS_LIMIT:
+                del self.markets[next(iter(self.markets))]
+            self.markets[skill] = Market()
+        return self.markets[skill]
+
+    def listed(self, listed: PricesListed, now: int) -> None:
+        """Take a host's list, unless a newer one has overtaken it."""
+        peer, skill = listed.peer, (listed.skill, listed.version)
+        if self._catalogue.digest_of(*skill, peer) is None:
+            return
+        market = self.market(skill)
+        if market.knows(peer, now - ASK_EVERY_NS) and listed.serial <= market.lists[peer][1].serial:
+            return
+        before = list(market.sellers(peer))
+        market.lists[peer] = (now, listed)
+        market.awaited.pop(peer, None)
+        names = {seller.name for seller in market.sellers(peer)}
+        market.vanished.extend((now, seller) for seller in before if seller.name not in names)
+        market.revise()
+
+    def ask(self, market: Market, pool: Pool, now: int) -> int:
+        """Ask the hosts for their prices if that is due. Return until when to wait for answers."""
+        if now >= market.ask_at + PRICES_VALID_NS:
+            market.awaited.clear()
+        hosts = self._catalogue.able(pool.skill, pool.version)
+        unknown = [peer for peer in hosts if not market.knows(peer, now - PRICES_VALID_NS)]
+        asked = [peer for peer in unknown if peer not in market.awaited]
+        market.awaited.update(dict.fromkeys(asked, now + ANSWER_NS))
+        if now >= market.ask_at:
+            asked, market.ask_at = hosts, now + ASK_EVERY_NS
+        if asked:
+            self._outbox.emit(PricesWanted(pool.skill, pool.version, tuple(asked)))
+        return max((market.awaited[peer] for peer in unknown), default=0)
+
+    def rank(self, market: Market, pool: Pool, needs: Needs, now: int) -> Ranking:
+        """Score all sellers that have a pool's skill and labels."""
+        entries, usual_us = [], pool.estimate_us() or UNKNOWN_US
+        for peer in self._catalogue.able(pool.skill, pool.version, pool.requires):
+            if market.knows(peer, now - PRICES_VALID_NS):
+                named = {seller.name: seller for seller in market.sellers(peer, pool.requires)}
+                entries += [
+                    Entry(peer, seller, self._score(pool, peer, seller, needs, usual_us, now))
+                    for seller in named.values()
+                ]
+            else:
+                silent = ScoredBid(self._catalogue.name_of(peer), "", "silent", units=0)
+                entries.append(Entry(peer, Seller("", "", 0), silent))
+        if not any(entry.bid.outcome in (LOST, FAILED_BEFORE) for entry in entries):
+            # One failure must not stop all work, with which alone trust can be earned back.
+            entries = [
+                it._replace(bid=msgspec.structs.replace(it.bid, outcome=LOST))
+                if it.bid.outcome == DISCREDITED
+                else it
+                for it in entries
+            ]
+        return Ranking(needs, entries)
+
+    def _score(
+        self, pool: Pool, peer: bytes, seller: Seller, needs: Needs, usual_us: int, now: int
+    ) -> ScoredBid:
+        expected_us, multiplier = _expected(pool, peer, seller.duration_us, usual_us)
+        correction = self._records.correction(pool.skill, pool.version, peer, seller.name, now)
+        limits, cost, confidence = needs.limits, seller.cost, seller.confidence
+        if limits is not None and seller.is_unknown:
+            outcome = "its price is not known"
+        elif limits is not None and (objection := limits.objection(cost, confidence)):
+            outcome = objection
+        elif pool.breaker_of(peer).state == OPEN:
+            outcome = "its circuit breaker is open"
+        elif limits is not None and limits.objection(cost, confidence * correction // MILLION):
+            outcome = DISCREDITED
+        elif (peer, seller.name) in needs.failed or (peer, None) in needs.failed:
+            outcome = FAILED_BEFORE
+        else:
+            outcome = LOST
+        return ScoredBid(
+            self._catalogue.name_of(peer), seller.title, outcome, cost, confidence, expected_us,
+            multiplier, correction, 0,
+            score_of(expected_us, cost, confidence, multiplier, correction), seller.slots,
+        )  # fmt: skip
+
+    def is_hopeless(self, market: Market, pool: Pool, limits: BidLimits, now: int) -> bool:
+        """Return whether all hosts have just asked too much, and none that is away may ask less."""
+
+        def fits(seller: Seller) -> bool:
+            return seller.is_unknown or not limits.objection(seller.cost, seller.confidence)
+
+        catalogue, skill = self._catalogue, (pool.skill, pool.version)
+        hosts = catalogue.able(*skill, pool.requires)
+        if not hosts or not all(market.knows(peer, now - 2 * ASK_EVERY_NS) for peer in hosts):
+            return False
+        away = self._absent.of(skill, pool.requires, now)
+        if not set(away).isdisjoint(hosts):
+            return False  # It has restarted, so more of its workers may be coming.
+        for peer in (*hosts, *away):
+            sellers = list(market.sellers(peer, pool.requires))
+            if not sellers or any(map(fits, sellers)):
+                return False
+        return not any(now < at + RETURN_NS and fits(seller) for at, seller in market.vanished)
+
+    def member_up(self, member: MemberUp, now: Now) -> None:
+        """Ask for prices again, because a member may have restarted or missed the question."""
+        mono, peer = now.monotonic_ns, member.peer
+        for market in self.markets.values():
+            if peer in market.lists and market.lists[peer][1].serial[0] != member.boot:
+                market.lists[peer] = (-NEVER, market.lists[peer][1])
+            market.ask_at = min(market.ask_at, mono)
+
+    def forget_peer(self, peer: bytes) -> None:
+        """Drop a peer's prices."""
+        for market in self.markets.values():
+            market.awaited.pop(peer, None)
+            if market.lists.pop(peer, None):
+                market.revise()
+
+
+def _expected(pool: Pool, peer: bytes, claimed_us: int, usual_us: int) -> tuple[int, int]:
+    """Return a task's expected duration at a host, and the multiplier that corrects a claim."""
+    pace = pool.paces.get(peer)
+    if pace is None:
+        return claimed_us or usual_us, MILLION
+    weight = pace.samples / (pace.samples + SAMPLES_BELIEVED)
+    if not claimed_us:
+        return max(1, round(usual_us + (pace.mean_us - usual_us) * weight)), MILLION
+    ratio = min(max(pace.mean_us / claimed_us, 0.5), 4.0)
+    return claimed_us, round(MILLION * (1 + (ratio - 1) * weight))
