@@ -67,8 +67,8 @@ E = TypeVar("E", bound=BaseException)
 
 SHORT_SLEEP_S = 5.0
 """A handler that sleeps longer is suspended."""
-PAUSING_S = 30.0
-"""How long a step of a paused workflow waits for the other branches to come to rest."""
+PAUSED_S = 2.0
+"""How often a paused workflow that stays in memory asks whether it may go on."""
 IN_VAIN_S = 60.0
 """How long a replay waits for its handler to cancel a step that the first run cancelled."""
 WITHDRAWN_AT_ONCE = 2048
@@ -176,7 +176,9 @@ class StepRunner:
         self._chores_done: Event | None = None
         self._cancels: dict[str, Event] = {}
         """Children whose cancel no leader has confirmed yet, by id."""
-        self._is_paused = False
+        self._ask_if_paused: Callable[[], Awaitable[KeptStep]] | None = None
+        """While it is paused: repeats the request for a recorded step, whose answer says so."""
+        self._pause_asked_at = 0.0
         self._is_reading = False
         self._deferred: DeferredSteps | None = None
 
@@ -460,8 +462,8 @@ class StepRunner:
             check_step(place, request.label)
 
         async def work(wait: Wait) -> None:
-            if self._is_paused:
-                await self._suspend_for_pause(wait, place)
+            if self._ask_if_paused is not None:
+                await self._wait_while_paused(wait, place)
             while place in self._making:  # An equal step under the same key is running.
                 made = self.host.parking.make_event()
                 self._making[place].append(made)
@@ -551,27 +553,37 @@ class StepRunner:
         """For frameworks: wait until the work of a new step may start, after the replay."""
 
         async def heed_pause(wait: Wait) -> None:
-            if self._is_paused:
-                await self._suspend_for_pause(wait, place)
+            if self._ask_if_paused is not None:
+                await self._wait_while_paused(wait, place)
 
         await self.scheduler.until_new_work(self.waiting_for(()), heed_pause)
 
-    async def _suspend_for_pause(self, wait: Wait, place: str) -> None:
-        """Let the handler be suspended before a step. If that does not happen, the step runs.
+    async def _wait_while_paused(self, wait: Wait, place: str) -> None:
+        """Hold a step back until the pause has ended, or the handler is suspended.
 
-        The step is not recorded, so the leader queues the workflow at once, and holds it there.
+        The step is not recorded, so the leader queues a suspended workflow at once, and holds it
+        there. One that cannot be suspended, as in a framework's run, waits without its slot.
         """
         host = self.host
         if STEP.get() or self._timeouts.running or self.has_deadline():
             return
-        if host.after is None or host.leave is None or place in self.history.steps:
+        if host.after is None or place in self.history.steps:
             return
-        over = host.parking.make_event()
-        # The wait takes at most a tenth of the attempt's time.
-        host.after(min(PAUSING_S, self.job.timeout_ms / 10_000 or PAUSING_S), over.set)
         wait.awaited = lambda: (place,)
         self.scheduler.set_patience(wait, "long")
-        await over.wait()
+        while self._ask_if_paused is not None and not self.is_halted:
+            tick, asked_at = host.parking.make_event(), self._pause_asked_at
+            host.after(PAUSED_S, tick.set)
+            await tick.wait()
+            self._check_running()
+            # One request serves all the branches that are waiting.
+            if self._ask_if_paused is not None and asked_at == self._pause_asked_at:
+                self._pause_asked_at = host.clock()
+                try:
+                    if not (await self._ask_if_paused()).is_paused:
+                        self._ask_if_paused = None
+                except Refused as error:
+                    await self.refused(wait, error)
         wait.awaited = None
         self.scheduler.set_patience(wait, "soon")
         await host.parking.regain()
@@ -649,7 +661,9 @@ class StepRunner:
         if not self.has_ended(place):
             self.history.steps[place] = step
         wait.needs_order = wait.needs_order or step.is_withdrawn
-        self._is_paused = step.is_paused
+        if step.is_paused:
+            again = (self.job, place, kind, step.label, body, fingerprint.text)
+            self._ask_if_paused = lambda: self.children.keep(*again)
         return step
 
     async def refused(self, wait: Wait, error: Refused) -> None:

@@ -56,6 +56,13 @@ async def loops(ctx: Context, branches: int) -> None:
         await ctx.gather(*[loop(each) for each in range(branches)])
 
 
+@agent.workflow
+async def reserves(ctx: Context) -> None:
+    async with ctx.reserve(tokens=1):  # This keeps it in memory.
+        for n in range(100):
+            await ctx.options(repeatable=False).step(note, n)
+
+
 @agent.workflow(slots=1)
 async def twice(ctx: Context, n: int) -> None:
     ctx.compensate(note, "undone")

@@ -94,6 +94,21 @@ def test_a_running_workflow_is_suspended_between_steps_and_repeats_none(start, b
     assert sorted(started) == [[branch, n] for branch in range(branches) for n in range(100)]
 
 
+def test_a_workflow_that_cannot_be_suspended_waits_in_memory(start):
+    mesh = start(1)
+    run = mesh.client.options(budget={"tokens": 9}).submit("reserves")
+    mesh.run_until(lambda: bool(started))
+    mesh.client.pause(run.id)
+    before = len(started)
+    mesh.run(100)
+    assert len(started) <= before + 1 < 100
+    row = mesh.client.task(run.id)
+    assert (row["state"], "is paused" in row["waits_for"]) == ("running", True)
+    mesh.client.resume(run.id)
+    run.result()
+    assert started == [*range(100)]
+
+
 def test_a_paused_workflow_keeps_its_exclusive_key(start):
     mesh = start(1, twice=3)
     locked = mesh.client.options(exclusive="door")
