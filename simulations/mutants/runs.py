@@ -14,6 +14,7 @@ from protocols.tasks.messages import NIL, SPENT
 from protocols.tasks.operations.signals_and_answers import SignalsAndAnswers
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.records import StepSnapshot
+from protocols.tasks.state.pauses import Pauses
 from protocols.tasks.state.resident_tasks import CLIENT, Asker, ResidentTasks
 from protocols.tasks.state.task import Task
 from protocols.tasks.workflows import open_steps
@@ -131,6 +132,7 @@ RUN_MUTANTS = (
     Mutant(
         "a shared child stops with the first who asked", _first_asker_stops_all, ("runs", "tree")
     ),
+    Mutant("a pause holds nothing", lambda: patch.object(Pauses, "of", nothing), ("operators",)),
     Mutant("a redriven child stops with its parents", _redriven_for_nobody, ("tree",)),
     Mutant(
         "the last answer counts",

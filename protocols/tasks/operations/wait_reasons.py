@@ -68,9 +68,10 @@ class WaitReasons:
         """Return what a task waits for, other than its own steps and a free slot."""
         if task.state not in UNFINISHED:
             return ""
-        if task.current is not None:
+        pause = self._gate.pauses.of(task, self._find)
+        if task.current is not None and not (pause and task.current.is_parked):
             return task.waits_for or self._of_attempt(task, task.current)
-        if (pause := self._gate.pauses.of(task, self._find)) is not None:
+        if pause is not None:
             return pause.waits_for
         if task in self._store.dormant:
             return "its new leader to finish taking over its run"
