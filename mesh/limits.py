@@ -30,6 +30,10 @@ LATEST_MS = 4_102_444_800_000
 BUDGETS_PREFIX, RATES_PREFIX, SCHEDULES_PREFIX = "mesh/budgets/", "mesh/rates/", "mesh/schedules/"
 """How the keys of registers begin: principals' budgets, rate limits, and names of schedules."""
 REGISTER_PREFIXES = (BUDGETS_PREFIX, RATES_PREFIX, SCHEDULES_PREFIX)
+PERMITS_PREFIX = "mesh/permits/"
+"""How the registers of concurrency limits begin. Clients cannot reach these."""
+CONCURRENCY_LIMIT = 10_000
+"""The highest `concurrency=` of a skill."""
 DRAWN_MARK = "/~p~"
 """Marks an idempotency key that a client drew itself: such a key ends with this and a hint.
 

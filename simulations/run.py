@@ -54,6 +54,7 @@ from simulations.checkers.tasks.children import ChildrenFollow
 from simulations.checkers.tasks.ends import CancelledStaysCancelled, EndsHaveReasons, NoLateStarts
 from simulations.checkers.tasks.hosting import HostingLimitsHold
 from simulations.checkers.tasks.keys import OneKeyOneTask
+from simulations.checkers.tasks.limits import LimitsHold
 from simulations.checkers.tasks.prices import PricesDecide
 from simulations.checkers.tasks.promptness import LossesAreSeenAtOnce, NobodyWaitsBehindASlowOne
 from simulations.checkers.tasks.results import ResultsAreRight
@@ -66,6 +67,7 @@ from simulations.clients.archivers import Archivers
 from simulations.clients.blobs import BlobClients
 from simulations.clients.board import BoardClients
 from simulations.clients.callers import Callers
+from simulations.clients.customers import Customers
 from simulations.clients.erasers import Erasers
 from simulations.clients.fleet import plan_calls
 from simulations.clients.homes import HomeClients
@@ -211,6 +213,7 @@ def _can_fail(plan: Plan) -> bool:
     harm = harm or plan.scenario.agents.poison or plan.scenario.runs.is_any
     harm = harm or plan.scenario.actors.is_any or plan.scenario.topics.batches
     harm = harm or plan.scenario.agents.priced_calls
+    harm = harm or plan.scenario.limits.tasks
     is_slow = any(isinstance(fault, Slow) for fault in plan.faults)
     return bool(harm or plan.scenario.liars or not _is_peaceful(plan) or is_slow)
 
@@ -251,6 +254,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         WorkflowsGoOn(),
         CountersAreLinearisable(),
         EventsAreDeliveredOnce(),
+        LimitsHold(),
         NoActorRowsAreLeft(),
         RequestsAreAnswered(),
         WorkPassesCutLinks(has_only_lasting_cuts(plan)),
@@ -331,6 +335,12 @@ class Run:
             callers,
             self.runners,
             random.Random(f"{scenario.name} {plan.seed} actors"),
+        )
+        self.customers = Customers(
+            scenario.limits,
+            callers,
+            self.runners,
+            random.Random(f"{scenario.name} {plan.seed} limits"),
         )
         self.publishers = Publishers(
             scenario.topics, random.Random(f"{scenario.name} {plan.seed} topics")
@@ -434,6 +444,7 @@ class Run:
         self.runners.begin(world, duration_ns)
         self.actors.begin(world, duration_ns)
         self.publishers.begin(world, duration_ns)
+        self.customers.begin(world, duration_ns)
         self.people.begin(world, duration_ns)
         self.home_clients.begin(world, duration_ns)
         self.queries.begin(world, duration_ns)
@@ -456,6 +467,10 @@ class Run:
             world.run(QUIET_NS)
         if scenario.actors.is_any:
             self.actors.audit(world)
+            self._serve()
+            world.run(QUIET_NS)
+        if scenario.limits.tasks:
+            self.customers.audit(world)
             self._serve()
             world.run(QUIET_NS)
         if scenario.topics.batches:

@@ -14,6 +14,7 @@ from simulations.clients.agents import AgentLoad
 from simulations.clients.archivers import ArchiveLoad
 from simulations.clients.blobs import BlobLoad
 from simulations.clients.board import BoardLoad
+from simulations.clients.customers import LimitLoad
 from simulations.clients.erasers import EraseLoad
 from simulations.clients.fleet import WorkerLoad
 from simulations.clients.homes import HomeLoad
@@ -179,6 +180,7 @@ class Scenario(
     runs: RunLoad = RunLoad()
     actors: ActorLoad = ActorLoad()
     topics: TopicLoad = TopicLoad()
+    limits: LimitLoad = LimitLoad()
     people: PeopleLoad = PeopleLoad()
     homes: HomeLoad = HomeLoad()
     queries: QueryLoad = QueryLoad()

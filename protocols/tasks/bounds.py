@@ -6,7 +6,7 @@ from typing import Annotated, Literal, NamedTuple
 
 import msgspec
 
-from mesh.limits import AMOUNT_LIMIT, DURATION_LIMIT_MS, LATEST_MS, UNITS
+from mesh.limits import AMOUNT_LIMIT, CONCURRENCY_LIMIT, DURATION_LIMIT_MS, LATEST_MS, UNITS
 from mesh.topic_format import Name, TopicEvent
 from protocols.scores import MILLION
 from protocols.tasks.fingerprints import canonical_input
@@ -118,13 +118,27 @@ class Terms(msgspec.Struct, frozen=True):
         return None if limits == BidLimits() else limits
 
 
-class SkillTerms(msgspec.Struct, frozen=True):
-    """The limits that a skill sets on its tasks, under ``x-mesh`` in its input schema."""
+class SkillTerms(msgspec.Struct, frozen=True, omit_defaults=True):
+    """The limits that a skill sets on its tasks, under ``x-mesh`` in its input schema.
+
+    Attributes:
+        per: The input for each of whose values `concurrency` and `rate` apply separately.
+        per_default: The digest of that input's default, which the peer takes from the schema.
+    """
 
     rate: Rate | None = None
     cache_ms: Duration = 0
-    reserve: Amounts = NOTHING
+    # Defaults are omitted by identity, which a copied tuple lacks. This one is always encoded.
+    reserve: Amounts = msgspec.field(default_factory=lambda: NOTHING)
     repeats: Amount = 0
+    concurrency: Annotated[int, msgspec.Meta(ge=0, le=CONCURRENCY_LIMIT)] = 0
+    per: Annotated[str, msgspec.Meta(max_length=128)] = ""
+    per_default: Annotated[bytes, msgspec.Meta(max_length=16)] = b""
+
+    @property
+    def is_scoped(self) -> bool:
+        """Whether it has a concurrency limit, or a limit for each value of an input."""
+        return bool(self.concurrency or self.per)
 
 
 NO_TERMS, NO_SKILL_TERMS = Terms(), SkillTerms()
@@ -370,6 +384,22 @@ class ScheduleState(msgspec.Struct, frozen=True, array_like=True):
     requests: tuple[str, ...] = ()
 
 
+class Permit(msgspec.Struct, frozen=True, array_like=True):
+    """A task's permission to run under a concurrency limit (`limits/permits.py`).
+
+    Attributes:
+        scope: Identifies the limit.
+        attempts: How many attempts the task had had when it got the permit.
+        lender: The ancestor whose permit it is, if it is not the task's own.
+        borrower: The descendant to which the task has lent it.
+    """
+
+    scope: NameField
+    attempts: CountField
+    lender: str = ""
+    borrower: str = ""
+
+
 class Account(msgspec.Struct, frozen=True, array_like=True):
     """What a task has used.
 
@@ -419,6 +449,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     """How often an operator has changed its priority, which was `priority_before` last time."""
     priority_before: int = 0
     quoted: Amounts = NOTHING
+    permit: Permit | None = None
 
     @property
     def spent(self) -> Amounts:

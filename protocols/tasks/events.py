@@ -669,6 +669,8 @@ class LeaseAsked(msgspec.Struct, frozen=True):
     holder: str
     token: int
     ttl_ms: int
+    follows_release: bool = False
+    """It waits for the same commit as the release before it, so that it is not refused."""
 
 
 class WaitingDeclared(msgspec.Struct, frozen=True, tag="tasks.waiting-declared"):

@@ -23,6 +23,16 @@ def canonical_input(task_input: msgspec.Raw) -> bytes:
         return bytes(task_input)
 
 
+def digest_of_value(value: object) -> bytes:
+    """Return a digest that equal JSON values share. A whole number is equal to its float."""
+    if isinstance(value, float) and value.is_integer():
+        value = int(value)
+    try:
+        return _digest("", _encode_sorted(value))
+    except (TypeError, ValueError, OverflowError):
+        return _digest("", ascii(value).encode())
+
+
 def fingerprint(skill: str, task_input: msgspec.Raw) -> bytes:
     """Return the fingerprint that is stored with a keyed task."""
     return _digest(skill, canonical_input(task_input))

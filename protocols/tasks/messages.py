@@ -1219,7 +1219,8 @@ class ChannelAck(Message, frozen=True, array_like=True, tag="tasks.channel-ack")
 # Between a peer and the leader of a register's partition: see `limits/`.
 
 RegisterKey = Annotated[str, msgspec.Meta(max_length=512)]
-RegisterValue = Annotated[bytes, msgspec.Meta(max_length=8 * 1024)]
+REGISTER_BYTES = 8 * 1024
+RegisterValue = Annotated[bytes, msgspec.Meta(max_length=REGISTER_BYTES)]
 
 
 class SwapWanted(Message, frozen=True, array_like=True, tag="tasks.swap-wanted"):
@@ -1243,6 +1244,12 @@ class SwapAnswer(Message, frozen=True, array_like=True, tag="tasks.swap-answer")
     is_made: bool
     value: RegisterValue | None
     time_ms: Amount
+
+
+class PermitsWanted(Message, frozen=True, array_like=True, tag="tasks.permits-wanted"):
+    """Asks a leader to update its entries in the register of a concurrency limit."""
+
+    scope: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{32}\Z")]
 
 
 # Between any two peers, leaders or not: `limits/cache.py`, `worker/streams.py`.
@@ -1337,6 +1344,7 @@ AboutAll = TasksWanted | RedriveWanted | QuestionsWanted | KeeperWanted
 """Requests that go to all members."""
 FROM_LEADERS = (
     PausesTold,
+    PermitsWanted,
     ClaimKeys,
     ClaimsUnused,
     VerifyClaims,
@@ -1354,7 +1362,7 @@ KINDS = (
     GivenTaken, TasksWanted, TasksTold, RedriveWanted, RedriveTold,
     EndsWanted, EndsTold, LeaderRequest, LeaderAnswer, PausesTold, PausesStored, PriorityWanted,
     CacheWanted, CacheTold, PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
-    Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress,
+    Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress, PermitsWanted,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,
     ForkWanted, EraseWanted, TasksErased, ChannelBatch, ChannelAck,
 )  # fmt: skip

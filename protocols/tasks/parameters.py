@@ -158,7 +158,7 @@ LEASE_MARGIN_NS = 2 * SECOND_NS
 """An attempt is stopped this long before its lease ends by the wall clock. Log time may be one
 second ahead of a correct clock, and the other second allows for clock skew."""
 LEASES_LIMIT = 512
-"""The most exclusive keys that one leader holds or requests at once. Further keys wait."""
+"""The most exclusive keys that one leader holds or requests at once, apart from a reserve."""
 SUSPENDED_TTL_MS = 60_000
 """How long the lease of a suspended workflow lasts. No handler runs under a lease this long."""
 SUSPENDED_LIMIT = 2048

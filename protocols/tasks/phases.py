@@ -124,6 +124,7 @@ class Phases:
         frozen = self.promotion.move(now)
         while self.promotion.has_moved:
             self.unloading.leave(frozen)
+            self.gate.recheck(self.promotion.moved_here())
             self.step_requests.keys_changed((UNREPLICATED,), now)
             self._advance(now)
             written += self.partitions.write()
@@ -184,7 +185,7 @@ class Phases:
             self.deliveries.follow(now)
 
         # 3c. Admit the tasks that their limits and actors allow.
-        if self.gate.touched or self.settlements.ready or self.gatekeeper.due <= mono:
+        if self.gatekeeper.deadline() <= mono:
             self._admit(now)
 
         # 3d. Report the steps and tasks that have ended.

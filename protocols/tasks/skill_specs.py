@@ -20,6 +20,7 @@ from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
 from protocols.hosting import HostingLimit, allows_actor, allows_skill, allows_subscription
 from protocols.signals import QuoteTerms
 from protocols.tasks.bounds import NO_SKILL_TERMS, ActorTerms, SkillTerms, SubscriptionTerms
+from protocols.tasks.fingerprints import digest_of_value
 from protocols.wire import encode
 
 SKILL_SPEC_LIMIT = 48 * 1024
@@ -177,7 +178,18 @@ def _kind_of(schema: bytes) -> tuple[bool, tuple[int, ...], SkillTerms]:
         terms = msgspec.convert(said, SkillTerms)
     except msgspec.ValidationError as error:
         raise ValueError(f"x-mesh: {error}") from None
+    if terms.per:
+        terms = msgspec.structs.replace(terms, per_default=_default_of(parsed, terms.per))
     return said.get("workflow") is True, tuple(backoff), terms
+
+
+def _default_of(schema: object, name: str) -> bytes:
+    """Return the digest of an input's default, which is null unless the schema has one."""
+    match schema:
+        case {"properties": dict(properties)} if name in properties:
+            own = properties[name]
+            return digest_of_value(own.get("default") if isinstance(own, dict) else None)
+    raise ValueError(f"x-mesh: per names {name!r}, which is not among the schema's properties")
 
 
 def forbidden_part(limit: HostingLimit, spec: SkillSpec) -> str:

@@ -38,6 +38,7 @@ from protocols.tasks.lifecycle.workflow_outcomes import WorkflowOutcomes
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.limits.cache import Cache
 from protocols.tasks.limits.gatekeeper import Gatekeeper
+from protocols.tasks.limits.permits import Permits
 from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.local_store.admission import LocalAdmission
 from protocols.tasks.local_store.interrupted import InterruptedCalls
@@ -230,9 +231,11 @@ class TaskLeader:
             store, gate, registers, self.settlements, self.attempts, self.submissions,
             self.actor_calls, version,
         )  # fmt: skip
+        permits = Permits(me, leaders, catalogue, store, local, partitions, gate, registers, outbox)
         self.gatekeeper = Gatekeeper(
             store, local, pools, gate, outcomes, registers, self.budgets, self.settlements, firing,
             cache, self.versions, self.mailboxes, self.actor_calls, self.deliveries,
+            permits, catalogue,
         )  # fmt: skip
         forks = Forks(
             parameters, store, partitions, leaders, self.submissions, catalogue, fork_groups, outbox
@@ -336,7 +339,7 @@ class TaskLeader:
             self.stopping, promotion, self.interrupted, self.consequences, self.gatekeeper,
             self.pause_replication,
             self.settlements, self.watchers, replies, self.questions, partitions, self.backlog,
-            self.dispatcher, self.claims, self.channels, store.adoptions, outbox,
+            self.dispatcher, self.claims, self.channels, permits, store.adoptions, outbox,
         )  # fmt: skip
         """The parts that are notified, in this order."""
 

@@ -686,6 +686,7 @@ class Tasks:
         messages.SwapWanted: lambda of, link, message, now: of.register_rows.wanted(
             link, message, now
         ),
+        messages.PermitsWanted: lambda of, link, message, now: of.gatekeeper.called(message),
         messages.SwapAnswer: lambda of, link, message, now: of.gatekeeper.swapped(message, now),
         messages.ChannelBatch: lambda of, link, message, now: of.channels.received(
             link, message, partial(of.actor_calls.apply, link), now

@@ -166,7 +166,7 @@ class Leases:
                 "known to have ended"
             )
         is_done = said.verdict == DONE
-        reason, ends_ms = ("", said.ends_ms) if is_done else (said.verdict, 0)
+        reason, ends_ms = "" if is_done else said.verdict, said.ends_ms
         self._out.emit(
             LeaseAnswered(
                 asked.request, asked.action, is_done, reason, text, said.token, ends_ms, said.since

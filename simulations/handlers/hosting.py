@@ -23,7 +23,7 @@ from protocols.tasks.messages import NOTE, Noted
 from simulations.executor.executor import HandlerExecutor, Job
 from simulations.executor.hosted_agents import HandlerSkill, HostedAgents
 from simulations.executor.services import VirtualServices
-from simulations.handlers import counters, plain, subscribers, workflows
+from simulations.handlers import counters, limited, plain, subscribers, workflows
 from simulations.handlers.attempt import ATTEMPT, Attempt
 from simulations.scenario import Scenario
 from simulations.workloads.programs import RACED, encoded
@@ -47,6 +47,8 @@ class Handlers:
             counters.declare(agent)
         if scenario.topics.batches:
             subscribers.declare(agent)
+        if scenario.limits.tasks:
+            limited.declare(agent)
         if load.is_any or scenario.homes.clients:
             slots = load.slots
             agent.workflow(slots=slots, retries=3, timeout=20)(workflows.flow)

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from simulations.mutants.actors import ACTOR_MUTANTS
 from simulations.mutants.board import BOARD_MUTANTS
 from simulations.mutants.history import HISTORY_MUTANTS
+from simulations.mutants.limits import LIMIT_MUTANTS
 from simulations.mutants.machines import MACHINE_MUTANTS
 from simulations.mutants.partitions import PARTITION_MUTANTS
 from simulations.mutants.patches import Mutant
@@ -37,6 +38,7 @@ MUTANTS = (
     *REPLICATION_MUTANTS,
     *HISTORY_MUTANTS,
     *ACTOR_MUTANTS,
+    *LIMIT_MUTANTS,
 )
 
 

@@ -16,6 +16,7 @@ from protocols.tasks.events import ReturnJobs, RunJob, RunJobs, StopJobs
 from protocols.tasks.messages import RETURNED, Outcome
 from protocols.tasks.skill_specs import SkillSpec, SlotGroup
 from simulations.schedule import Share
+from simulations.workloads.limits import CRUNCH, FETCH, SETTLE
 from simulations.workloads.programs import RUN_SKILLS
 from simulations.world.observations import JobFinished, JobHanded, WrongAnswer
 
@@ -122,7 +123,7 @@ class ModelledSkill(msgspec.Struct, frozen=True):
 
 def answer(skill: str, value: dict[str, int]) -> object:
     """What a handler computes from its input; None where that is never the same."""
-    if skill in RUN_SKILLS:
+    if skill in RUN_SKILLS or skill in (CRUNCH, SETTLE, FETCH):
         return None
     if "depth" in value:
         return {"index": value["index"], "levels": value["depth"]}

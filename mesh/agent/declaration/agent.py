@@ -24,7 +24,7 @@ from mesh.agent.declaration.quotes import (
 )
 from mesh.agent.declaration.subscriptions import subscription_of
 from mesh.agent.signatures.signature import Signature, compile_signature
-from mesh.limits import QUOTE_TIMEOUT_LIMIT_MS
+from mesh.limits import CONCURRENCY_LIMIT, QUOTE_TIMEOUT_LIMIT_MS
 from mesh.local.amounts import REQUESTS, amounts_of, rate_of
 from mesh.local.messages import QuoteDeclaration, SkillDeclaration
 from mesh.local.options import (
@@ -54,6 +54,8 @@ class Bounds(TypedDict, total=False):
 
     target: float | None
     rate: str | None
+    concurrency: int | None
+    per: str | None
     cache: float | None
     reserve: Mapping[str, float] | None
     repeats: int | None
@@ -99,6 +101,8 @@ class Skill:
         is_strict: bool = False,
         target: float | None = None,
         rate: str | None = None,
+        concurrency: int | None = None,
+        per: str | None = None,
         cache: float | None = None,
         reserve: Mapping[str, float] | None = None,
         repeats: int | None = None,
@@ -116,6 +120,7 @@ class Skill:
             self.backoff = None if backoff is None else backoff_of(backoff)
             self.target = _duration("target", target)
             self._terms = _terms_of(rate, cache, reserve, repeats)
+            self._terms |= _scope_of(concurrency, per, rate)
             if retention is not None:
                 self._terms["retention_ms"] = retention_ms_of(retention)
             if typed("index_text", index_text, bool):
@@ -168,6 +173,7 @@ class Skill:
         self.subscriptions: dict[tuple[str, str], dict[str, Any]] = {}
         if actor is not None:
             self.function = as_turn(function, actor, lambda: self.signature)
+        if actor is not None or per is not None:
             with suppress(NameError):  # A hint names a later class, so `declaration` checks it.
                 self._input_schema()
 
@@ -216,6 +222,8 @@ class Skill:
         if self.target:
             known["target_ms"] = milliseconds(self.target)
         schema = self.signature.input_schema
+        if "per" in known:
+            _check_per(self.name, known["per"], schema)
         if self.actor is not None:
             check_key(self.name, self.actor, schema)
             known["actor"] = self.actor._asdict()
@@ -351,6 +359,8 @@ class Agent:
                 is a latency target in seconds. ``retention`` is how long a task is kept after it
                 has ended: seconds, a `timedelta`, or a text such as ``"7d"``. ``index_text`` keeps
                 an index of the ended tasks' text, so that a search finds old ones quickly.
+                ``concurrency`` is the most tasks that are in progress at once in the whole mesh.
+                ``per`` names an input, and applies it and ``rate`` to each value of that input.
                 ``wait_for_workers`` lets calls wait while no worker can run them.
                 ``max_queue_age`` is the number of seconds after which a task that has not started
                 expires.
@@ -758,6 +768,27 @@ def _terms_of(
     if repeats is not None:
         terms["repeats"] = checked_count("repeats", repeats)
     return terms
+
+
+def _scope_of(concurrency: int | None, per: str | None, rate: str | None) -> dict[str, Any]:
+    """Returns the concurrency limit and the input that limits apply to, as a schema says them."""
+    terms: dict[str, Any] = {}
+    if concurrency is not None:
+        terms["concurrency"] = typed("concurrency", concurrency, int)
+        if not 1 <= concurrency <= CONCURRENCY_LIMIT:
+            raise ValueError(f"concurrency must be from 1 to {CONCURRENCY_LIMIT:,}, or None")
+    if per is not None:
+        terms["per"] = typed("per", per, str)
+        if concurrency is None and rate is None:
+            raise ValueError(f"per={per!r} has no limit to apply: add concurrency= or rate=")
+    return terms
+
+
+def _check_per(skill: str, per: str, input_schema: str) -> None:
+    names = json.loads(input_schema).get("properties", {})
+    if per not in names:
+        has = f"its inputs are {', '.join(names)}" if names else "it has none"
+        raise ValueError(f"skill {skill}: per={per!r} must name one of its inputs, but {has}")
 
 
 def _duration(name: str, seconds: float | None) -> float | None:

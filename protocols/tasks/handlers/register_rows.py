@@ -14,7 +14,7 @@ Invariants:
 
 from hashlib import blake2b
 
-from mesh.limits import RATES_PREFIX, REGISTER_PREFIXES
+from mesh.limits import PERMITS_PREFIX, RATES_PREFIX, REGISTER_PREFIXES
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import Amount
 from protocols.tasks.limits.rates import has_passed
@@ -30,6 +30,8 @@ from protocols.wire import encode
 CLOCK, RECEIPTS = "clock", "receipts/"
 NAME_BYTES = 1000
 """A longer key does not fit into a row's key, and is shortened with its digest."""
+SWEEP_ROWS = 1024
+"""How many rows of a partition one wake looks at."""
 
 
 class RegisterRows(TimedPart):
@@ -46,14 +48,18 @@ class RegisterRows(TimedPart):
         self._offsets: dict[int, int] = {}
         """How far the time of each partition is ahead of the monotonic clock, in nanoseconds."""
         self._fresh: set[str] = set()
-        """The receipts that were written or loaded since the last sweep."""
+        """The receipts that were written or loaded since the last sweep began."""
+        self._spared: set[str] = set()
+        """Those that were fresh when it began."""
+        self._unswept: dict[int, list[str]] = {}
+        self._has_kept = False
         self.due = NEVER
 
     def wanted(self, link: bytes, message: SwapWanted, now: Now) -> None:
         """Apply a swap if the register holds the expected value. The answer awaits the commit."""
         partition = partition_of_register(message.key, self._leaders)
         rows = self._rows(partition)
-        if rows is None or not message.key.startswith(REGISTER_PREFIXES):
+        if rows is None or not message.key.startswith((*REGISTER_PREFIXES, PERMITS_PREFIX)):
             return  # The sender repeats the swap until it has found the leader.
         name, receipt = _row_name(message.key), f"{RECEIPTS}{message.writer:x}"
         number, is_made = decoded(rows.get(receipt), tuple[int, bool], (0, False))
@@ -79,27 +85,42 @@ class RegisterRows(TimedPart):
         rows = self._partitions.by_number[partition].registers
         self._fresh.update(name for name in rows if name.startswith(RECEIPTS))
         if any(name.startswith((RECEIPTS, RATES_PREFIX)) for name in rows):
+            self._has_kept = True
             self.due = min(self.due, now.monotonic_ns + RECEIPT_NS)
 
     def wake(self, now: Now) -> None:
         """Delete old receipts, and the rate limits whose turns have all expired."""
         if self.due > now.monotonic_ns:
             return
-        self.due = NEVER
-        for partition, led in self._partitions.by_number.items():
-            rows = led.registers
-            time_ms = self._time_ms(partition, rows, now)
-            for name in [name for name in rows if name.startswith((RECEIPTS, RATES_PREFIX))]:
-                if name.startswith(RECEIPTS):
-                    is_over = name not in self._fresh
-                else:
-                    is_over = has_passed(name, rows[name], time_ms)
-                if is_over:
-                    self._set(partition, name, None)
-                    self._set(partition, CLOCK, encode(time_ms))
-                else:
-                    self.due = now.monotonic_ns + RECEIPT_NS
-        self._fresh.clear()
+        if not self._unswept:
+            led = self._partitions.by_number
+            self._unswept = {number: list(each.registers) for number, each in led.items()}
+            self._spared, self._fresh, self._has_kept = self._fresh, set(), False
+        for partition, names in tuple(self._unswept.items()):
+            self._sweep(partition, names[-SWEEP_ROWS:], now)
+            del names[-SWEEP_ROWS:]
+            if names:
+                return
+            del self._unswept[partition]
+        self._spared.clear()
+        self.due = now.monotonic_ns + RECEIPT_NS if self._has_kept or self._fresh else NEVER
+
+    def _sweep(self, partition: int, names: list[str], now: Now) -> None:
+        if (rows := self._rows(partition)) is None:
+            return
+        time_ms = self._time_ms(partition, rows, now)
+        for name in names:
+            if name.startswith(RECEIPTS):
+                is_over = name not in self._fresh and name not in self._spared
+            elif name.startswith(RATES_PREFIX) and name in rows:
+                is_over = has_passed(name, rows[name], time_ms)
+            else:
+                continue
+            if is_over:
+                self._set(partition, name, None)
+                self._set(partition, CLOCK, encode(time_ms))
+            else:
+                self._has_kept = True
 
     def _time_ms(self, partition: int, rows: dict[str, bytes], now: Now) -> int:
         """Return the partition's time, which is the wall clock unless that is behind.

@@ -710,6 +710,12 @@ class Checks:
         if spec.terms is None and known.terms == NO_SKILL_TERMS and above == UNBOUND:
             return None
         terms, skill, budgets = spec.terms or NO_TERMS, known.terms, above.budgets
+        if skill.is_scoped and not self._version.allows("limits by concurrency or value"):
+            raise Refused(
+                "OlderPeer",
+                f"{spec.skill} has concurrency= or per=, which older peers would ignore: upgrade "
+                "all hosts, and run `mesh upgrade finalize`",
+            )
         if spec.to:
             # The caller wants this peer's own answer (a vote, for example), so skip the cache.
             skill = msgspec.structs.replace(skill, cache_ms=0)

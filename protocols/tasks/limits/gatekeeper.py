@@ -1,9 +1,9 @@
 """Admits tasks through the gate. See docs/protocols/bounds.md.
 
 The checks run in this order: the task's start time has come, it holds its actor's key, it is not
-part of a loop, no equal task has or is computing its result, it fits into its budgets, and it has a
-turn under its rate limit. A task that has to wait is touched when the wait may be over, and then
-goes through all checks again.
+part of a loop, no equal task has or is computing its result, it has a permit under its concurrency
+limit, it fits into its budgets, and it has a turn under its rate limit. A task that has to wait is
+touched when the wait may be over, and then goes through all checks again.
 """
 
 import heapq
@@ -17,9 +17,11 @@ from protocols.tasks.commands import SwapRegister
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.limits.cache import Cache, Cached
+from protocols.tasks.limits.permits import Permits
 from protocols.tasks.limits.rates import Rates
+from protocols.tasks.limits.scopes import terms_now
 from protocols.tasks.limits.settlements import UncommittedSettlements
-from protocols.tasks.messages import DONE, SwapAnswer
+from protocols.tasks.messages import DONE, PermitsWanted, SwapAnswer
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.parts import Part
 from protocols.tasks.pause_table import SKILL
@@ -30,6 +32,7 @@ from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.routing.registers import Registers
 from protocols.tasks.schedules.firing import ScheduleFiring
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import SCHEDULE
@@ -66,6 +69,8 @@ class Gatekeeper(Part):
         mailboxes: Mailboxes,
         actor_calls: ActorCalls,
         deliveries: Deliveries,
+        permits: Permits,
+        catalogue: Catalogue,
     ) -> None:
         self._store = store
         self._local = local
@@ -81,6 +86,8 @@ class Gatekeeper(Part):
         self._mailboxes = mailboxes
         self._actor_calls = actor_calls
         self._deliveries = deliveries
+        self._permits = permits
+        self._catalogue = catalogue
         self._rates = Rates(gate, registers)
         self._counts: OrderedDict[tuple[str, bytes], int] = OrderedDict()
         """The number of equal calls, by run and digest."""
@@ -113,6 +120,11 @@ class Gatekeeper(Part):
         self.due = 0
         self._registers.answered(answer, now.monotonic_ns)
 
+    def called(self, message: PermitsWanted) -> None:
+        """Handle another leader's request to update the register of a concurrency limit."""
+        self.due = 0
+        self._permits.called(message)
+
     def follow(self, now: Now) -> None:
         """Check the tasks that were touched or are due. This may end tasks and touch others."""
         gate, mono = self._gate, now.monotonic_ns
@@ -121,6 +133,8 @@ class Gatekeeper(Part):
             if task.state == WAITING:
                 self._outcomes.due(task)
         self._rates.follow(mono)
+        if self._permits.releases:
+            self._permits.follow()
         touched, gate.touched = gate.touched, {}
         # Handle ended and running tasks first, because they decide whether waiting ones can start.
         for task in touched:
@@ -148,6 +162,8 @@ class Gatekeeper(Part):
 
     def deadline(self) -> int:
         """Return when to call `follow`."""
+        if self._permits.releases and self._permits.has_released:
+            return 0
         return 0 if self._gate.touched or self._settlements.ready else self.due
 
     def _look(self, task: Task, now: Now) -> None:
@@ -162,6 +178,8 @@ class Gatekeeper(Part):
         ):
             task.waits_for = ""
         self._budgets.look(task, now)
+        if task.bounds.skill.concurrency:
+            self._permits.look(task)
         self._rates.look(task, now.monotonic_ns)
         if task.bounds.turn is not None or task.bounds.chain:
             self._actor_calls.look(task, now)
@@ -175,6 +193,14 @@ class Gatekeeper(Part):
             self._share(task, now)
 
     def _admits(self, task: Task, now: Now) -> bool:
+        if self._is_ready(task, now):
+            return self._is_within_limits(task, now)
+        if task.bounds.skill.concurrency:
+            self._permits.withdraw(task)
+        return False
+
+    def _is_ready(self, task: Task, now: Now) -> bool:
+        """Return whether nothing but its limits keeps a task from starting."""
         bounds, envelope = task.bounds, task.envelope
         if reason := self._local.holds_back(task):
             task.waits_for = reason
@@ -209,11 +235,18 @@ class Gatekeeper(Part):
             return False
         if self._waits_for_resume(task):
             return False
+        return (not bounds.run or self._is_no_loop(task, now)) and (
+            not bounds.skill.cache_ms or self._is_to_compute(task, now)
+        )
+
+    def _is_within_limits(self, task: Task, now: Now) -> bool:
+        bounds = task.bounds
+        terms = terms_now(task, self._catalogue) if bounds.skill.is_scoped else bounds.skill
         # A workflow that resumes after a suspension has already had its turn.
-        rate = None if is_between_steps(task) else bounds.skill.rate
+        rate = None if is_between_steps(task) or not bounds.skill.rate else terms.rate
         return (
-            (not bounds.run or self._is_no_loop(task, now))
-            and (not bounds.skill.cache_ms or self._is_to_compute(task, now))
+            (not bounds.skill.concurrency or self._permits.admits(task))
+            and not (rate and terms.per and self._rates.diverts(task, rate))
             and (not bounds.budgets or self._budgets.admits(task, now))
             and (rate is None or self._rates.admits(task, rate, now.monotonic_ns))
         )

@@ -22,6 +22,7 @@ from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.signals import AGEING
 from protocols.tasks.bounds import Amount, Rate, TurnWanted
+from protocols.tasks.limits.scopes import scope_in_words, scope_of
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.routing.registers import Register, Registers, decoded
@@ -41,6 +42,8 @@ ENTRIES_LIMIT = 64
 one."""
 NAMES_LIMIT = 1024
 """With this many registers in use at a leader, handlers cannot name a new rate limit."""
+BY_VALUE = "value/"
+"""Marks the registers for one value of an input. Their leaders delete them once they expire."""
 
 Entries = Annotated[list[tuple[Amount, Amount]], msgspec.Meta(max_length=ENTRIES_LIMIT)]
 """Pairs of the partition's time and an amount, earliest first."""
@@ -130,7 +133,7 @@ class _Line(Register):
     """The register of one rate limit, with the turns that are waiting for it at this peer."""
 
     def __init__(self, key: str, name: str, span_ms: int, rates: "Rates") -> None:
-        super().__init__(key)
+        super().__init__(key, is_named=not key.startswith(RATES_PREFIX + BY_VALUE))
         self.name = name
         self._span_ms = span_ms
         self._rates = rates
@@ -202,7 +205,7 @@ class _Line(Register):
         for turn in turns:
             self.booked[turn] = None
             self._rates.booked(turn, turn.at_ms - self.time_ms, now)
-        if self.value is not None or self.booked or self.slotless:
+        if (self.value is not None and self.is_named) or self.booked or self.slotless:
             # Swap again when all turns have expired, which deletes the register.
             self.due = min(self.due, now + (self._span_ms + FRESH_MS) * MILLISECOND_NS)
 
@@ -212,6 +215,7 @@ class _Line(Register):
     def stalled(self, why: str) -> None:
         for turn in (*self.chosen, *[lane[0] for lane in self.lanes.values()]):
             turn.task.waits_for = f"the rate limit {self.name}, and for {why}"
+            self._rates.make_way(turn)
 
 
 class Rates:
@@ -230,8 +234,7 @@ class Rates:
         """Return whether a task at the gate has its turn. If not, it is touched when it does."""
         turn = self._turns.get(task)
         if turn is None:
-            skill = task.envelope.skill
-            line = self._line(f"skill/{skill}", f"of {skill}", rate)
+            line = self._line_of(task, rate)
             turn = self._turns[task] = _Turn(line, task, None, rate, 1, now, task.attempts)
             self._queue(turn)
         elif task in self._gate.turn_ends:
@@ -242,6 +245,21 @@ class Rates:
             self._again(turn)
         task.waits_for = f"the rate limit {turn.line.name}"
         return False
+
+    def diverts(self, task: Task, rate: Rate) -> bool:
+        """Put a task behind the others with its value of `per`. Return whether it waits on disk."""
+        if task in self._turns:
+            return False
+        line, backlog = self._line_of(task, rate), self._gate.backlog
+        if not (line.lanes or line.chosen or line.booked or backlog.has_diverted(task, line.key)):
+            return False
+        task.waits_for = f"the rate limit {line.name}"
+        return backlog.divert(task, line.key, keep=task.account.permit is not None)
+
+    def make_way(self, turn: _Turn) -> None:
+        """Let the tasks with other values of `per` pass one that has to wait for its turn."""
+        if not turn.line.is_named and self.is_wanted(turn):
+            self._gate.backlog.divert(turn.task, turn.line.key, keep=True)
 
     def wanted(self, request: Request, wanted: TurnWanted, now: int) -> None:
         """Queue a running attempt's request for a turn.
@@ -259,7 +277,7 @@ class Rates:
             )
             raise Refused("TooLarge", f"{text}: ask for less at once, or raise the rate")
         line = self._line(f"named/{name}", repr(name), rate)
-        is_crowded = not line.writer and len(self._registers) >= NAMES_LIMIT
+        is_crowded = not line.writer and self._registers.named >= NAMES_LIMIT
         if is_crowded or len(self._turns) >= REQUESTS_LIMIT:
             raise busy("too many requests are waiting for rate limits here: try again shortly")
         turn = _Turn(line, task, request, rate, wanted.amount, now, task.attempts, wanted.unused_ms)
@@ -289,6 +307,8 @@ class Rates:
             self._again(turn)
         else:
             self._look_at(now + max(0, in_ms) * MILLISECOND_NS, turn)
+            if in_ms > FRESH_MS:
+                self.make_way(turn)
 
     def _look_at(self, due: int, turn: _Turn) -> None:
         self._order += 1
@@ -322,6 +342,11 @@ class Rates:
     def deadline(self) -> int:
         """Return when `follow` should be called next."""
         return self._coming[0][0] if self._coming else NEVER
+
+    def _line_of(self, task: Task, rate: Rate) -> _Line:
+        per = task.bounds.skill.per
+        path = BY_VALUE + scope_of(task) if per else f"skill/{task.envelope.skill}"
+        return self._line(path, scope_in_words(task), rate)
 
     def _line(self, path: str, name: str, rate: Rate) -> _Line:
         key = f"{RATES_PREFIX}{path}/{rate.unit}/{rate.window_ms}"

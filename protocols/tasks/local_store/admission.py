@@ -30,8 +30,15 @@ from protocols.tasks.state.task import Task
 
 
 def suits_fast_path(groups: Iterable[Group]) -> bool:
-    """Return whether a client could make up for the loss of these tasks by repeating them."""
-    return not any(group.envelope.is_workflow for group in groups)
+    """Return whether a client could make up for the loss of these tasks by repeating them.
+
+    Tasks that need a permit, or may have to wait on disk for their input's value, do not suit it.
+    """
+    return not any(
+        group.envelope.is_workflow
+        or ((bounds := group.envelope.bounds) is not None and bounds.skill.is_scoped)
+        for group in groups
+    )
 
 
 class LocalAdmission:

@@ -220,6 +220,11 @@ class Promotion(Part):
             frozen += self._move(partition, tasks, moment)
         return frozen
 
+    def moved_here(self) -> list[Task]:
+        """Return the tasks that `move` has just put into partitions that are led here."""
+        ids = [task for written in self._written.values() for task in written]
+        return list(filter(None, map(self._store.tasks.get, ids)))
+
     def _move_if_open(self, ids: list[str], was_paused: bool, now: int) -> None:
         for task in map(self._store.tasks.get, ids):
             if task is None or task.partition != LOCAL or task.state not in UNFINISHED:

@@ -83,6 +83,8 @@ def _is_idle(task: Task, store: ResidentTasks) -> bool:
     if task.account.tab is not None or task in store.dormant or task in store.unwinding:
         return False
     if task.state in FINISHED:
+        if task.account.permit is not None:
+            return False
         # It may have yet to pass on its result, or the key of its actor or its event.
         return not (task.turn.has_arrived or task.turn.callers or task.account.subscription)
     envelope = task.envelope

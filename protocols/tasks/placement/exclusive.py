@@ -23,6 +23,8 @@ Invariants:
 from collections import OrderedDict, deque
 from dataclasses import dataclass
 
+from msgspec.structs import replace
+
 from protocols.machine import SECOND_NS, Now
 from protocols.signals import TENANT_MARK
 from protocols.tasks.commands import LeaseTold
@@ -37,6 +39,7 @@ from protocols.tasks.parameters import (
     SUSPENDED_TTL_MS,
 )
 from protocols.tasks.parts import TimedPart
+from protocols.tasks.placement.lease_lanes import RESERVE, LeaseLanes
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.resident_tasks import ResidentTasks
@@ -63,6 +66,11 @@ from protocols.tasks.state.task import (
 
 LEASE_AGAIN_NS = SECOND_NS
 """After this long, an unanswered request is sent again, to other electors."""
+STREAK_NS = SECOND_NS // 2
+"""After passing a key among its own tasks for this long, a leader leaves it free for a moment.
+The log has no queue, so other leaders would never get the key otherwise."""
+HANDOVER_MS = 2_900
+"""If the end of a lease moves by less than a renewal would move it, it has another holder."""
 LEASE_PREFIX = "tasks/"
 RELEASES_LIMIT = 1024
 RELEASE_TRIES = 5
@@ -104,7 +112,12 @@ class Exclusion(TimedPart):
         self._counter = 0
         self._queues: dict[str, deque[Task]] = {}
         self._wanting: dict[str, None] = {}
-        """The keys that tasks are waiting for and whose lease may have to be requested."""
+        """The keys whose lease or next task has changed in this step."""
+        self._lanes = LeaseLanes()
+        self._streaks: dict[str, int] = {}
+        """Since when this leader has had each key without a pause."""
+        self._releasers: dict[str, Task] = {}
+        """The tasks for whose commits unanswered releases may still be waiting."""
         self._active: dict[str, Lease] = {}
         self._suspended = 0
         """How many of the active leases are held for suspended workflows."""
@@ -171,6 +184,7 @@ class Exclusion(TimedPart):
         queue = self._queues.get(lease_name(task))
         while queue is not None and task in queue:
             queue.remove(task)
+            self._wanting[lease_name(task)] = None
 
     def leave(self, task: Task) -> bool:
         """Remove a task with no running attempt, and return whether it was waiting here."""
@@ -178,6 +192,8 @@ class Exclusion(TimedPart):
         if was_aside:
             task.is_aside = False
             task.pool.aside -= 1
+            if task.envelope.exclusive is not None:
+                self._wanting[lease_name(task)] = None
         lease = task.lease
         if lease is not None:
             self._drop(lease)
@@ -190,6 +206,7 @@ class Exclusion(TimedPart):
         if task.lease is not None and task.lease.state == HELD and relies_on_key(task):
             task.lease.is_suspended = True
             self._suspended += 1
+            self._lanes.returned(task.lease.name)
         else:
             self.leave(task)
 
@@ -208,6 +225,7 @@ class Exclusion(TimedPart):
         """Give a new attempt the fencing token of its task's lease."""
         if task.lease is not None:
             attempt.token = task.lease.token
+            self._lanes.passed(task.lease.name)
 
     def ended(self, task: Task, attempt: Attempt) -> None:
         """Handle the end of an attempt. The lease is released only if `attempt.is_over`.
@@ -222,6 +240,7 @@ class Exclusion(TimedPart):
         if (attempt.status == AWAY or never_began) and is_kept and lease.state == HELD:
             lease.is_suspended = True
             self._suspended += 1
+            self._lanes.returned(lease.name)
             return
         self._drop(lease)
         if attempt.is_over:
@@ -299,6 +318,7 @@ class Exclusion(TimedPart):
         lease.state, lease.token, lease.due = HELD, attempt.token, now
         lease.until = now + LEASE_TTL_MS // 1000 * SECOND_NS
         task.lease = self._active[lease.name] = lease
+        self._wanting[lease.name] = None
         self.due = min(self.due, now)
         return True
 
@@ -322,12 +342,14 @@ class Exclusion(TimedPart):
     def _drop(self, lease: Lease) -> None:
         lease.task.lease = None
         del self._active[lease.name]
+        self._lanes.returned(lease.name)
         self._suspended -= lease.is_suspended
         self._asked.pop(lease.request, None)
         if self._queues.get(lease.name):
             self._wanting[lease.name] = None
         else:
             self._queues.pop(lease.name, None)
+            self._streaks.pop(lease.name, None)
         if lease.pending is not None:
             batch = (lease.pending.link, lease.pending.batch)
             left = self._unsure.pop(batch, 0) - 1
@@ -349,54 +371,67 @@ class Exclusion(TimedPart):
     def _say(self, lease: Lease, now: Now) -> None:
         lease.due = now.monotonic_ns + LEASE_AGAIN_NS
         self.due = min(self.due, lease.due)
-        self._outbox.emit(
-            LeaseAsked(
-                lease.request, lease.verb, lease.name, lease.holder, lease.token, lease.ttl_ms
-            )
+        asked = LeaseAsked(
+            lease.request, lease.verb, lease.name, lease.holder, lease.token, lease.ttl_ms
         )
+        if lease.verb == ACQUIRE and (releaser := self._releasers.pop(lease.name, None)):
+            self._outbox.emit_about(releaser, replace(asked, follows_release=True))
+        else:
+            self._outbox.emit(asked)
 
     def _release(self, name: str, token: int, task: Task | None) -> None:
         self._counter += 1
         self._releases[self._counter] = (name, token, task, 0, RELEASE_TRIES)
         self.due = 0
         if len(self._releases) > RELEASES_LIMIT:
-            self._releases.popitem(last=False)
+            self._forget_release(next(iter(self._releases)))
+
+    def _forget_release(self, request: int) -> None:
+        self._releasers.pop(self._releases.pop(request)[0], None)
 
     def finish_input(self, now: Now) -> None:
         """Request the keys that tasks are waiting for, and send the releases that are due."""
         if self._releases and self.due <= now.monotonic_ns:
             self._give_back(now)
-        if not self._wanting:
+        if not (self._wanting or self._lanes.ready):
             return
-        for name in tuple(self._wanting):
-            if len(self._active) - min(self._suspended, SUSPENDED_LIMIT) >= LEASES_LIMIT:
-                return
-            del self._wanting[name]
-            if name not in self._active:
-                self._next(name, now)
+        for name in self._wanting:
+            self._lanes.want(name, None if name in self._active else self._first(name))
+        self._wanting.clear()
+        spared = min(self._suspended, SUSPENDED_LIMIT)
+        while name := self._lanes.take(LEASES_LIMIT + spared - len(self._active)):
+            task = self._queues[name].popleft()
+            task.lease = self._active[name] = Lease(name, "", task)
+            must_yield = self._streaks.get(name, NEVER) + STREAK_NS <= now.monotonic_ns
+            self._acquire(task.lease, now, must_yield)
 
-    def _next(self, name: str, now: Now) -> None:
+    def _first(self, name: str) -> Task | None:
+        """Return the next task that waits for a key, and forget those that have stopped waiting."""
         queue = self._queues.get(name)
-        while queue:
-            task = queue.popleft()
-            if task.state == ACCEPTED and task.is_aside:
-                task.lease = self._active[name] = Lease(name, "", task)
-                self._acquire(task.lease, now)
-                return
-        self._queues.pop(name, None)
+        while queue and not (queue[0].state == ACCEPTED and queue[0].is_aside):
+            queue.popleft()
+        if not queue:
+            self._queues.pop(name, None)
+            self._streaks.pop(name, None)
+        return queue[0] if queue else None
 
-    def _acquire(self, lease: Lease, now: Now) -> None:
+    def _acquire(self, lease: Lease, now: Now, must_yield: bool = False) -> None:
         self._counter += 1
         lease.state, lease.token = ASKING, 0
         lease.holder = f"{self._whose}.{self._counter}{TENANT_MARK}{lease.task.id}"
-        self._ask(lease, ACQUIRE, now)
+        if must_yield:
+            del self._streaks[lease.name]
+            lease.due = now.monotonic_ns + HELD_FIRST_NS
+            self.due = min(self.due, lease.due)
+        else:
+            self._ask(lease, ACQUIRE, now)
 
     def _give_back(self, now: Now) -> None:
         for request, (name, token, task, due, tries) in tuple(self._releases.items()):
             if due > now.monotonic_ns:
                 continue
             if not tries:
-                del self._releases[request]
+                self._forget_release(request)
                 continue
             again = now.monotonic_ns + LEASE_AGAIN_NS
             self._releases[request] = (name, token, task, again, tries - 1)
@@ -405,6 +440,7 @@ class Exclusion(TimedPart):
                 self._outbox.emit(release)
             else:
                 self._outbox.emit_about(task, release)
+                self._releasers[name] = task
         self._time()
 
     # The log's answers.
@@ -416,7 +452,8 @@ class Exclusion(TimedPart):
             The lease, if the caller has to act on its attempt: either the result is now confirmed
                 (the state is `CONFIRMING` and the renewal was granted), or the lease is lost.
         """
-        if self._releases.pop(command.request, None) is not None:
+        if command.request in self._releases:
+            self._forget_release(command.request)
             return None
         lease = self._asked.pop(command.request, None)
         if lease is None:
@@ -457,6 +494,11 @@ class Exclusion(TimedPart):
     def _acquired(self, lease: Lease, command: LeaseTold, now: Now) -> None:
         if not command.is_done:
             is_held = command.reason == "held"
+            if is_held:
+                self._lanes.passed(lease.name)
+                if 0 < command.ends_ms - lease.held_until_ms < HANDOVER_MS:
+                    lease.pause = HELD_FIRST_NS  # It is changing hands, and will be free briefly.
+                lease.held_until_ms = command.ends_ms
             lease.due = now.monotonic_ns + (lease.pause if is_held else LEASE_AGAIN_NS)
             lease.pause = min(2 * lease.pause, HELD_MOST_NS) if is_held else HELD_FIRST_NS
             lease.why = command.text
@@ -469,6 +511,7 @@ class Exclusion(TimedPart):
             self._release(lease.name, lease.token, lease.task)
             lease.token, lease.due = 0, now.monotonic_ns + HELD_MOST_NS
             return
+        self._streaks.setdefault(lease.name, now.monotonic_ns)
         if self._was_overtaken(lease.task, command.since or command.token):
             self.overtaken.append(lease.task)
         self._admit(lease)
@@ -539,7 +582,7 @@ class Exclusion(TimedPart):
 
     def check(self) -> None:
         """Check the invariants listed in the module docstring."""
-        assert len(self._active) <= LEASES_LIMIT + SUSPENDED_LIMIT, "bounded-leases"
+        assert len(self._active) <= LEASES_LIMIT + RESERVE + SUSPENDED_LIMIT, "bounded-leases"
         assert max(len(self._lapsing), len(self._stopping)) <= LAPSING_LIMIT, "bounded-leases"
         for name, lease in self._active.items():
             assert lease.task.lease is lease, "one-holder: a task has another lease"
@@ -573,6 +616,6 @@ def waits_for(task: Task) -> str:
     if task.lease is None:
         return (
             "its turn: another task at the same leader holds or has requested the lease "
-            f"{name!r}, or that leader has reached its limit of leases"
+            f"{name!r}, or earlier tasks of its submitter have the leases that it may hold"
         )
     return task.lease.why or f"the electors' answer to its request for the lease {name!r}"

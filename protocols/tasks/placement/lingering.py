@@ -5,6 +5,8 @@ the workflows above it wait, and so does the next turn of its actor. An attempt 
 worker reports its end, heartbeats no longer list it, or `LINGER_NS` have passed. The wait needs
 that limit, because the process may be kept alive by a handler that waits for the same workflow.
 
+Its task also keeps its permit under a concurrency limit.
+
 Nothing is stored. A new leader finds these attempts in their tasks' histories, and adopts them.
 """
 
@@ -42,7 +44,8 @@ class Lingering:
         """Note an attempt that was told to stop, if anything could have to wait for it."""
         key, mono = (attempt.peer, task.id, attempt.number), now.monotonic_ns
         left = LINGER_NS - max(0, now.wall_ns - (attempt.ended_wall or now.wall_ns))
-        matters = (task.envelope.is_workflow or task.envelope.parent) and left > 0
+        envelope = task.envelope
+        matters = (envelope.is_workflow or envelope.parent or task.account.permit) and left > 0
         if matters and key not in self.attempts and len(self.attempts) < LINGERING_LIMIT:
             lineage = tuple([each.id for each in self._store.lineage(task)])
             self.attempts[key] = _Stopped(lineage, mono, mono + left)

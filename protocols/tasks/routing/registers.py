@@ -25,6 +25,7 @@ from protocols.tasks.ids import partition_of_name
 from protocols.tasks.messages import ANY_PARTITION, SwapAnswer, SwapWanted
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
+from protocols.tasks.routing.agenda import Agenda
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.resender import (
     Outcome,
@@ -45,6 +46,7 @@ REST_MOST_NS = 50 * MILLISECOND_NS
 as at most this long. Otherwise the peer nearest to the leader would always win."""
 IDLE_NS = 5 * SECOND_NS
 """An idle register is remembered for this long."""
+SWAPS_PER_INPUT = 128
 
 T = TypeVar("T")
 R = TypeVar("R", bound="Register")
@@ -70,9 +72,11 @@ class Register(ABC):
         value: Its value at the partition's `time_ms`, or None. That answer arrived at `told_at`.
         due: When the next swap is due. No swap is made before `rests_until`.
         writer: A random id for this object. Its swaps are numbered, and `number` is the last one.
+        is_named: A user has chosen its name. Other registers are bounded by the tasks in memory.
     """
 
-    def __init__(self, key: str) -> None:
+    def __init__(self, key: str, is_named: bool = True) -> None:
+        self.is_named = is_named
         self.key = key
         self.value: bytes | None = None
         self.time_ms = self.told_at = self.rests_until = self.writer = self.number = 0
@@ -115,6 +119,7 @@ class Registers:
 
     Attributes:
         due: When `follow` should be called next.
+        named: How many of the registers in use have names that users have chosen.
     """
 
     def __init__(self, leaders: Leaders, rng: random.Random, outbox: TaskOutbox) -> None:
@@ -126,10 +131,8 @@ class Registers:
         """The pending swaps, by writer."""
         self._resender: Resender[_Swap] = Resender(leaders, outbox)
         self.due = NEVER
-
-    def __len__(self) -> int:
-        """Return how many registers are in use."""
-        return len(self._all)
+        self.named = 0
+        self._agenda: Agenda[Register] = Agenda()
 
     def find(self, key: str, kind: type[R]) -> R | None:
         """Return a register that is in use."""
@@ -138,10 +141,15 @@ class Registers:
 
     def want(self, register: Register, at: int = 0) -> None:
         """Schedule a swap of a register, now or at a later time."""
+        if (before := self._all.get(register.key)) is None:
+            self.named += register.is_named
+        elif before is not register:
+            self._agenda.discard(before)
         self._all[register.key] = register
         register.writer = register.writer or self._new_writer()
         register.due = min(register.due, at)
-        self.due = min(self.due, self._next(register))
+        self._agenda.put(register, self._next(register))
+        self.due = min(self.due, self._agenda.due)
 
     def swap(self, command: SwapRegister, now: int) -> None:
         """Make one swap for a client. It is answered by `RegisterSwapped`."""
@@ -153,14 +161,17 @@ class Registers:
         """Make the swaps that are due, and repeat those that have not been answered."""
         if self.due > now:
             return
-        for register in [each for each in self._all.values() if self._next(each) <= now]:
+        for register in self._agenda.due_items(now, SWAPS_PER_INPUT):
             if register.due == NEVER:
                 del self._all[register.key]
+                self._agenda.discard(register)
+                self.named -= register.is_named
             else:
                 self._propose(register, now)
+                self._agenda.put(register, self._next(register))
         for swap in self._resender.due_requests(now):
             self._send(swap, now)
-        self.due = min([self._resender.due, *map(self._next, self._all.values())])
+        self.due = min(self._resender.due, self._agenda.due)
 
     def answered(self, answer: SwapAnswer, now: int) -> None:
         """Handle the answer of a partition's leader."""
@@ -180,10 +191,11 @@ class Registers:
             took = min(now - swap.asked_at, REST_MOST_NS)
             register.rests_until = now + int(took * self._rng.uniform(1, 3))
             register.agreed(now)
-            return
-        register.due = 0
-        if has_proposed and now - swap.asked_at >= CERTAIN_NS:
-            register.doubted()
+        else:
+            register.due = 0
+            if has_proposed and now - swap.asked_at >= CERTAIN_NS:
+                register.doubted()
+        self._agenda.put(register, self._next(register))
 
     def _propose(self, register: Register, now: int) -> None:
         if not self._leader(register.key, now):

@@ -10,6 +10,7 @@ that it concerns: a step of a workflow is one small row, however long the histor
     t/ID\0mID     a message for the task, with its rank
     f/ID          a `Forward`: the task of this id lives in another partition
     r/NAME        a register: a rate limit, a principal's budget or a schedule's name
+    P/SCOPE\0ID   the task holds a permit of a concurrency limit
     w/NUMBER      a `Staged` part of a change that is too large for one commit
 
 `index.py` has the tables that say where to find the tasks that are not in memory, `feeds.py` has
@@ -32,6 +33,7 @@ from protocols.tasks.state.steps import MAIL, Steps
 from protocols.wire import encode
 
 TASKS, FORWARDS, REGISTERS, STAGED = b"t/", b"f/", b"r/", b"w/"
+PERMITS = b"P/"
 HEAD, INPUT, VALUES, STEP, LETTER, PAGED_OUT = b"h", b"i", b"v", b"s", b"m", b"z"
 INLINE_BYTES = 512
 """An input of up to this size is part of its task's head."""

@@ -382,7 +382,7 @@ def _waits(effect: Effect) -> bool:
     match effect:
         case Send() | Broadcast():
             return not effect.prompt
-        case Emit(events.LeaseAsked(verb="release")):
+        case Emit(events.LeaseAsked(verb="release") | events.LeaseAsked(follows_release=True)):
             return True  # A lease is given back once the end of its attempt is committed.
         case Emit(event):
             return type(event) not in SIGNALS

@@ -476,8 +476,9 @@ class Lease:
     """What a leader knows of one lease. Times are monotonic but for `ends_ms`, in log time."""
 
     __slots__ = (
-        "asked_at", "due", "ends_ms", "holder", "is_suspended", "is_wanted_below", "name",
-        "pause", "pending", "request", "state", "task", "token", "ttl_ms", "until", "verb", "why",
+        "asked_at", "due", "ends_ms", "held_until_ms", "holder", "is_suspended", "is_wanted_below",
+        "name", "pause", "pending", "request", "state", "task", "token", "ttl_ms", "until",
+        "verb", "why",
     )  # fmt: skip
 
     def __init__(self, name: str, holder: str, task: "Task") -> None:
@@ -496,6 +497,8 @@ class Lease:
         """The number of the pending request, or 0 if there is none."""
         self.verb = ACQUIRE
         self.pause = HELD_FIRST_NS
+        self.held_until_ms = 0
+        """The end of the lease because of which it was last refused."""
         self.pending: Pending | None = None
         self.why = ""
         self.is_suspended = False

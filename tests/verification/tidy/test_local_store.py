@@ -21,7 +21,7 @@ EXCEPTIONS = {
     """,
     "Only rows are paged, or changed in portions.": """
         Backlog.turns_away LedPartitions.page_in_beside Redrives._page_in Preparation.go_on
-        Stopping._left_to_unwind ResidentTasks.postpones ResidentTasks.clear_steps
+        Stopping._left_to_unwind ResidentTasks.postpones ResidentTasks.clear_steps Backlog.divert
     """,
     "Only a partition's tasks go on at another leader.": """
         Attempts._bind Attempts.inherit Attempts._would_know Checks.group Submissions.accept

@@ -9,6 +9,7 @@ from protocols.tasks import commands, events, messages
 from protocols.tasks.messages import Assign, CancelJobs, Outcome, Results
 from protocols.tasks.parameters import EXCLUSIVE_LIMIT, LEASE_MARGIN_NS, LEASE_TTL_MS
 from protocols.voting.ledger import Acquire
+from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.mesh import Mesh, echo, failing, first, hanging, raw, skill, spec
 from tests.support.tasks.stores import in_both_stores
 
@@ -396,3 +397,32 @@ def test_the_log_goes_on_when_answers_and_messages_are_lost_or_come_twice() -> N
         made[name].submit(*(spec(value=n, exclusive=f"k{n % 3}") for n in range(12)))
     made.settle()
     assert all(one.state == "done" for peer in made.up() for one in peer.settled.values())
+
+
+@pytest.mark.parametrize("slots", [2, 64])
+def test_a_backlog_leaves_leases_for_others(monkeypatch: pytest.MonkeyPatch, slots: int) -> None:
+    monkeypatch.setattr("protocols.tasks.placement.exclusive.LEASES_LIMIT", 32)
+    made = founded(hanging, hosted=((skill(), slots), (skill("other"), 1)))
+    made.submit("a", *[spec(exclusive="")] * 60)
+    made.run()
+    assert len(made.granted) == min(32, slots + 8)
+    (task,) = made.submit("a", spec("other", exclusive="mine"))
+    made.run()
+    assert made.starts(task)
+
+
+def test_the_next_request_for_a_key_does_not_overtake_its_release() -> None:
+    made = founded(echo(), partitions=2)
+    made.submit("a", *[spec(exclusive="k", key=made.key_in(n % 2)) for n in range(4)])
+    made.settle()
+    verbs = [event.verb for _, event in made.asked if event.verb != "renew"]
+    assert verbs[:7] == ["acquire", "release"] * 3 + ["acquire"]
+
+
+def test_a_leader_with_a_backlog_for_a_key_lets_another_have_it() -> None:
+    made = founded(echo(130 * MILLISECOND_NS), partitions=2)
+    made.lead_one_each("ab")
+    backlog = made.submit("a", *[spec(exclusive="k")] * 150)
+    (task,) = made.submit("b", spec(exclusive="k"))
+    made.run_until(lambda: made.starts(task))
+    assert not made.starts(backlog[-1])

@@ -1,0 +1,43 @@
+"""Which tasks share a skill's limits, and which version of the skill sets them."""
+
+from hashlib import blake2b
+
+import msgspec
+
+from mesh.limits import UNDECODABLE
+from protocols.tasks.bounds import SkillTerms
+from protocols.tasks.fingerprints import digest_of_value
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.task import Task
+from protocols.wire import encode
+
+_inputs = msgspec.msgpack.Decoder(dict[str, msgspec.Raw])
+
+
+def scope_of(task: Task) -> str:
+    """Return a digest of an open task's skill and of its value of `per`, which may be sensitive."""
+    terms = task.bounds.skill
+    try:
+        given = _inputs.decode(task.input).get(terms.per) if terms.per else None
+        value = terms.per_default
+        if given is not None:
+            value = digest_of_value(msgspec.msgpack.decode(given))
+    except UNDECODABLE:
+        value = terms.per_default
+    return blake2b(encode((task.envelope.skill, terms.per, value)), digest_size=16).hexdigest()
+
+
+def scope_in_words(task: Task) -> str:
+    """Describe the tasks that share a task's limits, without showing its input."""
+    per = task.bounds.skill.per
+    return f"of {task.envelope.skill}" + (f" for its value of {per!r}" if per else "")
+
+
+def terms_now(task: Task, catalogue: Catalogue) -> SkillTerms:
+    """Return the limits of a skill's newest version, unless that divides its tasks otherwise."""
+    own, skill = task.bounds.skill, task.envelope.skill
+    known = catalogue.skill(skill, catalogue.newest(skill) or "")
+    if known is None:
+        return own
+    is_lifted = not (known.terms.concurrency or known.terms.rate)
+    return known.terms if is_lifted or known.terms.per == own.per else own

@@ -1,0 +1,202 @@
+"""`concurrency=`, `rate=` and `per=` hold in the whole mesh, and their waiters block nobody."""
+
+from itertools import accumulate
+
+import pytest
+
+from mesh import Agent, Context
+from mesh.core.settings import CoreSettings
+from mesh.testing import LocalMesh
+from protocols.tasks.parameters import TaskParameters
+
+agent = Agent("limited")
+LITTLE_MEMORY = CoreSettings(tasks=TaskParameters(resident_tasks=8, pending_tasks=40))
+
+
+@agent.skill(concurrency=2, per="customer", slots=8, backoff=30)
+async def work(ctx: Context, customer: str = "a", n: int = 0, takes: float = 0.5) -> None:
+    if takes < 0:
+        raise ConnectionError
+    ctx.log("begin", customer=customer, n=n)
+    await ctx.sleep(takes)
+    ctx.log("end", customer=customer, n=n)
+
+
+@agent.workflow(concurrency=1)
+async def run(ctx: Context, n: int = 0, takes: float = 0.2) -> None:
+    ctx.log("begin", customer="a", n=n)
+    await ctx.sleep(takes)
+    ctx.log("end", customer="a", n=n)
+
+
+@agent.workflow(concurrency=2)
+async def tree(ctx: Context, depth: int, n: int = 0) -> int:
+    if depth:
+        return sum(await ctx.map(tree, [{"depth": depth - 1, "n": n} for n in range(3)]))
+    await run(ctx)
+    return 1
+
+
+@agent.skill
+async def relay(ctx: Context) -> None:
+    await ctx.map(work, [{"n": n} for n in range(3)])
+
+
+@agent.skill(rate="2/5s", per="customer", slots=8)
+async def fetch(ctx: Context, customer: str = "a", n: int = 0, takes: float = 0) -> None:
+    ctx.log("begin", customer=customer, n=n)
+
+
+@agent.skill(slots=2)
+async def request(ctx: Context) -> None:
+    await ctx.limit(f"api/{ctx.principal}", "5/s")
+    ctx.log("begin", customer="a", n=ctx.principal)
+
+
+@pytest.fixture
+def mesh():
+    with LocalMesh(peers=3, agents=agent, seed=3, settings=LITTLE_MEMORY) as mesh:
+        yield mesh
+
+
+def lines(mesh, customer):
+    return [line for line in mesh.logs if line.fields.get("customer") == customer]
+
+
+def peak(mesh, customer="a"):
+    return max(accumulate(1 if line.text == "begin" else -1 for line in lines(mesh, customer)))
+
+
+def begun(mesh, customer="a"):
+    return [line.fields["n"] for line in lines(mesh, customer) if line.text == "begin"]
+
+
+def spread(mesh, skill, inputs, **options):
+    """Submit tasks one by one, with keys that put them into different partitions."""
+    handles = []
+    for each in inputs:
+        handles.append(mesh.client.options(key=f"{each}", **options).submit(skill, **each))
+        mesh.run(0.02)
+    return handles
+
+
+def results(handles):
+    return [handle.result() for handle in handles]
+
+
+def test_each_value_has_its_own_limit_and_a_default_is_a_value(mesh):
+    given = ({}, {"customer": "a"}, {"customer": "b"})
+    results(spread(mesh, work, [{"n": n, **each} for n in range(5) for each in given]))
+    assert (peak(mesh, "a"), peak(mesh, "b")) == (2, 2)
+
+
+def test_awaited_calls_and_their_children_are_limited(mesh):
+    list(mesh.client.map(work, [{"n": n} for n in range(4)]))
+    list(mesh.client.map(relay, [{}] * 3))
+    assert (peak(mesh), len(begun(mesh))) == (2, 13)
+
+
+def test_waiters_of_all_leaders_go_by_priority_then_share_then_age(mesh):
+    handles = spread(mesh, run, [{"n": 0, "takes": 20}], principal="big")
+    for n in range(1, 7):
+        mesh.run(2)  # This is longer than the clocks are apart.
+        handles += spread(mesh, run, [{"n": n}], principal="big")
+    handles += spread(mesh, run, [{"n": 20}], principal="small")
+    handles += spread(mesh, run, [{"n": 10}], principal="big", priority=5)
+    results(handles)
+    assert begun(mesh) == [0, 10, 20, 1, 2, 3, 4, 5, 6]
+
+
+def test_a_lower_priority_is_not_starved(mesh):
+    handles = spread(mesh, run, [{"n": 0, "takes": 3}, {"n": -1}])
+    results(handles + spread(mesh, run, [{"n": n} for n in range(1, 20)], priority=5))
+    assert begun(mesh).index(-1) == 16
+
+
+def test_a_suspended_run_keeps_its_permit_through_a_restart_of_all_peers(mesh):
+    first, second = spread(mesh, run, [{"n": 0, "takes": 3600}, {"n": 1}])
+    mesh.run(3)
+    for strike in (mesh.kill, mesh.restart):
+        for peer in mesh.peers:
+            strike(peer)
+    mesh.run(20)
+    assert begun(mesh) == [0]
+    assert "concurrency limit of run (1 at a time)" in str(mesh.client.task(second.id))
+    first.cancel()
+    second.result(timeout=5)
+
+
+def test_a_backoff_and_a_deadline_free_their_permits(mesh):
+    spread(mesh, work, [{"n": n, "takes": -1} for n in range(2)], deadline=10)
+    spread(mesh, work, [{"n": n, "takes": 60} for n in range(4)], deadline=1)
+    mesh.client.options(deadline=5).call(work)
+
+
+def test_recursion_borrows_permits_and_stays_within_the_limit(mesh):
+    assert results(spread(mesh, tree, [{"depth": 2, "n": n} for n in range(3)])) == [9] * 3
+    assert peak(mesh) == 2
+
+
+@pytest.mark.parametrize("skill", [work, fetch])
+def test_a_backlog_beyond_memory_holds_up_no_other_value(skill):
+    with LocalMesh(peers=1, agents=agent, seed=3, settings=LITTLE_MEMORY) as mesh:
+        handles = spread(mesh, skill, [{"n": n, "takes": 5} for n in range(60)])
+        mesh.client.options(deadline=1).call(skill, customer="b")
+        assert len(begun(mesh)) == 2
+        assert "for its value of 'customer'" in str(mesh.client.task(handles[-1].id))
+        results(handles)
+        assert all(abs(at - n) <= 1 for at, n in enumerate(begun(mesh)))
+        times = [line.at for line in lines(mesh, "a") if line.text == "begin"]
+        assert all(b - a >= 4.99 for a, b in zip(times, times[2:], strict=False))
+
+
+def test_many_different_values_wait_on_disk_for_slots():
+    with LocalMesh(peers=1, agents=agent, seed=3, settings=LITTLE_MEMORY) as mesh:
+        options = mesh.client.options(to="peer-1")
+        handles = [options.submit(work, customer=str(n), takes=3) for n in range(70)]
+        mesh.client.options(deadline=1).call(fetch)
+        assert not [line for line in mesh.logs if line.text == "end"]
+        results(handles)
+
+
+def test_the_newest_version_sets_the_limit_of_queued_tasks():
+    newer = Agent("newer")
+    newer.workflow(version="2", concurrency=3)(run)
+    with LocalMesh(agents={"peer-1": agent, "peer-2": agent, "peer-3": newer}, seed=3) as mesh:
+        mesh.kill("peer-3")
+        mesh.run(15)
+        handles = spread(mesh, "run@1", [{"n": n, "takes": 3600} for n in range(5)])
+        mesh.run(2)
+        assert peak(mesh) == 1
+        mesh.restart("peer-3")
+        mesh.run(15)
+        assert peak(mesh) == 3
+        for handle in handles:
+            handle.cancel()
+
+
+def test_handlers_that_wait_for_their_own_rate_hold_up_no_other_principal():
+    with LocalMesh(peers=1, agents=agent, seed=3) as mesh:
+        big = mesh.client.options(principal="big")
+        handles = [big.submit(request) for _ in range(80)]
+        mesh.run(0.1)
+        assert len(mesh.running()) < 40
+        handles.pop(50).cancel()
+        mesh.client.options(principal="small").call(request)
+        assert begun(mesh).index("small") == 5
+        results(handles)
+
+
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [
+        ({"concurrency": 0}, "from 1 to 10,000"),
+        ({"concurrency": "3"}, "concurrency"),
+        ({"concurrency": True}, "concurrency"),
+        ({"per": "customer"}, "add concurrency= or rate="),
+        ({"concurrency": 1, "per": "client"}, "its inputs are customer, n, takes"),
+    ],
+)
+def test_a_bad_limit_is_refused_where_it_is_declared(options, text):
+    with pytest.raises((TypeError, ValueError), match=text):
+        Agent("bad").skill(**options)(work)
