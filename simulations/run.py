@@ -55,6 +55,7 @@ from simulations.checkers.tasks.ends import CancelledStaysCancelled, EndsHaveRea
 from simulations.checkers.tasks.hosting import HostingLimitsHold
 from simulations.checkers.tasks.keys import OneKeyOneTask
 from simulations.checkers.tasks.limits import LimitsHold
+from simulations.checkers.tasks.order import ServedInOrder
 from simulations.checkers.tasks.prices import PricesDecide
 from simulations.checkers.tasks.promptness import LossesAreSeenAtOnce, NobodyWaitsBehindASlowOne
 from simulations.checkers.tasks.results import ResultsAreRight
@@ -78,6 +79,7 @@ from simulations.clients.queries import Queries
 from simulations.clients.runs import RunClients
 from simulations.clients.searchers import Searchers
 from simulations.clients.tasks import Clients, skills_of
+from simulations.clients.tenants import plan_runs
 from simulations.clients.voting import VotingClients
 from simulations.faults.injector import Injector
 from simulations.faults.interruptions import Interruptions
@@ -249,6 +251,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         EndsHaveReasons(_can_fail(plan)),
         TurnsEndByTheRules(),
         NoLateStarts(),
+        ServedInOrder(),
         CancelledStaysCancelled(),
         ChildrenFollow(plan.settings.tasks.claim_ns),
         WorkflowsGoOn(),
@@ -442,6 +445,8 @@ class Run:
         self.writers.begin(world, duration_ns)
         self.blobs.begin(world, duration_ns)
         self.runners.begin(world, duration_ns)
+        rng = random.Random(f"{scenario.name} {self.plan.seed} tenants")
+        plan_runs(scenario.tenants, self.callers, world, duration_ns, rng)
         self.actors.begin(world, duration_ns)
         self.publishers.begin(world, duration_ns)
         self.customers.begin(world, duration_ns)

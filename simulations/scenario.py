@@ -24,6 +24,7 @@ from simulations.clients.publishers import TopicLoad
 from simulations.clients.queries import QueryLoad
 from simulations.clients.runs import RunLoad
 from simulations.clients.tasks import Load
+from simulations.clients.tenants import TenantLoad
 from simulations.clients.voting import VotingLoad
 from simulations.schedule import DiskKind, Fault, Milliseconds, Share
 from simulations.workloads.operators import OperatorLoad
@@ -181,6 +182,7 @@ class Scenario(
     actors: ActorLoad = ActorLoad()
     topics: TopicLoad = TopicLoad()
     limits: LimitLoad = LimitLoad()
+    tenants: TenantLoad = TenantLoad()
     people: PeopleLoad = PeopleLoad()
     homes: HomeLoad = HomeLoad()
     queries: QueryLoad = QueryLoad()

@@ -20,10 +20,11 @@ from protocols.tasks.actors import mailboxes
 from protocols.tasks.events import ChildrenAccepted, RunJobs, TasksAccepted
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import NOTE, Noted
+from simulations.clients.tenants import TenantLoad
 from simulations.executor.executor import HandlerExecutor, Job
 from simulations.executor.hosted_agents import HandlerSkill, HostedAgents
 from simulations.executor.services import VirtualServices
-from simulations.handlers import counters, limited, plain, subscribers, workflows
+from simulations.handlers import counters, limited, plain, subscribers, tenants, workflows
 from simulations.handlers.attempt import ATTEMPT, Attempt
 from simulations.scenario import Scenario
 from simulations.workloads.programs import RACED, encoded
@@ -45,6 +46,8 @@ class Handlers:
         agent.skill(slots=1, retries=5, timeout=60)(plain.nest)
         if scenario.actors.is_any:
             counters.declare(agent)
+        if scenario.tenants != TenantLoad():
+            tenants.declare(agent)
         if scenario.topics.batches:
             subscribers.declare(agent)
         if scenario.limits.tasks:

@@ -13,6 +13,7 @@ from mesh.core.admission import Admission
 from mesh.core.gate import Gate
 from protocols.auction import issuer
 from protocols.auction.supply import Grants, Supply
+from protocols.auction.urgency import Urgency
 from protocols.gossip import gossip, members
 from protocols.gossip.anti_entropy import AntiEntropy
 from protocols.gossip.members import Merge, Roster
@@ -33,6 +34,7 @@ from protocols.tasks.parameters import NEVER
 from protocols.tasks.placement import pools as placement
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.pools import BoardPool, Claim
+from protocols.tasks.placement.queue import Queue
 from protocols.tasks.state.task import CONFIRMING, LOST, RENEW, Attempt, Task
 from protocols.tasks.state.timers import Timers
 from protocols.tasks.worker import jobs, worker
@@ -335,6 +337,18 @@ MACHINE_MUTANTS = (
             patch.object(Delivery, "deadline", lambda _: NEVER),
         ),
         _LOSS,
+    ),
+    Mutant(
+        "all submitters have one share",
+        lambda: patch.object(
+            Queue, "push", lambda q, task: q.add(task, task.envelope.priority, "")
+        ),
+        ("tenants",),
+    ),
+    Mutant(
+        "hosts recall no slots for urgent work",
+        lambda: patch.object(Urgency, "recall", nothing),
+        ("tenants",),
     ),
     Mutant(
         "what waits behind a slow task is not asked back",

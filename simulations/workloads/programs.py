@@ -17,12 +17,14 @@ from simulations.workloads.counters import COUNTER_WORKFLOWS, PLAIN_VISIT
 
 FLOW, SAGA = "flow", "saga"
 """The workflows. A saga is strict, and has undo steps."""
-WORKFLOWS = (FLOW, SAGA, *COUNTER_WORKFLOWS)
+BATCH, CONTESTED = "batch", "contested"
+"""The workflow of tenants, and the skill that it calls."""
+WORKFLOWS = (FLOW, SAGA, BATCH, *COUNTER_WORKFLOWS)
 CREW, RELAY, NEST = "crew", "relay", "nest"
 """Plain skills that call others."""
 LEAF, BROKEN = "leaf", "broken"
 """Skills that call nobody; one of them never works."""
-RUN_SKILLS = (*WORKFLOWS, CREW, RELAY, LEAF, BROKEN, PLAIN_VISIT)
+RUN_SKILLS = (*WORKFLOWS, CREW, RELAY, LEAF, BROKEN, CONTESTED, PLAIN_VISIT)
 """Skills whose answers are others each time."""
 MESSAGES = ("red", "blue")
 """Names of the messages that workflows receive."""
