@@ -645,9 +645,12 @@ class Issuer:
         slots = 0 if holding is None else min(command.slots, holding.slots)
         if holding is None or slots <= 0:
             return
-        if holding.owed:  # not sought again at once
+        if was_owed := holding.owed:  # not sought again at once
             self._share(holding.key).rests_until = now.monotonic_ns + CLAIM_NS
         self._take(holding, slots)
+        demand = self._demands.get(holding.key)
+        if was_owed and demand is not None and demand.urgent and not self.holdings.sum(demand.key):
+            demand.failures, demand.retry_at = 0, None  # All its tasks now wait for the next lot.
         self._outbox.send(command.peer, messages.Release(command.lot, slots, holding.slots))
         if not holding.slots:
             self._answered(command.lot, command.peer)

@@ -15,7 +15,7 @@ from protocols.signals import AGEING
 
 
 class Need:
-    """How many slots an issuer lacks for its most urgent tasks, since when, and until when."""
+    """The slots that an issuer lacks, since when it is outranked, and when the need expires."""
 
     __slots__ = ("priority", "since", "slots", "until")
 
@@ -115,15 +115,15 @@ class Urgency:
     ) -> None:
         """Give an issuer a turn if higher priorities have shut it out for long enough."""
         need, size = contest.needs[issuer], _turn_slots(hosted)
-        turn_ns = max(TENURE_NS, hosted.mean_us * MICROSECOND_NS)
-        if now - max(need.since, contest.turn_at) < AGEING * turn_ns * size // hosted.slots:
-            return
         higher = [grant for grant in self._grants_of(hosted) if grant.priority > need.priority]
-        lacking = size - hosted.granted + sum(grant.slots for grant in higher)
-        if lacking <= 0:
-            return
         ranked: list[Grant | Need] = [*higher, *contest.needs.values()]
         top = max(each.priority for each in ranked)
+        if top == need.priority:
+            need.since = now
+        lacking = size - hosted.granted + sum(grant.slots for grant in higher)
+        period_ns = AGEING * max(TENURE_NS, hosted.mean_us * MICROSECOND_NS) * size // hosted.slots
+        if lacking <= 0 or now - max(need.since, contest.turn_at) < period_ns:
+            return
         # Of those that hold nothing here, the one that has waited longest comes first.
         holders = {grant.holder for grant in self._grants_of(hosted)} - {issuer}
         outranked = (who for who, each in contest.needs.items() if each.priority < top)

@@ -67,11 +67,13 @@ class _Lane(Generic[Item]):
 class _Level(Generic[Item]):
     """The lanes of one priority, in the order of their turns."""
 
-    __slots__ = ("count", "lanes")
+    __slots__ = ("count", "lanes", "served")
 
     def __init__(self) -> None:
         self.lanes: OrderedDict[Hashable, _Lane[Item]] = OrderedDict()
         self.count = 0
+        self.served: Hashable = None
+        """The share that had the last turn."""
 
     def __iter__(self) -> Iterator[Item]:
         turns: deque[Iterator[Item]] = deque()
@@ -137,7 +139,7 @@ class ServiceOrder(Generic[Item]):
         return 0 if lane is None else lane.count - lane.children
 
     def add(self, item: Item, priority: int, share: Hashable, rank: Rank = NEW) -> None:
-        """Add an item behind those of its rank. A new lane has its turn after all others."""
+        """Add an item behind those of its rank. A new lane precedes only the one served last."""
         assert item not in self._places, "one-place: it waits already"
         level = self._levels.get(priority)
         if level is None:
@@ -147,6 +149,8 @@ class ServiceOrder(Generic[Item]):
         lane = level.lanes.get(share)
         if lane is None:
             lane = level.lanes[share] = _Lane((priority, share))
+            if level.served in level.lanes:
+                level.lanes.move_to_end(level.served)
         line = lane.lines.get(rank)
         if line is None:
             line = lane.lines[rank] = OrderedDict()
@@ -164,6 +168,7 @@ class ServiceOrder(Generic[Item]):
         level, lane, rank = self._places[item]
         lane.lines[rank].move_to_end(item, last=False)
         level.lanes.move_to_end(lane.key[1], last=False)
+        level.served = None
 
     def first(self) -> Item | None:
         """Return the item whose turn it is, without removing it."""
@@ -193,8 +198,9 @@ class ServiceOrder(Generic[Item]):
             self._passed[has_held_lanes] += 1
         level, lane, rank = self._places[item]
         lane.passed = lane.passed + 1 if rank[0] and lane.count > lane.children else 0
+        level.served = lane.key[1]
         if level.count > lane.count:
-            level.lanes.move_to_end(lane.key[1])
+            level.lanes.move_to_end(level.served)
         self.remove(item)
 
     def remove(self, item: Item) -> None:

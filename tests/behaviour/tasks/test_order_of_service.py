@@ -11,7 +11,7 @@ SLOTS = 6
 """The slots of each skill in a mesh of three peers."""
 
 
-def shop(peers=3, version=9):
+def shop(peers=3, version=9, seconds=0.2):
     agent, started = Agent("shop"), []
 
     async def work(who: str) -> None:
@@ -39,7 +39,7 @@ def shop(peers=3, version=9):
     async def top(ctx: Context, callee: str, options: dict[str, str | int]) -> None:
         await ctx.options(**options).call(callee, who="below")
 
-    settings, takes = CoreSettings(software=Software(active=version)), {job: 0.2, work: 0.2}
+    settings, takes = CoreSettings(software=Software(active=version)), {job: seconds, work: seconds}
     return LocalMesh(peers=peers, agents=[agent], seed=1, takes=takes, settings=settings), started
 
 
@@ -114,3 +114,17 @@ def test_descendants_inherit_a_priority_unless_they_state_one(version, options, 
         mesh.client.options(priority=3).submit_many("job", [{"who": "other"}] * 12)
         mesh.client.options(priority=5).submit("top", callee=callee, options=options)
         assert (overtakers(mesh, started, "below") <= 4) == overtakes
+
+
+@pytest.mark.parametrize("seconds", [0.02, 0.2, 5])
+def test_single_urgent_calls_are_prompt_and_leave_few_slots_idle(seconds):
+    mesh, started = shop(seconds=seconds)
+    with mesh:
+        mesh.connect("peer-1").submit_many("job", [{"who": "low"}] * 250)
+        began = mesh.now
+        for who in "abc":
+            mesh.run(min(10 * seconds, 6))
+            mesh.connect("peer-2").options(priority=1).submit("job", who=who)
+            assert overtakers(mesh, started, who) <= 2 * SLOTS
+        print(len(started) * seconds / (mesh.now - began) / SLOTS)
+        assert len(started) * seconds / (mesh.now - began) >= 0.7 * SLOTS

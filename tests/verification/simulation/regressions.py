@@ -255,6 +255,8 @@ BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
     ("revoked", 4229073862),
     # A slow fast-path call overtakes an assignment that waits for its commit, and holds it up.
     ("mixed-durations", 935677178),
+    # A leader gives up its last slot, and a small tenant waits for its next lot a second later.
+    ("tenants", 2),
     # The key of a cancelled child is used again before the archive has read that run.
     ("disk-space", 629537659),
     # A shared child outlives the erased run that started it, and is paged out afterwards.

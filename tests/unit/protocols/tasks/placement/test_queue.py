@@ -257,3 +257,11 @@ def test_a_look_ahead_shows_the_order_in_which_tasks_leave(rng):
         if not draw(4):
             queue.pop()
     assert [each.id for each in queue.peek(400)] == drained(queue)
+
+
+def test_newcomers_go_before_the_share_served_last_but_cannot_starve_it():
+    queue, order = filled(*[task("big", submitter="big") for _ in range(3)]), []
+    for number in range(5):
+        order.append(queue.pop().id)
+        queue.push(task("new", submitter=str(number)))
+    assert order[:3] == ["big", "new", "big"]
