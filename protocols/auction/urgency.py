@@ -17,11 +17,20 @@ from protocols.signals import AGEING
 class Need:
     """The slots that an issuer lacks, since when it is outranked, and when the need expires."""
 
-    __slots__ = ("priority", "since", "slots", "until")
+    __slots__ = ("priority", "sellers", "since", "slots", "until")
 
     def __init__(self, since: Instant) -> None:
         self.since = since
         self.priority = self.slots = self.until = 0
+        self.sellers: messages.Sellers | None = None
+        """The only sellers whose slots it takes, if it has a shortlist."""
+
+    def room_in(self, hosted: HostedSkill) -> int:
+        """Return how many of the free slots the issuer could be offered."""
+        if self.sellers is None:
+            return hosted.free
+        seller = hosted.first_with_room(self.sellers, hosted.free)
+        return 0 if seller is None else seller.slots
 
 
 class Contest:
@@ -67,8 +76,12 @@ class Urgency:
             contest.drop(issuer)
         return contest
 
-    def _grants_of(self, hosted: HostedSkill) -> list[Grant]:
-        return [grant for grant in self._grants if grant.hosted is hosted]
+    def _grants_of(
+        self, hosted: HostedSkill, sellers: messages.Sellers | None = None
+    ) -> list[Grant]:
+        grants = [grant for grant in self._grants if grant.hosted is hosted]
+        names = {None, *dict(sellers or ())}
+        return grants if sellers is None else [each for each in grants if each.seller in names]
 
     def outranks_any(self, hosted: HostedSkill, priority: int, now: Instant) -> bool:
         """Return whether a lower priority holds slots or waits for them."""
@@ -78,7 +91,7 @@ class Urgency:
         )
 
     def lacks(
-        self, hosted: HostedSkill, issuer: Holder, priority: int, slots: int, now: Instant
+        self, hosted: HostedSkill, issuer: Holder, invite: messages.Invite, slots: int, now: Instant
     ) -> None:
         """Note that an issuer waits for slots, and recall those that are due to it."""
         contest = self._contest(hosted, now)
@@ -86,20 +99,29 @@ class Urgency:
             contest.drop(issuer)
         elif issuer in contest.needs or len(contest.needs) < WAITING_LIMIT:
             need = contest.needs.setdefault(issuer, Need(now))
-            need.priority, need.slots, need.until = priority, slots, now + WAITED_NS
+            need.priority, need.sellers = invite.priority, invite.sellers
+            need.slots, need.until = slots, now + WAITED_NS
             self.recall(hosted, now)
             self._give_turn(hosted, contest, issuer, now)
 
     def recall(self, hosted: HostedSkill, now: Instant) -> None:
         """Recall slots from lower priorities for the highest one that waits."""
         contest = self._contest(hosted, now)
-        if not contest.needs:
-            return
-        priority = max(need.priority for need in contest.needs.values())
-        urgent = {who: need for who, need in contest.needs.items() if need.priority == priority}
+        rivals: dict[messages.Sellers | None, dict[Holder, Need]] = {}
+        for issuer, need in contest.needs.items():
+            rivals.setdefault(need.sellers, {})[issuer] = need
+        for needs in rivals.values():
+            self._recall_for(hosted, contest, needs, now)
+
+    def _recall_for(
+        self, hosted: HostedSkill, contest: Contest, needs: dict[Holder, Need], now: Instant
+    ) -> None:
+        top = max(needs.values(), key=lambda need: need.priority)
+        priority = top.priority
+        urgent = {who: need for who, need in needs.items() if need.priority == priority}
         lower = [
             grant
-            for grant in self._grants_of(hosted)
+            for grant in self._grants_of(hosted, top.sellers)
             if grant.priority < priority and grant.holder not in urgent
         ]
         # A turn lasts for `TENURE_NS` or one task, and a recall lets the running task end.
@@ -107,7 +129,7 @@ class Urgency:
         if contest.spared is not None and now < spared_until:
             lower = [grant for grant in lower if grant.holder != contest.spared]
             self.due = min(self.due, spared_until)
-        count = sum(need.slots for need in urgent.values()) - hosted.free
+        count = sum(need.slots for need in urgent.values()) - top.room_in(hosted)
         self._recall_from(lower, count, priority, now)
 
     def _give_turn(
@@ -115,12 +137,13 @@ class Urgency:
     ) -> None:
         """Give an issuer a turn if higher priorities have shut it out for long enough."""
         need, size = contest.needs[issuer], _turn_slots(hosted)
-        higher = [grant for grant in self._grants_of(hosted) if grant.priority > need.priority]
+        grants = self._grants_of(hosted, need.sellers)
+        higher = [grant for grant in grants if grant.priority > need.priority]
         ranked: list[Grant | Need] = [*higher, *contest.needs.values()]
         top = max(each.priority for each in ranked)
         if top == need.priority:
             need.since = now
-        lacking = size - hosted.granted + sum(grant.slots for grant in higher)
+        lacking = size - sum(grant.slots for grant in grants if grant.priority <= need.priority)
         period_ns = AGEING * max(TENURE_NS, hosted.mean_us * MICROSECOND_NS) * size // hosted.slots
         if lacking <= 0 or now - max(need.since, contest.turn_at) < period_ns:
             return
@@ -129,7 +152,7 @@ class Urgency:
         outranked = (who for who, each in contest.needs.items() if each.priority < top)
         if issuer == next((who for who in outranked if who not in holders), None):
             contest.turn_of = issuer
-            count = min(lacking, need.slots) - hosted.free
+            count = min(lacking, need.slots) - need.room_in(hosted)
             self._recall_from(higher, count, need.priority, now, is_turn=True)
 
     def _recall_from(
@@ -158,7 +181,10 @@ class Urgency:
         kept, size = 0, _turn_slots(hosted)
         for who, need in contest.needs.items():
             if who != issuer and (need.priority > priority or who == contest.turn_of):
-                kept += need.slots if need.priority > priority else min(need.slots, size)
+                if room := need.room_in(hosted):
+                    # A count cannot keep one seller's slots, so those of the others wait too.
+                    kept += max(0, hosted.free - room)
+                    kept += need.slots if need.priority > priority else min(need.slots, size)
                 if need.until <= now + CLAIM_NS:
                     self.due = min(self.due, need.until)
         return min(kept, max(0, hosted.free - size)) if issuer == contest.turn_of else kept

@@ -78,7 +78,7 @@ class Waiting:
         self._add(ask, invite, now)
         urgent = min(invite.urgent, invite.units)
         for hosted in groups:
-            self.urgency.lacks(hosted, ask[0], invite.priority, urgent, now)
+            self.urgency.lacks(hosted, ask[0], invite, urgent, now)
         if self.waited(ask, now) >= TENURE_NS or self._is_shut_out(groups, invite, now):
             self._recall(groups, ask[0], invite, now)
         self._recall_shortlisted(groups, ask[0], invite, invite.units)
@@ -209,7 +209,7 @@ class Waiting:
             self.urgency.served(hosted, ask[0], now)
             if lacking > 0 and self.urgency.outranks_any(hosted, invite.priority, now):
                 self._add(ask, invite, now)
-                self.urgency.lacks(hosted, ask[0], invite.priority, lacking, now)
+                self.urgency.lacks(hosted, ask[0], invite, lacking, now)
 
     def _forget_ask(self, ask: Ask) -> None:
         self._untold.pop(ask, None)

@@ -35,6 +35,10 @@ def shop(peers=3, version=9, seconds=0.2):
             await ctx.sleep(8)
         await ctx.step(work, who)
 
+    @agent.actor("desk", key="who").handler
+    async def turn(ctx: Context, who: str) -> None:
+        await ctx.call("job", who=who)
+
     @agent.workflow
     async def top(ctx: Context, callee: str, options: dict[str, str | int]) -> None:
         await ctx.options(**options).call(callee, who="below")
@@ -126,5 +130,12 @@ def test_single_urgent_calls_are_prompt_and_leave_few_slots_idle(seconds):
             mesh.run(min(10 * seconds, 6))
             mesh.connect("peer-2").options(priority=1).submit("job", who=who)
             assert overtakers(mesh, started, who) <= 2 * SLOTS
-        print(len(started) * seconds / (mesh.now - began) / SLOTS)
-        assert len(started) * seconds / (mesh.now - began) >= 0.7 * SLOTS
+        assert len(started) * seconds / (mesh.now - began) >= 0.8 * SLOTS
+
+
+def test_a_priority_reaches_an_actors_turn_and_its_calls():
+    mesh, started = shop(1)
+    with mesh:
+        mesh.client.options(priority=3).submit_many("job", [{"who": "other"}] * 12)
+        mesh.client.options(priority=5).submit("top", callee="turn", options={})
+        assert overtakers(mesh, started, "below") <= 4

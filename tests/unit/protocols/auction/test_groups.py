@@ -6,7 +6,7 @@ from protocols.auction import messages
 from protocols.auction.bidder import Bidder
 from protocols.auction.clearing import clear, scores
 from protocols.auction.commands import PricedSlots, SetGroupPrices
-from protocols.auction.parameters import TENURE_NS, WATCHERS_LIMIT
+from protocols.auction.parameters import CLAIM_NS, TENURE_NS, WATCHERS_LIMIT
 from protocols.machine import Now
 from protocols.outbox import Outbox
 from protocols.signals import SELLERS_LIMIT, CapacityChanged
@@ -123,3 +123,16 @@ def test_a_limited_number_of_issuers_hear_of_changes():
     peer.said()
     peer.bidder.set_price(SetGroupPrices("s", "1", (), ()), peer.now)
     assert len(peer.outbox.take()) == WATCHERS_LIMIT
+
+
+def test_urgent_work_recalls_and_keeps_only_the_slots_that_it_would_take():
+    peer = Peer({(): [PricedSlots(1, cost=5, name="cheap"), PricedSlots(3, cost=90, name="dear")]})
+    cheap, dear = (("cheap", 1_000_000),), (("dear", 1_000_000),)
+    held = peer.auction(1, sellers=cheap)["SlotsGranted"].lot
+    peer.auction(9, sellers=cheap, band=1, priority=1, urgent=9)
+    assert peer.auction(1, sellers=dear)["SlotsGranted"].slots == 1
+    assert [grant.lot for grant in peer.bidder.grants if grant.recalled] == [held]
+    peer.bidder.on_release(ISSUER, messages.Release(held, 1), peer.now)
+    assert peer.auction(1, sellers=cheap)["Decline"].reason == "busy"
+    peer.now = Now(1 + CLAIM_NS, 1)  # The urgent issuer has not come for it.
+    assert peer.auction(1, sellers=cheap)["SlotsGranted"].slots == 1
