@@ -228,7 +228,7 @@ class Gatekeeper(Part):
         if self._gate.lingering.delays_undo_steps(task):
             return False
         self._note_digest(task)
-        if self._gate.pauses.by_target and self._is_paused(task):
+        if self._gate.pauses.by_target and self._is_paused(task, now):
             return False
         # A result from the cache needs no slot, so it does not wait behind the backlog.
         if self._cached(task, now) is None and self._gate.backlog.turns_away(task):
@@ -251,12 +251,14 @@ class Gatekeeper(Part):
             and (rate is None or self._rates.admits(task, rate, now.monotonic_ns))
         )
 
-    def _is_paused(self, task: Task) -> bool:
+    def _is_paused(self, task: Task, now: Now) -> bool:
         """Return whether an operator's pause holds a task, and then let others overtake it."""
         pause, backlog = self._gate.pauses.of(task), self._gate.backlog
         if pause is not None:
             task.waits_for = ""  # A lookup names the pause, which may end while this is on disk.
             self._pools.touch(task.pool)  # It may have left a slot unused.
+            self._rates.withdraw(task)
+            self._cache.leave(task.account.digest, task, now.monotonic_ns)
             # The pause of a skill holds whole lanes, whose tasks can stay where they are.
             if not backlog.turns_away(task) and pause.kind != SKILL:
                 backlog.divert(task, "/".join(pause.target))

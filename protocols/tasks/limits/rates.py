@@ -110,6 +110,8 @@ class _Turn(msgspec.Struct, eq=False):
     attempts: int
     at_ms: int = 0
     misses: int = 0
+    queued_with: int = 0
+    """The priority that it had when it joined its lane."""
 
     @property
     def lane(self) -> Hashable:
@@ -175,7 +177,7 @@ class _Line(Register):
         ready: dict[int, deque[Hashable]] = {}
         for whose, lane in self.lanes.items():
             if whose not in blocked:
-                ready.setdefault(lane[0].priority, deque()).append(whose)
+                ready.setdefault(lane[0].queued_with, deque()).append(whose)
         while ready and len(self.chosen) + len(self.booked) < BOOKED_LIMIT:
             priority, *lower = sorted(ready, reverse=True)
             if lower and self._passed % AGEING == AGEING - 1:
@@ -233,7 +235,8 @@ class Rates:
     def admits(self, task: Task, rate: Rate, now: int) -> bool:
         """Return whether a task at the gate has its turn. If not, it is touched when it does."""
         turn = self._turns.get(task)
-        if turn is None:
+        if turn is None or turn.queued_with != turn.priority:
+            self.withdraw(task)
             line = self._line_of(task, rate)
             turn = self._turns[task] = _Turn(line, task, None, rate, 1, now, task.attempts)
             self._queue(turn)
@@ -289,9 +292,13 @@ class Rates:
         """Finish a task's turn if the task has used it, or has ended without using it."""
         turn = self._turns.get(task)
         if turn is not None and (task.attempts > turn.attempts or not self._gate.keeps(task)):
-            del self._turns[task]
+            self.withdraw(task, now if task.attempts > turn.attempts else None)
+
+    def withdraw(self, task: Task, used_at: int | None = None) -> None:
+        """Take a task out of its line, and give back its turn unless it was used."""
+        if (turn := self._turns.pop(task, None)) is not None:
             self._gate.turn_ends.pop(task, None)
-            self._pass(turn, now if task.attempts > turn.attempts else None)
+            self._pass(turn, used_at)
 
     def is_wanted(self, turn: _Turn) -> bool:
         """Return whether a turn is still needed, and forget its request if it is not."""
@@ -353,7 +360,7 @@ class Rates:
         return self._registers.find(key, _Line) or _Line(key, name, span_of(rate), self)
 
     def _queue(self, turn: _Turn) -> None:
-        line = turn.line
+        line, turn.queued_with = turn.line, turn.priority
         if turn.lane not in line.lanes:
             self._registers.want(line)
         line.lanes.setdefault(turn.lane, deque()).append(turn)

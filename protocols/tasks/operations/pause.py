@@ -23,7 +23,6 @@ from msgspec.structs import replace
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import MemberDown, MemberUp
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import ANY_PARTITION, PausesStored, PausesTold
 from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.parts import Part
@@ -142,7 +141,7 @@ class PauseReplication(Part):
     def told(self, link: bytes, message: PausesTold, now: Now) -> None:
         """Take a committed table."""
         self._adopt(message.table, now)
-        self._outbox.send_for(LOCAL, link, PausesStored(self._pauses.table.revision))
+        self._send(link, PausesStored(self._pauses.table.revision))
 
     def stored(self, link: bytes, message: PausesStored) -> None:
         """Note which revision a member has."""
@@ -167,6 +166,12 @@ class PauseReplication(Part):
     def _drop(self, peer: bytes) -> None:
         if (member := self._members.pop(peer, None)) is not None:
             self._resender.finish(member)
+
+    def _send(self, peer: bytes, message: PausesTold | PausesStored) -> None:
+        """Send a message without waiting for any partition, because the table is committed."""
+        mark = self._outbox.mark()
+        self._outbox.send(peer, message)
+        self._outbox.rests_on(mark)
 
     def _send_soon(self, peer: bytes) -> None:
         self._resender.schedule(self._members.setdefault(peer, _Member(peer)))
@@ -201,7 +206,7 @@ class PauseReplication(Part):
         table = self._pauses.table
         for member in self._resender.due_requests(now.monotonic_ns):
             if self._partitions.by_number and member.revision < table.revision:
-                self._outbox.send_for(LOCAL, member.peer, PausesTold(table))
+                self._send(member.peer, PausesTold(table))
                 self._resender.await_answer(member, now.monotonic_ns)
             else:
                 self._resender.finish(member)

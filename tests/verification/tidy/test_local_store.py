@@ -74,8 +74,11 @@ def test_only_the_listed_places_tell_local_tasks_from_others():
     assert users_of("LOCAL", ".LOCAL", ".frozen") == set(" ".join(EXCEPTIONS.values()).split())
 
 
-def test_only_the_catalogue_writes_to_the_journal_by_itself():
-    assert {user.rpartition(".")[0] for user in users_of(".persist")} == {"Catalogue"}
+def test_only_specs_and_pauses_are_written_to_the_journal_directly():
+    assert {user.rpartition(".")[0] for user in users_of(".persist")} == {
+        "Catalogue",
+        "PauseReplication",
+    }
 
 
 def test_only_the_wiring_and_the_two_entrances_import_the_folder():
