@@ -58,6 +58,7 @@ from simulations.checkers.tasks.limits import LimitsHold
 from simulations.checkers.tasks.order import ServedInOrder
 from simulations.checkers.tasks.prices import PricesDecide
 from simulations.checkers.tasks.promptness import LossesAreSeenAtOnce, NobodyWaitsBehindASlowOne
+from simulations.checkers.tasks.quotes import BestQuotesWin
 from simulations.checkers.tasks.results import ResultsAreRight
 from simulations.checkers.tasks.slots import OneWinnerPerSlot
 from simulations.checkers.tasks.workflows import WorkflowsGoOn
@@ -86,6 +87,7 @@ from simulations.faults.interruptions import Interruptions
 from simulations.handlers.hosting import Handlers
 from simulations.handlers.operators import Operators
 from simulations.handlers.remote_workers import RemoteWorkers
+from simulations.handlers.specialists import plan_questions
 from simulations.models.certificates import Electorate
 from simulations.plan import Plan, draw
 from simulations.scenario import SCENARIOS
@@ -216,6 +218,7 @@ def _can_fail(plan: Plan) -> bool:
     harm = harm or plan.scenario.actors.is_any or plan.scenario.topics.batches
     harm = harm or plan.scenario.agents.priced_calls
     harm = harm or plan.scenario.limits.tasks
+    harm = harm or plan.scenario.quotes.submissions
     is_slow = any(isinstance(fault, Slow) for fault in plan.faults)
     return bool(harm or plan.scenario.liars or not _is_peaceful(plan) or is_slow)
 
@@ -224,6 +227,8 @@ def _may_run_anywhere(plan: Plan) -> bool:
     """Whether each task may run at each peer, and each peer is well."""
     scenario = plan.scenario
     load, agents = scenario.load, scenario.agents
+    if scenario.quotes.submissions:
+        return False
     is_bound = load.direct or load.rare or load.nested or agents != AgentLoad()
     return _is_peaceful(plan) and not (is_bound or scenario.liars or scenario.workers.count)
 
@@ -247,6 +252,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         OneWinnerPerSlot(),
         PricesDecide(bool(plan.scenario.agents.priced_calls)),
         ClaimsAreHonoured(),
+        BestQuotesWin(),
         AcknowledgedResultsCount(),
         EndsHaveReasons(_can_fail(plan)),
         TurnsEndByTheRules(),
@@ -442,6 +448,7 @@ class Run:
         self._workers.begin(world, duration_ns)
         rng = random.Random(f"{scenario.name} {self.plan.seed} fleet")
         plan_calls(scenario.workers, self.callers, world, duration_ns, rng)
+        plan_questions(scenario.quotes, self.callers, world, duration_ns, rng)
         self.writers.begin(world, duration_ns)
         self.blobs.begin(world, duration_ns)
         self.runners.begin(world, duration_ns)

@@ -28,6 +28,7 @@ from simulations.clients.tenants import TenantLoad
 from simulations.clients.voting import VotingLoad
 from simulations.schedule import DiskKind, Fault, Milliseconds, Share
 from simulations.workloads.operators import OperatorLoad
+from simulations.workloads.quotes import QuoteLoad
 from simulations.world.keyrings import Signatures
 from simulations.world.modelled_agents import Behaviour
 from simulations.world.world import PARTITIONS
@@ -178,6 +179,7 @@ class Scenario(
     load: Load = Load()
     agents: AgentLoad = AgentLoad()
     workers: WorkerLoad = WorkerLoad()
+    quotes: QuoteLoad = QuoteLoad()
     runs: RunLoad = RunLoad()
     actors: ActorLoad = ActorLoad()
     topics: TopicLoad = TopicLoad()

@@ -22,7 +22,17 @@ Share = Annotated[float, msgspec.Meta(ge=0, le=1)]
 Milliseconds = Annotated[float, msgspec.Meta(ge=0)]
 Shape = Literal["uniform", "lognormal", "pareto"]
 DiskKind = Literal["full", "failing", "hanging", "slow", "rot", "rot-in-log", "quota"]
-Moment = Literal["applying", "a snapshot", "installing"]
+Moment = Literal[
+    "applying",
+    "a snapshot",
+    "installing",
+    "an invitation",
+    "a quote",
+    "a commitment",
+    "a book",
+    "a reveal",
+    "an award",
+]
 DisasterKind = Literal["lost", "wiped", "restored", "all-restored"]
 
 
@@ -58,7 +68,7 @@ class Crash(_Fault, frozen=True, tag="crash"):
     power: bool = False
     """The power fails: what was written and not synced is lost as well."""
     during: Moment | None = None
-    """It waits until a peer applies entries, moves a chunk of a snapshot, or installs one."""
+    """It waits for this moment of replication, or for this phase of a lot for a task."""
 
 
 class Leave(_Fault, frozen=True, tag="leave"):

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
-from simulations.experiments import detection, dissemination, lifeguard, makespan, partition
+from simulations.experiments import detection, dissemination, lifeguard, makespan, market, partition
 
 
 class Experiment(msgspec.Struct, frozen=True):
@@ -38,6 +38,10 @@ def _makespan(quick: bool, jobs: int) -> Iterator[msgspec.Struct]:
     yield from makespan.figures(4 if quick else 100)
 
 
+def _market(quick: bool, jobs: int) -> Iterator[msgspec.Struct]:
+    yield from market.rows(100 if quick else 1000)
+
+
 EXPERIMENTS = {
     "lifeguard": Experiment("who is held dead while peers are blocked again and again", _lifeguard),
     "detection": Experiment("how soon a kill is known, and that nobody else is", _detection),
@@ -46,6 +50,7 @@ EXPERIMENTS = {
     ),
     "partition": Experiment("how soon a healed partition is one mesh again", _partition),
     "makespan": Experiment("how long tasks take against what no scheduler could beat", _makespan),
+    "market": Experiment("what a correct answer costs with quotes, and without", _market),
 }
 
 

@@ -10,6 +10,7 @@ from functools import partial
 
 import msgspec
 
+from protocols.auction.messages import Book, Commit, InviteQuotes, RevealQuotes, is_task_lot
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.events import (
     Committed,
@@ -18,7 +19,10 @@ from protocols.partitions.events import (
     ReplicaRetired,
 )
 from protocols.partitions.messages import ChunkAnswered, RaftMessages, ReplicaOffered
+from protocols.quotes import QUOTED
 from protocols.raft.messages import Append, TimeoutNow, VoteResponse
+from protocols.tasks.events import RunQuote
+from protocols.tasks.messages import Assign
 from simulations.faults.interruptions import purposes_of
 from simulations.world.observations import Sent, WriteBegan
 from simulations.world.peer import SimulatedPeer
@@ -28,6 +32,11 @@ MOMENTS = (
     "an append", "an append", "a commit", "a vote", "a change of leader", "a snapshot",
     "a new configuration", "a new configuration", "a new or retired replica",
 )  # fmt: skip
+LOT_MOMENTS: dict[type[msgspec.Struct], str] = {
+    InviteQuotes: "an invitation", Commit: "a commitment", Book: "a book", RevealQuotes: "a reveal",
+    Assign: "an award",
+}  # fmt: skip
+"""The phases of a lot for a task. Only a fault that names one waits for it."""
 PATIENCE_NS = 2 * SECOND_NS
 """A fault whose moment does not come within this time strikes anyway."""
 DELAYS_NS = (0, 200_000, MILLISECOND_NS, 4 * MILLISECOND_NS)
@@ -49,7 +58,7 @@ class Ambushes:
 
     hears = (
         Committed, LeadershipStarted, LeadershipEnded, ReplicaRetired, RaftMessages, ChunkAnswered,
-        ReplicaOffered, WriteBegan,
+        ReplicaOffered, WriteBegan, RunQuote, *LOT_MOMENTS,
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -86,6 +95,10 @@ def _moments_of(event: msgspec.Struct) -> list[str]:
     match event:
         case WriteBegan():
             return purposes_of(event.write)
+        case RunQuote():
+            return ["a quote"]
+        case Sent(message=InviteQuotes() | Commit() | Book() | RevealQuotes() | Assign() as sent):
+            return [LOT_MOMENTS[type(sent)]] * (is_task_lot(sent.lot) or QUOTED in sent.lot)
         case Committed():
             return ["a commit"]
         case LeadershipStarted() | LeadershipEnded():

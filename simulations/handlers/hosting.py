@@ -17,7 +17,7 @@ from mesh.local.messages import Ask, Cancel, JobEnd, Keep, Part, Recall, Submit
 from mesh.runtime.local_server.connection import InsideLink
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.actors import mailboxes
-from protocols.tasks.events import ChildrenAccepted, RunJobs, TasksAccepted
+from protocols.tasks.events import ChildrenAccepted, RunJobs, RunQuote, StopQuote, TasksAccepted
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import NOTE, Noted
 from simulations.clients.tenants import TenantLoad
@@ -26,8 +26,10 @@ from simulations.executor.hosted_agents import HandlerSkill, HostedAgents
 from simulations.executor.services import VirtualServices
 from simulations.handlers import counters, limited, plain, subscribers, tenants, workflows
 from simulations.handlers.attempt import ATTEMPT, Attempt
+from simulations.handlers.specialists import specialist
 from simulations.scenario import Scenario
 from simulations.workloads.programs import RACED, encoded
+from simulations.workloads.quotes import agents_at
 from simulations.world.modelled_agents import Key, Workers
 from simulations.world.observations import ChildTold, HandlerRaised
 from simulations.world.peer import SimulatedPeer
@@ -43,6 +45,7 @@ class Handlers:
         self._deadlock_ns = scenario.actors.deadlock_ms * MILLISECOND_NS or mailboxes.DEADLOCK_NS
         self._agent = agent = Agent("simulated")
         self._hosted: HostedAgents | None = None
+        self._has_specialists = bool(scenario.quotes.submissions)
         agent.skill(slots=1, retries=5, timeout=60)(plain.nest)
         if scenario.actors.is_any:
             counters.declare(agent)
@@ -63,8 +66,12 @@ class Handlers:
 
     def _agents(self, world: World) -> HostedAgents:
         if self._hosted is None:
+            hosts = {
+                peer.name: [self._agent, *map(specialist, agents_at(at) * self._has_specialists)]
+                for at, peer in enumerate(world.peers)
+            }
             self._hosted = HostedAgents(
-                [peer.name for peer in world.peers], self._agent, 0.0,
+                list(hosts), hosts, 0.0,
                 lambda: world.now / SECOND_NS, None, None, None, is_bare=True,
             )  # fmt: skip
         return self._hosted
@@ -136,6 +143,12 @@ class _ObservedExecutor(HandlerExecutor):
         self._calls: Counter[tuple[str, int, str]] = Counter()
         """How often each attempt has made each call."""
 
+    def execute(self, job: Any) -> None:
+        """Carries out a request of the core."""
+        if isinstance(job, RunQuote | StopQuote):
+            self._world.observe(self._peer, job)
+        super().execute(job)
+
     def _begin(self, job: Job) -> None:
         variables = copy_context()
         variables.run(ATTEMPT.set, Attempt(self._world, self._peer, job.key, self.waits, self._rng))
@@ -143,7 +156,7 @@ class _ObservedExecutor(HandlerExecutor):
 
     def _end_of(self, job: Job, value: Any, error: BaseException | None) -> JobEnd:
         end = super()._end_of(job, value, error)
-        if error is None:
+        if error is None or job.number < 0:
             return end
         if isinstance(error, TaskFailed):
             self._world.coverage["a handler ends with its child's error"] += 1

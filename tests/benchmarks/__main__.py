@@ -18,6 +18,7 @@ BENCHMARKS = (
     "small_starts",
     "worker_starts",
     "one_task",
+    "quotes",
     "many_tasks",
     "killed_peer",
     "speeds",

@@ -377,7 +377,7 @@ def experiment(
     ] = 1,
     as_json: JsonOption = False,
 ) -> None:
-    """Measure the protocols in simulation: failure detection, dissemination and makespan.
+    """Measure the protocols in simulation: failure detection, dissemination, makespan and quotes.
 
     There is also a grid of experiments for Lifeguard, the extensions to the failure detector. Each
     row is printed as soon as it is ready.

@@ -101,6 +101,7 @@ class _Bidding:
     Attributes:
         invited: The peers that were invited in this round, which ends with a bid or the last host.
         ask_at: When the next round begins, if there is no bid.
+        failures: By peer and bidder, in how many rounds in a row its quote handler has failed.
     """
 
     task: Task
@@ -116,7 +117,7 @@ class _Bidding:
     asked_at: int = 0
     ask_at: int = NEVER
     rounds: int = 0
-    failures: int = 0
+    failures: dict[tuple[bytes, str], int] = field(default_factory=dict)
 
 
 class QuotedTasks(TimedPart):
@@ -220,6 +221,11 @@ class QuotedTasks(TimedPart):
 
     def _open(self, bidding: _Bidding, now: Now) -> None:
         task, window, envelope = bidding.task, bidding.window, bidding.task.envelope
+        if self._gate.pauses.by_target and self._gate.pauses.of(task) is not None:
+            self._drop(bidding)  # A quote may cost money, or end the task.
+            _take_from_aside(task)
+            self._gate.take_back(task)
+            return
         window.to_ask.pop(bidding, None)
         peers = [peer for peer in window.hosts if peer not in bidding.invited] or window.hosts
         if len(peers) > INVITED_LIMIT:
@@ -264,7 +270,8 @@ class QuotedTasks(TimedPart):
         if is_waiting:
             self._take_loads(bidding, opened)
         for peer, quotes in opened.answers:
-            if not isinstance(quotes, str) or not _quotes_in(bidding.answers.get(peer)):
+            kept = {quote.answer for quote in _quotes_in(bidding.answers.get(peer))}
+            if not isinstance(quotes, str) or not ("bid" in kept or kept == {"abstained"}):
                 bidding.answers[peer] = quotes
         every = [quote for each in bidding.answers.values() for quote in _quotes_in(each)]
         if spent := [quote.spent for quote in every if quote.spent is not None]:
@@ -320,12 +327,13 @@ class QuotedTasks(TimedPart):
             window.to_ask[bidding] = None
             return
         absent = self._absent.of(window.pool.key[:2], window.pool.requires, now.monotonic_ns)
-        answers = [bidding.answers[peer] for peer in window.hosts]
-        kinds = {quote.answer for each in answers for quote in _quotes_in(each)}
-        bidding.failures += "failed" in kinds
-        is_open = "silent" in kinds or ("failed" in kinds and bidding.failures < FAILURES_LIMIT)
-        is_open |= not answers or not all(map(_quotes_in, answers)) or task.ending is not None
-        if not (absent or is_open):
+        answers = {peer: _quotes_in(bidding.answers[peer]) for peer in window.hosts}
+        kinds = {(peer, it.bidder): it.answer for peer in answers for it in answers[peer]}
+        failed = [bidder for bidder, kind in kinds.items() if kind == "failed"]
+        bidding.failures = {bidder: bidding.failures.get(bidder, 0) + 1 for bidder in failed}
+        may_bid = any(count < FAILURES_LIMIT for count in bidding.failures.values())
+        may_bid |= bidding.ranking.has_absent_bidder or "silent" in kinds.values()
+        if all(answers.values()) and not (absent or may_bid or task.ending is not None):
             self._drop(bidding)
             text = no_bidder_text(window.pool.skill, bids)
             self._outcomes.end(task, DEAD, NO_BIDDER, text, now, None)
@@ -349,7 +357,7 @@ class QuotedTasks(TimedPart):
                 self._start(self._waiting[task], now)
 
     def _start(self, bidding: _Bidding, now: Now) -> None:
-        task, (bids, winner) = bidding.task, bidding.ranking
+        task, (bids, winner, _) = bidding.task, bidding.ranking
         assert winner is not None, "quoted-aside: in a line without a bid"
         bidder, quote = winner
         self._drop(bidding, is_in_line=False)

@@ -69,6 +69,7 @@ class Ranking(NamedTuple):
 
     bids: tuple[ScoredBid, ...] = ()
     winner: tuple[Bidder, Quote] | None = None
+    has_absent_bidder: bool = False
 
 
 class Bidders:
@@ -102,6 +103,7 @@ class Bidders:
     def rank(self, task: Task, answers: Answers, hosts: list[bytes], now: int) -> Ranking:
         """Rank the answers of those peers that are among the `hosts` that can run a task now."""
         others: list[ScoredBid] = []
+        has_absent_bidder = False
         offers: list[tuple[Bidder, Quote]] = []
         for peer, quotes in answers.items():
             name = self._catalogue.name_of(peer)
@@ -113,6 +115,7 @@ class Bidders:
                 if bidder and bidder.load.slots and (quote.answer == "bid" or _began(task, quote)):
                     offers.append((bidder, quote))
                 else:
+                    has_absent_bidder |= quote.answer == "bid" and peer in hosts
                     why = f"no answer: {quote.reason or 'it is away'}"
                     outcome = quote.answer if quote.answer == "abstained" else why
                     others.append(ScoredBid(name, quote.agent, outcome, units=0))
@@ -123,7 +126,7 @@ class Bidders:
         scored.sort(key=lambda each: each[0])
         bids = [bid for _, bid, _ in scored] + others
         if not scored or scored[0][0].is_excluded:
-            return Ranking(tuple(bids))
+            return Ranking(tuple(bids), None, has_absent_bidder)
         bids[0] = replace(bids[0], outcome=WON, slots=1)
         if not scored[0][0].is_new_to_it:
             for at, (place, bid, _) in enumerate(scored):

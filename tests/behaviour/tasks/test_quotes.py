@@ -1,13 +1,18 @@
 """Agents bid for the task in front of them, and the best bid wins."""
 
+import asyncio
 from collections import Counter
 from typing import Annotated
 
 import pytest
 
 from mesh import Agent, Bid, Context, Sensitive, TaskFailed
+from mesh.core.commands import ShowSoftware
+from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
 from protocols.tasks.lifecycle import quoted_tasks
+from protocols.tasks.parameters import TaskParameters
+from protocols.versions import Software
 
 
 def doctor(name, price, *, asked=None, fails=False, seconds=0.0, labels=(), **options):
@@ -188,6 +193,52 @@ def test_a_slow_lot_does_not_keep_a_limited_task_from_starting(options):
         assert {handle.result() for handle in handles} == {"good"}
 
 
+def test_a_paused_skill_is_not_quoted_and_a_new_priority_reorders_a_line():
+    asked = Counter()
+    agent = doctor("db", always(0), asked=asked)
+    with LocalMesh(peers=1, agents=agent, seed=1, takes=0.5) as mesh:
+        handles = [mesh.client.submit("diagnose") for _ in range(45)]
+        mesh.client.set_priority(handles[20].id, 5)
+        handles[20].result(1.2)
+        mesh.client.pause(skill="diagnose")
+        before = len(asked)
+        mesh.run(3)
+        assert len(asked) == before < 45
+        mesh.client.resume(skill="diagnose")
+        assert {handle.result() for handle in handles} == {"db"}
+
+
+def test_a_queue_that_is_paged_out_survives_a_failover_and_each_task_is_quoted_once():
+    asked = Counter()
+    agents = [doctor(name, only(name), asked=asked) for name in ("db", "net")]
+    settings = CoreSettings(tasks=TaskParameters(resident_tasks=4))
+    with mesh_of(agents, settings=settings, takes=0.2) as mesh:
+        topics = ["db", "net"] * 25
+        handles = [
+            mesh.client.options(key=str(at)).submit("diagnose", topic=topic)
+            for at, topic in enumerate(topics)
+        ]
+        mesh.kill("peer-3")
+        assert [handle.result() for handle in handles] == topics
+        assert list(asked.values()) == [1] * 100
+
+
+def test_an_agent_that_quotes_gets_no_tasks_until_the_upgrade_is_finalised():
+    asked = Counter()
+    agents = doctor("db", always(0), asked=asked), doctor("plain", None)
+    with mesh_of(*agents, settings=CoreSettings(software=Software(active=8))) as mesh:
+        assert set(mesh.client.map("diagnose", [{}] * 6)) == {"plain"}
+        assert not asked
+        mesh.kill("peer-3")
+        handle = mesh.client.submit("diagnose")
+        mesh.run(3)
+        for peer in mesh._world.peers[:2]:  # noqa: SLF001
+            peer.submit(ShowSoftware(Software()))
+        assert handle.result() == "db"
+        mesh.restart("peer-3")
+        mesh._world.peers[2].submit(ShowSoftware(Software()))  # noqa: SLF001
+
+
 def spender(name, cost, **how):
     agent = doctor(name, None, **how)
 
@@ -207,6 +258,41 @@ def test_every_quote_is_charged_to_the_task_once_and_needs_room_in_its_budget():
         assert mesh.client.why(handle.id)["spent"]["tokens"] == 90
         with pytest.raises(TaskFailed, match="needs 100 tokens"):
             mesh.client.options(budget={"tokens": 150}).call("diagnose")
+
+
+def test_quotes_for_children_and_turns_are_charged_to_their_run_and_its_principal():
+    boss = Agent("boss")
+
+    @boss.actor("desk", key="name").handler
+    async def visit(ctx: Context, name: str) -> str:
+        return await ctx.options(max_cost=1).call("diagnose")
+
+    boss.quote(visit)(lambda name: Bid())
+
+    @boss.workflow
+    async def ask(ctx: Context) -> list[str]:
+        return await ctx.gather(*[ctx.call("visit", name="a") for _ in range(3)])
+
+    with mesh_of(boss, spender("good", 1)) as mesh:
+        client = mesh.client.options(principal="ann", budget={"tokens": 180})
+        handle = client.submit("ask")
+        assert handle.result() == ["good"] * 3
+        assert mesh.client.why(handle.id)["spent"]["tokens"] == 90
+        mesh.run(1)
+        with pytest.raises(TaskFailed, match="needs 100 tokens"):
+            client.call("diagnose")
+
+
+def test_a_quote_that_waits_for_the_outside_world_is_recorded_and_replayed(tmp_path):
+    agent, costs = doctor("db", None), [3]
+
+    @agent.quote("diagnose")
+    async def quote(topic):
+        return Bid(cost=await asyncio.to_thread(costs.pop))
+
+    for mode in ("record", "replay"):
+        with LocalMesh(peers=1, agents=agent, seed=1, **{mode: tmp_path / "calls.json"}) as mesh:
+            assert mesh.client.call("diagnose") == "db"
 
 
 def test_a_suspended_workflow_goes_on_at_the_agent_that_began_it():

@@ -1,0 +1,44 @@
+"""The checker of quotes notices a broken market, and quotes come close to a perfect dispatcher."""
+
+import pytest
+
+from protocols.auction import task_lots
+from protocols.tasks.bounds import BidLimits
+from protocols.tasks.lifecycle import quoted_tasks
+from protocols.tasks.placement import quote_ranking
+from protocols.tasks.placement.absent_hosts import AbsentHosts
+from protocols.tasks.worker import quoting
+from simulations.experiments import market
+from simulations.plan import draw
+from simulations.run import Run
+from simulations.scenario import SCENARIOS
+from simulations.world.world import Violation
+
+
+@pytest.mark.sweep(2)
+@pytest.mark.parametrize(
+    ("owner", "name", "broken", "invariant"),
+    [
+        (task_lots, "commitment", lambda *_: bytes(32), "best-quote-wins|quoted-first"),
+        (quote_ranking, "score_of", lambda *_: 0, "best-quote-wins"),
+        (quote_ranking, "_failures", lambda *_: (0, 0), "best-quote-wins"),
+        (BidLimits, "objection", lambda *_: "", "quoted-first"),
+        (quoting, "KEPT_LIMIT", 1, "quotes-are-kept"),
+        (quoted_tasks, "named_inputs", lambda inputs, _: bytes(inputs), "quotes-see-named-inputs"),
+        (AbsentHosts, "of", lambda *_: [], "no-bidder-is-true"),
+    ],
+)
+def test_the_checker_notices(monkeypatch, owner, name, broken, invariant):
+    def sweep():
+        for seed in range(40):
+            Run(draw(SCENARIOS["quotes"], seed)).execute()
+
+    monkeypatch.setattr(owner, name, broken)
+    with pytest.raises(Violation, match=invariant):
+        sweep()
+
+
+@pytest.mark.slow
+def test_a_correct_answer_costs_at_most_15_per_cent_more_than_under_the_dispatcher():
+    _, quotes = market.rows(1000, (market.DISPATCHER, market.QUOTES))
+    assert quotes.over_dispatcher <= 1.15
