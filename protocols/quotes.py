@@ -61,6 +61,7 @@ class Quote(msgspec.Struct, frozen=True, array_like=True):
         bidder: The `bidder_id` of its group.
         agent: Its name, or "" for the standing price of agents without a quote handler.
         spent: What all its answers for this task have cost so far.
+        last_call: The number and the cost of its handler's last call, if that has reported one.
     """
 
     bidder: Annotated[str, msgspec.Meta(pattern=r"\Aquote:[0-9a-f]{20}\Z")]
@@ -72,6 +73,7 @@ class Quote(msgspec.Struct, frozen=True, array_like=True):
     confidence: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] = 1_000_000
     spent: _Amounts | None = None
     load: Load = Load()
+    last_call: tuple[CountField, _Amounts] | None = None
 
 
 class QuoteRequest(msgspec.Struct, frozen=True, array_like=True):
@@ -80,7 +82,7 @@ class QuoteRequest(msgspec.Struct, frozen=True, array_like=True):
     Attributes:
         since_wall_ns: When the task was accepted or redriven. A quote from before that is void.
         inputs: The encoded inputs that this peer's quote handlers name.
-        budget: The most that this peer's agents may spend on their answers, together.
+        budget: This peer's share of the task's limits, by which model clients size their answers.
         is_sensitive: The inputs may hold sensitive values of the task's run.
     """
 

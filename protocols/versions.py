@@ -17,6 +17,8 @@ NEWEST_VERSION = 9
 INTRODUCED: dict[str, int] = {
     "auction.invite-quotes": 9,
     "auction.reveal-quotes": 9,
+    "tasks.reserve-for-quote": 9,
+    "tasks.quote-reserved": 9,
     "protocols.quotes.Load": 9,
     "protocols.quotes.Quote": 9,
     "protocols.quotes.QuoteRequest": 9,

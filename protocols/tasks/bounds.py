@@ -343,7 +343,7 @@ class Tab(msgspec.Struct, frozen=True, array_like=True):
     Attributes:
         floor: what its skill reserves for each attempt; it spends and reserves out of that first.
         reported: the number of its newest `Report`.
-        holds: its reservations, by number.
+        holds: its reservations, by number. Those of the quotes for it have negative numbers.
     """
 
     attempt: CountField
@@ -355,7 +355,14 @@ class Tab(msgspec.Struct, frozen=True, array_like=True):
     @property
     def held(self) -> Amounts:
         """What is reserved, and not spent."""
-        return tuple(map(max, total(self.holds.values()), minus(self.floor, self.spent)))
+        own = total([most for number, most in self.holds.items() if number >= 0])
+        held = tuple(map(max, own, minus(self.floor, self.spent)))
+        return plus(held, *quotes.values()) if (quotes := self.quote_holds) else held
+
+    @property
+    def quote_holds(self) -> dict[int, Amounts]:
+        """The reservations of quote handlers."""
+        return {number: most for number, most in self.holds.items() if number < 0}
 
 
 class QueuedRun(msgspec.Struct, frozen=True, array_like=True):

@@ -542,6 +542,24 @@ class StepTold(msgspec.Struct, frozen=True, array_like=True):
     """An operator has paused the workflow, which should be suspended before its next step."""
 
 
+class ReserveForQuote(Message, frozen=True, array_like=True, tag="tasks.reserve-for-quote"):
+    """A call of a quote handler may spend this much in all. With `request` 0, it has ended."""
+
+    task: TaskId
+    call: CountField
+    request: CountField
+    total: Amounts
+
+
+class QuoteReserved(Message, frozen=True, array_like=True, tag="tasks.quote-reserved"):
+    """The answer to `ReserveForQuote`. If `refusal` is set to an error kind, nothing is held."""
+
+    call: CountField
+    request: CountField
+    refusal: NameField = ""
+    message: TextField = ""
+
+
 class StepsTold(Message, frozen=True, array_like=True, tag="tasks.steps-told"):
     """The answer to `StepsWanted` or `HistoryWanted`, sent once the steps are stored durably.
 
@@ -1356,6 +1374,7 @@ FROM_LEADERS = (
 
 KINDS = (
     Assign, Rejected, Results, ResultsAck, Beat, Parked, CancelJobs, Progress,
+    ReserveForQuote, QuoteReserved,
     DescribeSkill, SkillDescribed, FindTask, TaskFound, CancelTask, Extended, ReclaimJobs,
     StepsWanted, HistoryWanted, StepsTold, FollowTasks, TasksEnded, ListWorkers, WorkersListed,
     QuestionsWanted, QuestionsFound, KeeperWanted, KeeperFound, AnswerGiven, MessageGiven,

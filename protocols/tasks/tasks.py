@@ -123,7 +123,7 @@ class Tasks:
         self._watches = watches = ResultWatches(parameters, catalogue, leaders, outbox)
         self._step_client = StepClient(boot, parameters, outbox, watches, version)
         self._worker = Worker(me, boot, parameters, outbox, self._step_client)
-        self._quoting = Quoting(self._worker, outbox)
+        self._quoting = Quoting(boot, self._worker, outbox)
         self._cache = Cache(me, boot, catalogue, outbox)
         self._leader = leader = TaskLeader(
             keyring, trust, boot, parameters, catalogue, leaders, watches, self._cache,
@@ -422,6 +422,9 @@ class Tasks:
         self._watches.moved(here, self._me)
 
     def _on_keep(self, command: commands.KeepStep, now: Now) -> None:
+        if command.attempt < 0:
+            self._quoting.reserve(command)
+            return
         job = self._asking(command.task, command.attempt)
         self._step_client.keep(job, command, now.monotonic_ns)
 
@@ -670,6 +673,9 @@ class Tasks:
         messages.HistoryWanted: lambda of, link, message, now: of.step_requests.history(
             link, message, now
         ),
+        messages.ReserveForQuote: lambda of, link, message, now: of.quoted.reserve(
+            link, message, of.store.tasks.get(message.task), now
+        ),
         messages.FollowTasks: lambda of, link, message, now: of.watchers.asked(link, message),
         messages.SubmitBatch: lambda of, link, message, now: of.forwarded.submit(
             link, message, now
@@ -708,6 +714,7 @@ class Tasks:
     """The handlers of messages for the leader."""
     _MESSAGES: ClassVar[dict[type[msgspec.Struct], Callable[["Tasks", bytes, Any, Now], None]]] = {
         messages.Assign: _on_assign,
+        messages.QuoteReserved: lambda self, link, told, now: self._quoting.reserved(link, told),
         messages.ResultsAck: lambda self, link, message, now: self._worker.acknowledged(
             link, message
         ),

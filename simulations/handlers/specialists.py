@@ -5,6 +5,7 @@ from functools import partial
 from typing import Any
 
 from mesh.agent import Agent, Bid, Context
+from mesh.limits import AMOUNT_LIMIT
 from protocols.scores import MILLION
 from protocols.tasks.bounds import Terms
 from protocols.tasks.commands import TaskSpec
@@ -32,8 +33,9 @@ def specialist(name: str) -> Agent:
     @agent.quote(advise, timeout=0.3)
     async def quote(ctx: Context, index: int) -> Bid | None:
         attempt = ATTEMPT.get()
-        ctx.spend(tokens=1)
-        await attempt.work(attempt.rng.choice((0, 0, 50)))
+        async with ctx.reserve(tokens=5):
+            await attempt.work(attempt.rng.choice((0, 0, 50)))
+            ctx.spend(tokens=1)
         await attempt.stumble(Stumble(0.03, attempt.rng.choice(("hangs", "raises"))))
         attempt.observe(quotes.Quoted(ctx.task, name))
         return quotes.bid_of(name, index)
@@ -50,7 +52,9 @@ def plan_questions(
         if homes := world.homes:
             callers.submit(world, rng.choice(homes), specs, rng.choice(("submitted", "awaited")))
 
-    limited = Terms(max_cost=round(quotes.MAX_COST * MILLION))
+    limited = Terms(
+        max_cost=round(quotes.MAX_COST * MILLION), budget=(AMOUNT_LIMIT - 1, *[AMOUNT_LIMIT] * 3)
+    )
     for _ in range(load.submissions):
         first, priority = rng.getrandbits(40), rng.choice((0, 0, 3))
         deadline_ms = rng.randint(20, 500) if rng.random() < 0.1 else 0

@@ -1,7 +1,7 @@
-"""What the context of a quote handler may do: read, log, and spend its share of a budget.
+"""What the context of a quote handler may do: read, log, and spend from its task's budget.
 
-A quote belongs to no attempt, so no leader answers its requests. Its reservations are checked here,
-and what it has spent leaves with its answer.
+A quote belongs to no attempt. It has one reservation at the task's leader, which covers all that it
+has spent or may spend, and what it has really spent leaves with its answer.
 """
 
 from collections.abc import Callable, Coroutine
@@ -13,9 +13,8 @@ from mesh.agent.context.context import Port
 from mesh.agent.context.spending import LIMIT, SPEND
 from mesh.agent.jobs.children import Child, Children
 from mesh.agent.jobs.parking import Parking
-from mesh.agent.records.step_records import DONE
-from mesh.limits import UNITS
-from mesh.local.errors import BudgetExceeded, Refused
+from mesh.limits import AMOUNT_LIMIT
+from mesh.local.errors import Refused
 from mesh.local.messages import (
     NIL,
     QUOTE_VERBS,
@@ -100,15 +99,10 @@ class _Requests(Children):
         number, spent, still_open, most = msgspec.msgpack.decode(body)
         holds = self._holds | {number: most}
         self._holds = {each: holds[each] for each in still_open if each in holds}
-        for at, (unit, scale) in enumerate(UNITS.items()):
-            needed = spent[at] + sum(each[at] for each in self._holds.values())
-            if job.budget is not None and needed > job.budget[at]:
-                raise Refused(
-                    BudgetExceeded.__name__,
-                    f"the quote needs {needed / scale:g} {unit}, and its share of the task's "
-                    f"budget is {job.budget[at] / scale:g}: set a larger budget",
-                )
-        return KeptStep(place=place, kind=kind, label=label, state=DONE)
+        units = zip(spent, *self._holds.values(), strict=True)
+        needed = msgspec.Raw(msgspec.msgpack.encode([min(sum(it), AMOUNT_LIMIT) for it in units]))
+        asker = msgspec.structs.replace(job, attempt=job.job)
+        return await self._port.children.keep(asker, place, kind, label, needed)
 
 
 def _not_in_quote(what: str) -> Refused:

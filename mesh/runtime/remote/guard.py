@@ -85,7 +85,7 @@ class WorkerGuard:
         """By job, the running attempts that hold a lease."""
         self._replays: dict[int, str] = {}
         self._quotes: set[int] = set()
-        """The jobs that ask for quotes. They give no rights but to read."""
+        """The jobs that ask for quotes. They give no rights but to read and to reserve."""
         self._requests: set[int] = set()
         self._agents: set[str] = set()
         self._declared = 0
@@ -147,7 +147,8 @@ class WorkerGuard:
             case local.Recall():
                 self._recall(message)
             case local.Keep():
-                self._attempt(message.task, message.attempt)
+                if message.attempt not in self._quotes:
+                    self._attempt(message.task, message.attempt)
             case local.Submit():
                 inherited = self._attempt(message.parent, message.attempt)
                 return replace(message, **inherited._asdict(), local=False, again=False, homes=[])

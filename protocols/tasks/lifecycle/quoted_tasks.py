@@ -30,14 +30,16 @@ from protocols.quotes import (
     share_of,
 )
 from protocols.tasks.awards import BIDS_LIMIT, NO_BIDDER, QUOTE, Award, no_bidder_text
-from protocols.tasks.bounds import Amounts, total
+from protocols.tasks.bounds import HOLDS_LIMIT, Amounts, total
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
+from protocols.tasks.messages import ReserveForQuote
 from protocols.tasks.parameters import NEVER, PARKED_PER_SLOT, PARKED_SPARE
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.placement.absent_hosts import AbsentHosts
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.quote_holds import QuoteHold, hold_number
 from protocols.tasks.placement.quote_ranking import Answers, Bidder, Bidders, Ranking
 from protocols.tasks.placement.scheduler import Pace, Pool
 from protocols.tasks.skills.catalogue import Catalogue
@@ -66,11 +68,11 @@ FAILURES_LIMIT = 5
 class QuoteBudgets(Protocol):
     """What quotes need from `limits/budgets.py`."""
 
-    def left_for_quotes(self, task: Task) -> Amounts | None:
-        """Return what a task's budgets have left, or None if it has none."""
+    def reserve_for_quote(self, hold: QuoteHold, now: Now) -> None:
+        """Change the reservation of a quote handler."""
 
-    def charge_quotes(self, task: Task, spent: Amounts) -> None:
-        """Charge a task with what its quotes have cost in all, less what it has paid already."""
+    def settle_quotes(self, task: Task, spent: Amounts, calls: dict[int, Amounts]) -> None:
+        """Charge a task for its quotes, and end their reservations."""
 
 
 @dataclass(eq=False)
@@ -112,6 +114,7 @@ class _Bidding:
     answers: Answers = field(default_factory=dict)
     invited: tuple[bytes, ...] = ()
     ranking: Ranking = field(default_factory=Ranking)
+    holds: list[QuoteHold] = field(default_factory=list)
     is_asking: bool = False
     is_unbid: bool = False
     asked_at: int = 0
@@ -231,7 +234,7 @@ class QuotedTasks(TimedPart):
         if len(peers) > INVITED_LIMIT:
             peers = self._rng.sample(peers, INVITED_LIMIT)
         bidding.invited += tuple(peers)
-        budget = share_of(self.budgets.left_for_quotes(task), len(peers))
+        budget = share_of(task.bounds.limits, len(peers))
         quoted, requests, timeout_ms = self.skills[window.pool.key[:2]], [], 0
         for peer in peers:
             terms = quoted.get(peer)
@@ -256,6 +259,15 @@ class QuotedTasks(TimedPart):
             bidding.window.to_ask[bidding] = None
             self._pools.touch(bidding.window.pool)
 
+    def reserve(self, link: bytes, message: ReserveForQuote, task: Task | None, now: Now) -> None:
+        """Pass on the reservation of a quote handler in an open lot. Any other gets no answer."""
+        bidding = None if task is None else self._waiting.get(task)
+        if bidding is None or not bidding.is_asking or link not in bidding.invited:
+            return
+        if len(bidding.holds) < HOLDS_LIMIT:
+            bidding.holds.append(QuoteHold(bidding.task, link, message, self._outbox))
+            self.budgets.reserve_for_quote(bidding.holds[-1], now)
+
     # Deciding.
 
     def opened(self, opened: QuotesOpened, now: Now) -> None:
@@ -273,14 +285,22 @@ class QuotedTasks(TimedPart):
             kept = {quote.answer for quote in _quotes_in(bidding.answers.get(peer))}
             if not isinstance(quotes, str) or not ("bid" in kept or kept == {"abstained"}):
                 bidding.answers[peer] = quotes
-        every = [quote for each in bidding.answers.values() for quote in _quotes_in(each)]
-        if spent := [quote.spent for quote in every if quote.spent is not None]:
-            self.budgets.charge_quotes(task, total(spent))
+        self._settle(bidding)
         bidding.is_asking = False
         if is_waiting:
             self._rank(bidding, now)
             if bidding.ranking.winner is None:
                 self._without_bid(bidding, now)
+
+    def _settle(self, bidding: _Bidding) -> None:
+        while bidding.holds:
+            bidding.holds.pop().is_lot_open = False
+        every = [(peer, it) for peer, each in bidding.answers.items() for it in _quotes_in(each)]
+        spent = [quote.spent for _, quote in every if quote.spent is not None]
+        if spent or bidding.task.account.tab is not None:
+            calls = [(peer, *quote.last_call) for peer, quote in every if quote.last_call]
+            costs = {hold_number(peer, call): cost for peer, call, cost in calls}
+            self.budgets.settle_quotes(bidding.task, total(spent), costs)
 
     def _take_loads(self, bidding: _Bidding, opened: QuotesOpened) -> None:
         task, window, has_news = bidding.task, bidding.window, False

@@ -47,6 +47,7 @@ from protocols.tasks.bounds import (
     only,
     plus,
     shortage_of,
+    total,
 )
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.ids import keyed_id
@@ -56,11 +57,12 @@ from protocols.tasks.limits.principals import PATIENCE_MS, Balance, Draw, Princi
 from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
+from protocols.tasks.placement.quote_holds import QuoteHold
 from protocols.tasks.routing.registers import Registers
 from protocols.tasks.state.people import PEOPLE, Put
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import busy
-from protocols.tasks.state.task import DONE, FAILED, LEFT, REFUSED, UNFINISHED, Task
+from protocols.tasks.state.task import ACCEPTED, DONE, FAILED, LEFT, REFUSED, UNFINISHED, Task
 from protocols.versions import ActiveVersion
 from protocols.wire import encode
 
@@ -86,7 +88,7 @@ class _Want(msgspec.Struct, eq=False):
     """
 
     task: Task
-    request: Request | None
+    request: Request | QuoteHold | None
     number: int
     most: Amounts
     since: int
@@ -233,7 +235,8 @@ class Budgets:
         elif want.most == NOTHING:
             tab = before  # The attempt only asks whether anything is left.
         else:
-            tab = replace(before, holds={**before.holds, want.number: want.most})
+            most = tuple(map(max, want.most, before.holds.get(want.number, NOTHING)))
+            tab = replace(before, holds={**before.holds, want.number: most})
         call = only(CALLS, is_new and not task.envelope.stands_for)
         need = plus(minus(tab.held, before.held), call)
         for budget in reversed(self._budgets_of(task, is_next=want.request is None)):
@@ -475,26 +478,43 @@ class Budgets:
 
     # Quotes.
 
-    def left_for_quotes(self, task: Task) -> Amounts | None:
-        """Return what a task's budgets have left as far as is known here, or None without any."""
-        least = task.bounds_of_new_work(self._version).limits
-        if least is None or task.ending is not None:
-            return least
-        lefts = [budget.limits for budget in task.bounds.budgets if budget.asks]
-        for budget, used in self._used(task):
-            limits = tuple([budget.limit(unit, used.raised) for unit in range(len(least))])
-            lefts.append(minus(limits, _counted(budget, used)))
-        self._gate.touch(task)  # A principal's register is read again.
-        left = zip(least, map(min, zip(*lefts, strict=True)), strict=True)
-        return tuple([most if most == AMOUNT_LIMIT else min(it, AMOUNT_LIMIT) for most, it in left])
+    def reserve_for_quote(self, hold: QuoteHold, now: Now) -> None:
+        """Raise the reservation of a quote handler, or lower it to what the handler has spent."""
+        task, most, tab = hold.task, hold.message.total, _tab_of(hold.task)
+        self._gate.touch(task)
+        if not hold.message.request:
+            if hold.number in tab.holds:
+                least = tuple(map(min, most, tab.holds[hold.number]))
+                self._put(task, replace(tab, holds={**tab.holds, hold.number: least}))
+        elif len(tab.holds) >= HOLDS_LIMIT or len(self._wants) >= REQUESTS_LIMIT:
+            hold.refuse("Busy", "too many budget reservations are open or waiting")
+        elif hold.key not in self._wants:
+            want = self._wants[hold.key] = _Want(task, hold, hold.number, most, now.monotonic_ns)
+            self._try(want, now)
 
-    def charge_quotes(self, task: Task, spent: Amounts) -> None:
-        """Charge a task with what its quotes have cost in all, less what it has paid already."""
-        more = minus(spent, task.account.quoted)
-        if more != NOTHING and self._store.tasks.get(task.id) is task:
-            self._gate.note(task, quoted=plus(task.account.quoted, more))
+    def settle_quotes(self, task: Task, spent: Amounts, calls: dict[int, Amounts]) -> None:
+        """Charge a task for its quotes, and end their reservations.
+
+        `spent` is what its bidders report in all, of which it may have paid a part already. `calls`
+        has the cost by the number of a hold. A hold that is not among them counts as spent.
+        """
+        if self._store.tasks.get(task.id) is not task:
+            return
+        tab = _tab_of(task)
+        holds = tab.quote_holds
+        # A bidder that has restarted counts from zero again, so the calls may say more.
+        reported = total([calls[number] for number in holds if number in calls])
+        more = tuple(map(max, reported, minus(spent, task.account.quoted)))
+        if not holds and more == NOTHING:
+            return
+        self._gate.note(task, quoted=plus(task.account.quoted, more))
+        self._gate.touch(task)
+        if holds:
+            lost = [most for number, most in holds.items() if number not in calls]
+            own = {number: most for number, most in tab.holds.items() if number not in holds}
+            self._put(task, replace(tab, holds=own), plus(more, *lost))
+        else:
             self._charge(task, more)
-            self._gate.touch(task)
 
     # Principals.
 
@@ -596,6 +616,8 @@ class Budgets:
             self._running.pop(task, None)
             self._metered_ms.pop(task, None)
             return
+        if task.state != ACCEPTED and task.account.tab and (late := task.account.tab.quote_holds):
+            self.settle_quotes(task, NOTHING, late)  # It has started or ended during a lot.
         self._meter(task, now.monotonic_ns)
         last = task.history[-1] if task.history else None
         said = None

@@ -12,7 +12,8 @@ from hashlib import blake2b
 import msgspec
 from msgspec.structs import replace
 
-from mesh.limits import NotAValue, check_value
+from mesh.limits import UNDECODABLE, NotAValue, check_value
+from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import (
     QUOTES_PER_PEER_LIMIT,
@@ -28,13 +29,15 @@ from protocols.quotes import (
     share_of,
 )
 from protocols.signals import Group, Labels, QuoteTerms
-from protocols.tasks.bounds import NOTHING, plus
-from protocols.tasks.commands import HostSkills, QuoteGiven
-from protocols.tasks.events import RunQuote, StopQuote
+from protocols.tasks.bounds import HOLDS_LIMIT, NOTHING, Amounts, plus
+from protocols.tasks.commands import HostSkills, KeepStep, QuoteGiven
+from protocols.tasks.events import RunQuote, StepAnswered, StopQuote
+from protocols.tasks.messages import DONE, QuoteReserved, ReserveForQuote, StepTold
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.worker.jobs import Hosted, HostedKey
+from protocols.tasks.worker.step_client import STOPPED
 from protocols.tasks.worker.worker import Worker
 from protocols.wire import NAME_LIMIT, encode
 
@@ -55,6 +58,9 @@ class _Answer:
     quote: Quote
     since_wall_ns: int = -1
     is_stopped: bool = False
+    reserved_at: bytes = b""
+    """The leader that the running handler has last asked for a reservation."""
+    requests: dict[int, KeepStep] = field(default_factory=dict)
     lots: list["_Lot"] = field(default_factory=list)
 
 
@@ -62,6 +68,7 @@ class _Answer:
 class _Lot:
     name: str
     issuer: bytes
+    task: str
     answers: dict[HostedKey, _Answer] = field(default_factory=dict)
     awaited: int = 0
 
@@ -69,7 +76,7 @@ class _Lot:
 class Quoting(TimedPart):
     """The quotes of one peer's agents."""
 
-    def __init__(self, worker: Worker, outbox: TaskOutbox) -> None:
+    def __init__(self, boot: int, worker: Worker, outbox: TaskOutbox) -> None:
         self._worker = worker
         self._outbox = outbox
         self._labels: Labels = ()
@@ -78,7 +85,8 @@ class Quoting(TimedPart):
         self._kept: OrderedDict[bytes, _Answer] = OrderedDict()
         self._running: dict[int, _Answer] = {}
         self._timeouts: list[tuple[int, int]] = []
-        self._number = 0
+        self._number = boot % 2**16 << 36
+        """Leaders know calls by their numbers, so another process must not repeat them."""
         self.due = NEVER
 
     def host(self, command: HostSkills, now: Now) -> None:
@@ -113,7 +121,7 @@ class Quoting(TimedPart):
             check_value(msgspec.Raw(request.inputs))
         except NotAValue:
             groups = []
-        lot = _Lot(asked.lot, asked.issuer)
+        lot = _Lot(asked.lot, asked.issuer, request.task)
         for group, terms in groups:
             key = (*skill, group)
             answer = _Answer(Quote(bidder_id(group), agent_of(group)[:NAME_LIMIT], "bid"))
@@ -157,6 +165,34 @@ class Quoting(TimedPart):
         self.due = self._timeouts[0][0]
         self._outbox.perform(RunQuote(self._number, group, request, timeout_ms))
 
+    def reserve(self, command: KeepStep) -> None:
+        """Ask the leader to reserve for a handler. Its timeout also covers a lost request.
+
+        Raises:
+            Refused: The handler is not running, or the request is invalid.
+        """
+        answer = self._running.get(-command.attempt)
+        if answer is None or len(answer.requests) >= HOLDS_LIMIT:
+            raise Refused(STOPPED, "the quote has timed out, or has too many reservations")
+        try:
+            most = msgspec.msgpack.decode(command.step.body, type=Amounts)
+        except UNDECODABLE as error:
+            raise Refused("InvalidStep", f"a quote can only reserve amounts: {error}") from None
+        lot = answer.lots[-1]
+        answer.requests[command.request], answer.reserved_at = command, lot.issuer
+        self._outbox.send(
+            lot.issuer, ReserveForQuote(lot.task, -command.attempt, command.request, most)
+        )
+
+    def reserved(self, link: bytes, told: QuoteReserved) -> None:
+        """Give a handler the leader's answer to its reservation."""
+        answer = self._running.get(told.call)
+        if answer is None or link != answer.reserved_at or told.request not in answer.requests:
+            return
+        step = answer.requests.pop(told.request).step
+        granted = None if told.refusal else StepTold(step.place, step.kind, step.label, DONE)
+        self._outbox.emit(StepAnswered(told.request, granted, told.refusal, told.message))
+
     def given(self, given: QuoteGiven, now: Now) -> None:
         """Keep an agent's answer, and pass on the lots that it completes."""
         answer = self._running.pop(given.number, None)
@@ -165,8 +201,16 @@ class Quoting(TimedPart):
         quote = answer.quote
         reason = given.reason or (quote.reason if given.answer == "silent" else "")
         spent = quote.spent if given.spent is None else plus(quote.spent or NOTHING, given.spent)
-        answer.quote = Quote(quote.bidder, quote.agent, given.answer, reason, *given.price, spent)
-        lots, answer.lots = answer.lots, []
+        call = None if given.spent is None else (given.number, given.spent)
+        answer.quote = Quote(
+            quote.bidder, quote.agent, given.answer, reason, *given.price, spent, last_call=call
+        )
+        if answer.reserved_at and given.spent is not None:  # Other handlers may wait for the rest.
+            ended = ReserveForQuote(answer.lots[-1].task, given.number, 0, given.spent)
+            self._outbox.send(answer.reserved_at, ended)
+        for request in answer.requests:
+            self._outbox.emit(StepAnswered(request, None, STOPPED, "the quote has ended"))
+        lots, answer.lots, answer.requests, answer.reserved_at = answer.lots, [], {}, b""
         for lot in lots:
             lot.awaited -= 1
             if not lot.awaited:

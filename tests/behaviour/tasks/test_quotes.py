@@ -256,8 +256,34 @@ def test_every_quote_is_charged_to_the_task_once_and_needs_room_in_its_budget():
         handle = mesh.client.options(budget={"tokens": 1000}).submit("diagnose")
         assert handle.result() == "good"
         assert mesh.client.why(handle.id)["spent"]["tokens"] == 90
-        with pytest.raises(TaskFailed, match="needs 100 tokens"):
-            mesh.client.options(budget={"tokens": 150}).call("diagnose")
+        with pytest.raises(TaskFailed, match="100 tokens wanted"):
+            mesh.client.options(budget={"tokens": 99}).call("diagnose")
+
+
+@pytest.mark.parametrize("victim", ["", "peer-2", "peer-3"])
+def test_quotes_that_reserve_never_exceed_a_budget_that_their_tasks_share(victim):
+    agent, paid = doctor("db", None), []
+
+    @agent.quote("diagnose")
+    async def quote(ctx: Context):
+        async with ctx.reserve(tokens=100):
+            paid.append(100)
+            await ctx.sleep(0.5)
+            ctx.spend(tokens=100)
+        return Bid()
+
+    with mesh_of(agent, agent) as mesh:
+        client = mesh.client.options(principal="ann", budget={"tokens": 750})
+        handles = [client.options(key=str(at)).submit("diagnose") for at in range(12)]
+        if victim:
+            mesh.run_until(lambda: len(paid) > 4)
+            mesh.kill(victim)
+            mesh.restart(victim)
+        mesh.run(15)
+        assert 500 <= sum(paid) <= 750
+        assert mesh.client.budget("ann")["spent"]["tokens"] >= sum(paid)
+        for handle in handles:
+            handle.cancel()
 
 
 def test_quotes_for_children_and_turns_are_charged_to_their_run_and_its_principal():
@@ -279,7 +305,7 @@ def test_quotes_for_children_and_turns_are_charged_to_their_run_and_its_principa
         assert handle.result() == ["good"] * 3
         assert mesh.client.why(handle.id)["spent"]["tokens"] == 90
         mesh.run(1)
-        with pytest.raises(TaskFailed, match="needs 100 tokens"):
+        with pytest.raises(TaskFailed, match="100 tokens wanted"):
             client.call("diagnose")
 
 

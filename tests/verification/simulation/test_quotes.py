@@ -25,7 +25,7 @@ from simulations.world.world import Violation
         (BidLimits, "objection", lambda *_: "", "quoted-first"),
         (quoting, "KEPT_LIMIT", 1, "quotes-are-kept"),
         (quoted_tasks, "named_inputs", lambda inputs, _: bytes(inputs), "quotes-see-named-inputs"),
-        (AbsentHosts, "of", lambda *_: [], "no-bidder-is-true"),
+        pytest.param(AbsentHosts, "of", lambda *_: [], "no-bidder-is-true", marks=pytest.mark.slow),
     ],
 )
 def test_the_checker_notices(monkeypatch, owner, name, broken, invariant):

@@ -1,0 +1,46 @@
+"""A quote handler's request to reserve part of its task's budget.
+
+The reservation is a hold in the tab of the task's next attempt, under a negative number. So it is
+stored and replicated like any other, and counts as spent if its handler is never heard of again.
+"""
+
+from hashlib import blake2b
+
+from protocols.tasks.messages import QuoteReserved, ReserveForQuote
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.task import ACCEPTED, Task
+from protocols.wire import TEXT_LIMIT, encode
+
+
+def hold_number(peer: bytes, call: int) -> int:
+    """Return the number of the hold for one call of a quote handler at a peer."""
+    return -1 - int.from_bytes(blake2b(encode((peer, call)), digest_size=7).digest())
+
+
+class QuoteHold:
+    """One request. `limits/budgets.py` treats it like an attempt's `Request`."""
+
+    def __init__(
+        self, task: Task, link: bytes, message: ReserveForQuote, outbox: CommitOutbox
+    ) -> None:
+        self.task = task
+        self.message = message
+        self.number = hold_number(link, message.call)
+        self.key = (task, self.number, message.request)
+        self.is_lot_open = True
+        self._link = link
+        self._outbox = outbox
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the quote can still be of use."""
+        return self.is_lot_open and self.task.state == ACCEPTED
+
+    def answer(self) -> None:
+        """Grant the request, once the hold is stored."""
+        self.refuse("", "")
+
+    def refuse(self, kind: str, message: str) -> None:
+        """Refuse the request."""
+        told = QuoteReserved(self.message.call, self.message.request, kind, message[:TEXT_LIMIT])
+        self._outbox.send_about(self.task, self._link, told)
