@@ -61,6 +61,7 @@ class Quote(msgspec.Struct, frozen=True, array_like=True):
         bidder: The `bidder_id` of its group.
         agent: Its name, or "" for the standing price of agents without a quote handler.
         spent: What all its answers for this task have cost so far.
+        is_unknown: It stands for a bid handler that has given no price.
         last_call: The number and the cost of its handler's last call, if that has reported one.
     """
 
@@ -73,6 +74,7 @@ class Quote(msgspec.Struct, frozen=True, array_like=True):
     confidence: Annotated[int, msgspec.Meta(ge=0, le=1_000_000)] = 1_000_000
     spent: _Amounts | None = None
     load: Load = Load()
+    is_unknown: bool = False
     last_call: tuple[CountField, _Amounts] | None = None
 
 

@@ -208,6 +208,7 @@ class TaskBidder:
             duration_us=max(each.duration_us for each in prices),
             cost=max(each.cost for each in prices),
             confidence=min(each.confidence for each in prices),
+            is_unknown=any(each.is_unknown for each in prices),
         )
 
     def on_book(self, link: bytes, message: messages.Book) -> None:

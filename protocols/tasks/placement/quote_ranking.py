@@ -112,11 +112,13 @@ class Bidders:
                 continue
             for quote in quotes:
                 bidder = self.of(task, peer, quote) if peer in hosts else None
-                if bidder and bidder.load.slots and (quote.answer == "bid" or _began(task, quote)):
+                has_price = quote.answer == "bid" and not (quote.is_unknown and task.bid_limits)
+                if bidder and bidder.load.slots and (has_price or _began(task, quote)):
                     offers.append((bidder, quote))
                 else:
                     has_absent_bidder |= quote.answer == "bid" and peer in hosts
-                    why = f"no answer: {quote.reason or 'it is away'}"
+                    usual = "it has named no price" if quote.is_unknown else "it is away"
+                    why = f"no answer: {quote.reason or usual}"
                     outcome = quote.answer if quote.answer == "abstained" else why
                     others.append(ScoredBid(name, quote.agent, outcome, units=0))
         # An agent that has not been measured yet must not look faster than all the others.

@@ -69,8 +69,15 @@ def test_each_task_goes_to_its_best_bid(is_one_peer):
 
 
 def test_an_agent_without_a_quote_handler_bids_its_standing_price():
-    with mesh_of([doctor("db", only("db")), doctor("plain", None)]) as mesh:
+    plain, costs = doctor("plain", None), []
+    plain.bid(lambda offer: Bid(cost=costs[0]))
+    with mesh_of([doctor("db", only("db")), plain]) as mesh:
         assert {mesh.client.call("diagnose", topic="net") for _ in range(4)} == {"plain"}
+        limited = mesh.client.options(max_cost=1).submit("diagnose", topic="net")
+        mesh.run(1)
+        assert "no price" in mesh.client.why(limited.id)["waits_for"]
+        costs.append(0.5)
+        assert (limited.result(), mesh.client.call("diagnose")) == ("plain", "db")
 
 
 def test_a_task_that_nobody_wants_is_a_dead_letter_and_a_redrive_asks_again():
@@ -183,12 +190,11 @@ def test_the_other_hosts_are_invited_if_the_first_ones_do_not_bid(monkeypatch):
         assert [mesh.client.call("diagnose", topic=name) for name in "abcabc"] == list("abcabc")
 
 
-@pytest.mark.parametrize("options", [{"rate": "2/s"}, {"exclusive": "one"}])
+@pytest.mark.parametrize("options", [{"rate": "2/s"}, {"concurrency": 1, "per": "topic"}, {}])
 def test_a_slow_lot_does_not_keep_a_limited_task_from_starting(options):
-    rate = options.get("rate")
-    slow = doctor("slow", always(0), seconds=99, rate=rate)
-    with mesh_of(slow, doctor("good", always(1), rate=rate), patience=60) as mesh:
-        client = mesh.client if rate else mesh.client.options(**options)
+    slow = doctor("slow", always(0), seconds=99, **options)
+    with mesh_of(slow, doctor("good", always(1), **options), patience=60) as mesh:
+        client = mesh.client if options else mesh.client.options(exclusive="one")
         handles = [client.submit("diagnose") for _ in range(4)]
         assert {handle.result() for handle in handles} == {"good"}
 
