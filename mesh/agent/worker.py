@@ -40,6 +40,7 @@ from mesh.agent.process.loading import load_agents
 from mesh.agent.process.loop import LoopHost
 from mesh.agent.process.outbox import Sender
 from mesh.agent.process.thread_handlers import ThreadRunner
+from mesh.agent.records.step_records import ASK, AWAIT, CALL, RECEIVE, SLEEP
 from mesh.agent.vault import vault
 from mesh.local.messages import (
     HISTORY_VERSION,
@@ -105,7 +106,7 @@ class Worker:
         self._descriptor = sock.fileno()
         self._inbox = Inbox(sock, self._receive)
         self._outbox = Sender(sock)
-        self._loop = LoopHost(loop)
+        self._loop = LoopHost(loop, sum(it.slots for each in agents for it in each.skills.values()))
         self._children: Children | None = None
         self._flush_posted = False
         self._draining = False
@@ -208,6 +209,16 @@ class Worker:
             # The peer does not have what this environment has.
             declared = msgspec.structs.replace(declared, inline=False)
         return declared
+
+    # The port of elastic slots.
+
+    def parked_jobs(self) -> set[int]:
+        """Return the jobs that have given their slots back."""
+        return {job for job, each in self._parkings.copy().items() if each.state != "running"}
+
+    def jobs_awaiting_mesh(self) -> set[int]:
+        """Return the jobs whose requests the mesh has yet to record or allow."""
+        return self.children.unanswered_jobs(except_kinds=(ASK, AWAIT, CALL, RECEIVE, SLEEP))
 
     # The port of contexts.
 
@@ -357,14 +368,22 @@ class Worker:
                 print(f"mesh worker: {NO_QUOTES}", file=sys.stderr)
                 lifetime.leave(EXIT_REFUSED)
             case Welcome():
-                self.peer, self._may_ask_to_retire = message.name, message.retires
-                self.labels = tuple(sorted({*self.labels, *message.labels}))
+                self._welcomed(message)
             case Goodbye():
                 self._draining = True
                 if self._has_no_attempts():
                     self._finish()
             case _:
                 pass  # answers that nobody waits for
+
+    def _welcomed(self, welcome: Welcome) -> None:
+        self.peer, self._may_ask_to_retire = welcome.name, welcome.retires
+        self.labels = tuple(sorted({*self.labels, *welcome.labels}))
+        agents = dict.fromkeys(self._runners.values(), "")
+        agents |= {runner: key[2] for key, (runner, _) in self._quoting.items()}
+        for runner, agent in agents.items():
+            if welcome.resizes and isinstance(runner, CoroutineRunner):
+                runner.let_slots_grow(self, agent)
 
     def _start(self, jobs: list[LocalJob]) -> None:
         first = 0
@@ -617,6 +636,7 @@ def serve(
 ) -> None:
     """Makes this process the worker of the peer at a socket; arguments as on the command line."""
     lifetime.clean_output()
+    lifetime.allow_many_connections()
     # Else any handler's error may be Ctrl-C, and Ctrl-C any handler's error.
     signal.signal(signal.SIGINT, signal.SIG_DFL)
     if at.startswith(INHERITED):
@@ -636,8 +656,8 @@ def serve(
         lifetime.leave(EXIT_BAD_AGENT)
     for agent in agents:
         agent.labels = tuple(sorted({*agent.labels, *labels}))
-        for skill in agent.skills.values():
-            skill.slots = slots or skill.slots
+        for skill in agent.skills.values() if slots else ():
+            skill.slots, skill.most_slots, skill.has_own_threads = slots, slots, True
     Worker(_connect(at), agents, loop, may_inline=not chosen, code=code_digest(targets)).run()
 
 

@@ -74,6 +74,8 @@ class Welcome(LocalMessage, frozen=True, tag="welcome"):
     """It knows `Alive`. An older peer would close the connection."""
     quotes: bool = False
     """It asks for quotes. An older peer would send an agent the tasks that it abstains from."""
+    resizes: bool = False
+    """It knows `Resize`."""
 
 
 class Refused(LocalMessage, frozen=True, tag="refused"):
@@ -552,6 +554,16 @@ class Alive(LocalMessage, frozen=True, tag="alive"):
     retire: bool = False
 
 
+class Resize(LocalMessage, frozen=True, tag="resize"):
+    """A worker now has this many slots for a skill that it has registered. Running jobs go on."""
+
+    skill: str
+    version: str
+    slots: int
+    agent: str = ""
+    """Whose slots they are, if the skill has a quote handler."""
+
+
 class Progress(LocalMessage, frozen=True, tag="progress"):
     """How far a job is: a fraction from 0 to 1, and a text."""
 
@@ -673,7 +685,7 @@ class Goodbye(LocalMessage, frozen=True, tag="goodbye"):
 FromLocal = (
     Hello | Submit | Attach | Cancel | Ask | Watch | Ping
     | Register | Price | Health | Ended | Park | Progress | Log | Goodbye | Keep | Recall | Part
-    | Replayed | Waiting | Stuck | Alive
+    | Replayed | Waiting | Stuck | Alive | Resize
 )  # fmt: skip
 """What a peer receives on its local socket."""
 

@@ -33,6 +33,7 @@ import trio
 
 from mesh.core.outward import Accuse, Execute, Notify, Outward, Transmit
 from mesh.core.records import StepRecord
+from mesh.runtime.overload import Overload
 from protocols.errors import MeshError
 from protocols.machine import MILLISECOND_NS, NEVER, SECOND_NS, Instant, Now
 from protocols.partitions.commands import ProposeCommits
@@ -212,6 +213,7 @@ class Driver:
         self._core = core
         self._journal = journal
         self._clock = clock
+        self.overload = Overload()
         self._hosts: list[Host] = []
         self._transmit: Callable[[bytes, tuple[bytes, ...]], None] | None = None
         self._batch: Batch | _NoBatch = _NoBatch()
@@ -328,7 +330,8 @@ class Driver:
         due, now = self._core.deadline(), self._clock.now()
         if due is None or due > now.monotonic_ns:
             return
-        if now.monotonic_ns - (due or self._timers_from) > LATE_NS:
+        if (late_ns := now.monotonic_ns - (due or self._timers_from)) > LATE_NS:
+            self.overload.waited(late_ns / SECOND_NS)
             # Answers that came in time lie in the sockets: a timer that went off
             # before they were heard would accuse those who gave them.
             await trio.sleep(CATCH_UP_S)

@@ -71,8 +71,8 @@ class HandlerSkill:
 
     @property
     def slots(self) -> int:
-        """How many attempts may run at once."""
-        return self.skill.slots
+        """How many attempts may run at once. Simulated handlers take no processor time."""
+        return self.skill.most_slots
 
     @property
     def group(self) -> SlotGroup | None:

@@ -836,26 +836,21 @@ class Steps(Shared):
         if self._in_thread is not None and not is_async:
             call = partial(self._in_thread, call)
         elif not is_async:
+            from mesh.agent.jobs.skill_threads import past_gate
             from mesh.agent.jobs.step_threads import step_threads
 
             threads, key = step_threads(), self.idempotency_key
             if not await threads.is_free_within(key, seconds):
                 raise Timeout("its earlier try is still running, so it was not started again")
-            turn = await threads.turn(key)
-            if not start():
-                threads.give_back(turn)
-                return NOT_STARTED
-            call = partial(threads.run, turn, call)
+            async with past_gate():
+                turn = await threads.turn(key)
+                if not start():
+                    threads.give_back(turn)
+                    return NOT_STARTED
+                return await _within(seconds, partial(threads.run, turn, call))
         if not start():
             return NOT_STARTED
-        if seconds == math.inf:
-            return await call()
-        import anyio
-
-        with anyio.move_on_after(seconds):
-            value = await call()
-            return await value if inspect.isawaitable(value) else value
-        raise Timeout(f"it did not end within {seconds:g} s")
+        return await _within(seconds, call)
 
     async def _run_all(self, functions: list[Function], stop: "Event | None" = None) -> None:
         await event_loop.run_all(functions, stop)
@@ -879,6 +874,17 @@ class Steps(Shared):
 
     def _may_leave(self) -> bool:
         return True
+
+
+async def _within(seconds: float, call: Callable[[], Any]) -> Any:
+    if seconds == math.inf:
+        return await call()
+    import anyio
+
+    with anyio.move_on_after(seconds):
+        value = await call()
+        return await value if inspect.isawaitable(value) else value
+    raise Timeout(f"it did not end within {seconds:g} s")
 
 
 def step_runner_of(context: Steps | None) -> StepRunner | None:

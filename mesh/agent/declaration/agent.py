@@ -46,7 +46,13 @@ F = TypeVar("F", bound=Callable[..., Any])
 
 Loop = Literal["asyncio", "trio"]
 
-WORKFLOW_SLOTS = 16
+
+class DefaultSlots(int):
+    """A number of slots that the agent's author has not chosen."""
+
+
+WORKFLOW_SLOTS, MOST_SLOTS = DefaultSlots(16), 1000
+"""The default slots of a workflow, and what they grow to while its attempts only wait."""
 
 
 class Bounds(TypedDict, total=False):
@@ -74,6 +80,8 @@ class Skill:
         timeout: The number of seconds that one attempt may run, or None for no limit.
         retries: How often a failed attempt is retried.
         slots: The number of attempts that may run at once.
+        most_slots: What the slots may grow to. Only a workflow's default slots grow.
+        has_own_threads: Whether its blocking steps get a thread for each slot.
         inline: Whether the handler runs in the peer's own event loop.
         backoff: How long to wait before a retry, or None for the mesh's default.
         is_workflow: Whether the skill is a workflow, whose steps are recorded.
@@ -112,9 +120,11 @@ class Skill:
         max_queue_age: float | None = None,
         actor: ActorTerms | None = None,
     ) -> None:
+        is_stated = slots is not WORKFLOW_SLOTS
         try:
             name, version = typed("name", name, str), typed("version", version, str)
-            retries, slots = typed("retries", retries, int), typed("slots", slots, int)
+            retries = typed("retries", retries, int)
+            slots = typed("slots", slots, int) if is_stated else int(slots)
             timeout = None if timeout is None else typed("timeout", timeout, float)
             description = typed("description", description, str)
             self.backoff = None if backoff is None else backoff_of(backoff)
@@ -156,7 +166,8 @@ class Skill:
         self.version = version
         self.timeout = timeout
         self.retries = retries
-        self.slots = slots
+        self.slots = self.most_slots = slots
+        self.has_own_threads = slots > 1 and is_stated
         self.inline = inline
         self.description = description
         self.requires = requires
@@ -431,8 +442,10 @@ class Agent:
             name: The workflow's name. The default is the function's name.
             timeout: The number of seconds that one attempt may run.
             retries: How often a failed attempt is retried.
-            slots: The number of attempts that one worker runs at once. A waiting attempt does not
-                use a slot.
+            slots: The number of attempts that one worker runs at once. By default that is 16, and
+                grows to 1,000 while they wait for models or other services, unless the agent has
+                ``memory``. A number that you give is fixed. An attempt that waits for a child, a
+                timer or a person does not use a slot.
             strict: Whether every difference between the code and a run's history is an error.
                 Otherwise some are only warnings. It also makes an event loop timeout around a step
                 an error.
@@ -505,7 +518,7 @@ class Agent:
                 since 1970. It has no effect on a subscription that exists.
             budget: The budget of each delivery, as for `Client.options`.
             principal: The name that deliveries are charged to. They then share the budget.
-            **options: The options of `workflow` or `skill`. The default for ``slots`` is 16.
+            **options: The options of `workflow` or `skill`. A plain function has 16 slots.
 
         Raises:
             ValueError: An argument is invalid, or another skill has this subscription.
@@ -551,6 +564,8 @@ class Agent:
                 requires=checked_labels(requires),
                 **limits,
             )
+            if skill.is_workflow and limits["slots"] is WORKFLOW_SLOTS and not self.memory:
+                skill.most_slots = MOST_SLOTS
             former = self.skills.get((skill.name, skill.version))
             if former is not None and not _is_redefined(former.function, handler):
                 taken = f"{skill.name}@{skill.version}"

@@ -4,7 +4,7 @@ Confined to one event loop: the connection hands its messages over to it.
 """
 
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Container
 from typing import Any, Protocol
 
 import anyio
@@ -32,6 +32,7 @@ from mesh.local.messages import (
 from mesh.local.messages import Refused as RefusedMessage
 from mesh.local.options import ReadValue
 from mesh.local.requests.board_requests import BoardAsked
+from mesh.local.workers.handler_slot import JOB
 
 SUBMIT_CHUNK = 256
 """Inputs in one submission of a handler's `map`."""
@@ -121,11 +122,14 @@ class Child:
 class _Request:
     """A submission or a question without its answer."""
 
-    __slots__ = ("answer", "answered", "on_read", "skill")
+    __slots__ = ("answer", "answered", "job", "kind", "on_read", "skill")
 
     def __init__(self, skill: str, answered: Event) -> None:
         self.skill = skill
         self.answered = answered
+        self.job = JOB.get()
+        self.kind = ""
+        """The kind of the step that it asks for, if it asks for one."""
         self.on_read: Callable[[], None] | None = None
         self.answer: list[Child] | RefusedMessage | Answer | Kept | None = None
 
@@ -154,6 +158,14 @@ class Children:
         self._requests: dict[int, _Request] = {}
         self._tasks: dict[tuple[str, str], list[Child]] = {}
         """Those that have not ended, by the opaque name that the peer gives with them, and id."""
+
+    def unanswered_jobs(self, except_kinds: Container[str]) -> set[int]:
+        """Return the jobs that wait for the answer to a submission, or about a step."""
+        return {
+            each.job
+            for each in self._requests.values()
+            if each.skill or (each.kind and each.kind not in except_kinds)
+        }
 
     async def submit(self, template: Submit, inputs: list[msgspec.Raw]) -> list[Child]:
         """Submits one task per input, in chunks, waiting as long as the peer asks to.
@@ -297,6 +309,7 @@ class Children:
             number = self._number
             request = self._requests[number] = _Request("", self._make_event())
             request.on_read = on_read
+            request.kind = asked.kind if isinstance(asked, Keep) else "recall"
             try:
                 self._send(msgspec.structs.replace(asked, request=number))
                 await request.answered.wait()

@@ -10,6 +10,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from typing import Any, TypeVar
 
+from mesh.agent.jobs.skill_threads import THREADS, ThreadGate
 from mesh.local.workers.handler_slot import JOB
 
 T = TypeVar("T")
@@ -41,8 +42,29 @@ def are_too_many(running: Container[int]) -> bool:
 
 
 class CountedExecutor(ThreadPoolExecutor):
-    """An executor whose functions are counted."""
+    """An executor of an asyncio loop, whose functions are counted and pass their skill's gate."""
+
+    def __init__(self, threads: int, name: str) -> None:
+        super().__init__(threads, name)
+        self._loop_thread = threading.get_ident()
 
     def submit(self, function: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
         """Run a function for the current job."""
-        return super().submit(counted(partial(function, *args, **kwargs)))
+        import asyncio
+
+        call, gate = counted(partial(function, *args, **kwargs)), THREADS.get()
+        if not isinstance(gate, ThreadGate) or threading.get_ident() != self._loop_thread:
+            return super().submit(call)
+        loop, job = asyncio.get_running_loop(), JOB.get()
+        future: Future[T] = Future()
+
+        def run() -> None:
+            try:
+                if future.set_running_or_notify_cancel():
+                    future.set_result(call())
+            except BaseException as error:  # noqa: BLE001  # raised again where it is awaited
+                future.set_exception(error)
+            loop.call_soon_threadsafe(gate.leave, job)
+
+        gate.enter(job, partial(super().submit, run))
+        return future

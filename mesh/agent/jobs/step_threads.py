@@ -4,6 +4,8 @@ A function first waits for its turn, on the event loop, where a cancel simply en
 gets a thread at once, so its timeout can start there. A thread cannot be stopped: one whose step
 was given up, or that has run for `LONG_S`, stops counting against `ACTIVE_LIMIT`, so that hung
 functions do not block the others. A step is not started while its earlier try still runs.
+
+A skill that states its slots has threads and limits of its own. All other skills share theirs.
 """
 
 import threading
@@ -19,6 +21,7 @@ import anyio
 from anyio.lowlevel import RunVar
 
 from mesh.agent.jobs.leaked_threads import counted
+from mesh.agent.jobs.skill_threads import THREADS, OwnThreads
 
 ACTIVE_LIMIT = 40
 """Functions that run at once in a worker, besides those that were given up or take long."""
@@ -39,8 +42,9 @@ class Turn:
 class StepThreads:
     """Starts threads as they are needed, and keeps some. Confined to one event loop."""
 
-    def __init__(self, call_on_loop: Callable[..., object]) -> None:
-        """Takes what calls a function on the loop from any thread."""
+    def __init__(self, call_on_loop: Callable[..., object], slots: int = 0) -> None:
+        """Takes what calls a function on the loop from any thread, and the slots to allow for."""
+        self._slots = slots
         self._call_on_loop = call_on_loop
         self._running: dict[str, Turn] = {}
         self._active: dict[Turn, float] = {}
@@ -78,7 +82,8 @@ class StepThreads:
         long_ago = time.monotonic() - LONG_S
         while self._active and next(iter(self._active.values())) < long_ago:
             del self._active[next(iter(self._active))]
-        return len(self._active) < ACTIVE_LIMIT and len(self._running) < THREADS_LIMIT
+        active_limit, limit = max(ACTIVE_LIMIT, self._slots), THREADS_LIMIT + self._slots
+        return len(self._active) < active_limit and len(self._running) < limit
 
     def _wake_first(self) -> None:
         if self._waiting:
@@ -128,17 +133,20 @@ class StepThreads:
         return value
 
 
-_threads: RunVar[StepThreads] = RunVar("mesh_step_threads")
+_threads: RunVar[dict[OwnThreads | None, StepThreads]] = RunVar("mesh_step_threads")
 
 
 def step_threads() -> StepThreads:
-    """Those of the running event loop."""
-    threads = _threads.get(None)
+    """Those of the running event loop and the current handler's skill."""
+    by_owner, terms = _threads.get(None) or {}, THREADS.get()
+    owner = terms if isinstance(terms, OwnThreads) else None
+    threads = by_owner.get(owner)
     if threads is None:
         token: Any = anyio.lowlevel.current_token()
         loop = getattr(token, "native_token", token)
-        threads = StepThreads(getattr(loop, "call_soon_threadsafe", None) or loop.run_sync_soon)
-        _threads.set(threads)
+        call_on_loop = getattr(loop, "call_soon_threadsafe", None) or loop.run_sync_soon
+        threads = by_owner[owner] = StepThreads(call_on_loop, owner.slots if owner else 0)
+        _threads.set(by_owner)
     return threads
 
 

@@ -155,7 +155,7 @@ class BidHealthPolling:
         prices: list[SkillPrice] = []
         fault = ""
         for (name, version), skill in self._agent.skills.items():
-            offer = Offer(name, version, skill.slots, self._running((name, version)))
+            offer = Offer(name, version, skill.most_slots, self._running((name, version)))
             try:
                 prices.append(price_of(offer, self._bid(offer)))
             except Exception as error:  # noqa: BLE001  # an odd answer is none

@@ -13,8 +13,10 @@ from mesh.agent.context.context import Context
 from mesh.agent.context.steps import step_runner_of
 from mesh.agent.current import CURRENT
 from mesh.agent.declaration.agent import Skill
+from mesh.agent.jobs.skill_threads import THREADS, OwnThreads
 from mesh.agent.masking.redaction import SENSITIVE, SensitiveValues
 from mesh.agent.process.blocked_replays import UndoReplay
+from mesh.agent.process.elastic_slots import ElasticSlots, SlotsPort
 from mesh.agent.process.execution import (
     clock_ns,
     end_away,
@@ -30,6 +32,8 @@ from mesh.local.workers.handler_slot import JOB
 
 AWAY = "away"
 """Why a workflow's handler is stopped that waits for steps alone."""
+NO_THREAD = "its time ran out while it waited for a thread"
+"""This is not the handler's failure, so its leader runs it again without using up a retry."""
 
 
 class CoroutineRunner:
@@ -54,6 +58,18 @@ class CoroutineRunner:
         self._contexts: dict[int, Context] = {}
         self._started: set[int] = set()
         self._abandoned: set[int] = set()
+        self._elastic: ElasticSlots | None = None
+        self._threads = OwnThreads(skill.name, skill.slots) if skill.has_own_threads else None
+
+    @property
+    def slots(self) -> int:
+        """How many jobs may run at once now."""
+        return self._skill.slots if self._elastic is None else self._elastic.count
+
+    def let_slots_grow(self, port: SlotsPort, agent: str) -> None:
+        """Let default slots follow the attempts. Any thread may call this before the first job."""
+        if self._skill.most_slots > self._skill.slots:
+            self._elastic = ElasticSlots(self._skill, self._started, port, agent)
 
     def take(self, jobs: list[LocalJob]) -> None:
         """Take jobs, to be run in this order. The caller has the loop call `fill` afterwards."""
@@ -88,7 +104,8 @@ class CoroutineRunner:
         if (step_runner := step_runner_of(self._contexts.get(job))) is not None:
             step_runner.is_halted = False  # A step in its cleanup code would wait for ever.
         if job in self._started:
-            self._stops[job] = reason
+            is_held_up = self._elastic is not None and self._elastic.gate.holds_up(job)
+            self._stops[job] = NO_THREAD if is_held_up and reason == "timeout" else reason
             if job in self._contexts:
                 self._contexts[job].stop(reason)
             self._cancels[job]()
@@ -111,7 +128,7 @@ class CoroutineRunner:
 
     def fill(self) -> None:
         """Start a task for each queued job that has a slot."""
-        while self._queue and self._running < self._skill.slots + len(self._abandoned):
+        while self._queue and self._running < self.slots + len(self._abandoned):
             job = self._queue.popleft()
             if job in self._waiting:
                 self._running += 1
@@ -128,6 +145,11 @@ class CoroutineRunner:
         end: JobEnd | None = None
         context: Context | None = None
         self._started.add(job.job)
+        elastic = self._elastic
+        if elastic is not None and not elastic.is_sampling and elastic.needs_samples:
+            elastic.is_sampling = True
+            self._loop.post(self._loop.spawn, elastic.follow, self.fill)
+        THREADS.set(self._threads if elastic is None else elastic.gate)
         JOB.set(job.job)
         SENSITIVE.set(SensitiveValues(job))
         CURRENT.set(partial(self._context, job))
@@ -179,6 +201,8 @@ class CoroutineRunner:
         del self._cancels[job.job]
         self._started.discard(job.job)
         self._abandoned.discard(job.job)
+        if self._elastic is not None:
+            self._elastic.gate.forget(job.job)
         context = self._contexts.pop(job.job, None)
         reason = self._stops.pop(job.job, "")
         if reason == AWAY and context is not None:

@@ -3,6 +3,7 @@
 import contextlib
 import io
 import os
+import resource
 import signal
 import sys
 from typing import Any, NoReturn
@@ -11,6 +12,16 @@ from mesh.agent.masking.redaction import CleanStream
 
 OOM_SCORE = "500"
 """Added to what the kernel's out-of-memory killer makes of this process, of 1000."""
+DESCRIPTORS = 65_536
+
+
+def allow_many_connections() -> None:
+    """Raise the soft limit on open files, because each of many attempts may have a connection."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    wanted = DESCRIPTORS if hard == resource.RLIM_INFINITY else min(DESCRIPTORS, hard)
+    if 0 <= soft < wanted:
+        with contextlib.suppress(ValueError, OSError):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
 def print_anything() -> None:

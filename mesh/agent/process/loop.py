@@ -29,7 +29,9 @@ executor, as LangGraph's entrypoints do for their tasks, take every thread and w
 class LoopHost:
     """Runs the loop, and takes calls for it from other threads."""
 
-    def __init__(self, backend: Loop) -> None:
+    def __init__(self, backend: Loop, slots: int = 0) -> None:
+        """Takes the kind of loop, and the slots for which its executor needs further threads."""
+        self._threads = EXECUTOR_THREADS + slots
         self._backend = backend
         self._wanted = threading.Event()
         self._ready = threading.Event()
@@ -145,7 +147,7 @@ class LoopHost:
 
         loop = asyncio.new_event_loop()
         asyncio.set_event_loop(loop)
-        loop.set_default_executor(CountedExecutor(EXECUTOR_THREADS, "asyncio"))
+        loop.set_default_executor(CountedExecutor(self._threads, "asyncio"))
         tasks: set[asyncio.Task[Any]] = set()
 
         def spawn(function: Callable[..., Coroutine[Any, Any, Any]], *arguments: Any) -> Any:

@@ -49,6 +49,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     Raises:
         NoMesh: a folder was named, and holds no mesh.
     """
+    from mesh.cli.doctor import capacity as capacity_checks
     from mesh.cli.doctor import folder as folder_checks
     from mesh.cli.doctor import hosts as host_checks
     from mesh.cli.doctor import imports as import_checks
@@ -82,6 +83,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     yield from folder_checks.look(folder)
     yield from peer_checks.look(folder, peers)
     yield from space_checks.look(peers)
+    yield from capacity_checks.starved(peers)
     # A peer that has left hears of no other, so it is asked last.
     answering = sorted(
         (it for it in peers if it.status), key=lambda it: it.status["state"] == "left"
@@ -104,7 +106,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     elif answering:
         yield from peer_checks.dead_letters(folder, answering)
         yield from workflow_checks.look(sockets)
-        yield from skill_checks.look(sockets, rows)
+        yield from skill_checks.look(sockets, rows, answering)
     yield from target_checks.look(path)
 
 

@@ -11,7 +11,9 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+from mesh.cli.doctor.capacity import short_of_slots
 from mesh.cli.doctor.finding import Finding
+from mesh.cli.doctor.peers import Seen
 from mesh.local.errors import counted
 from mesh.local.requests.partition_status import Row, named
 from protocols.tasks.skill_specs import version_order
@@ -27,7 +29,9 @@ OLDEST_S = 1.0
 """The tasks that were accepted this soon after the oldest one are read with it."""
 
 
-def look(sockets: Sequence[Path], partitions: list[Row] | None) -> Iterator[Finding]:
+def look(
+    sockets: Sequence[Path], partitions: list[Row] | None, peers: Sequence[Seen] = ()
+) -> Iterator[Finding]:
     """Ask the first of these peers about the whole mesh, unless a partition has no leader."""
     from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused
 
@@ -35,12 +39,12 @@ def look(sockets: Sequence[Path], partitions: list[Row] | None) -> Iterator[Find
     if not sockets or not partitions or not all(row["leader"] for row in partitions):
         return
     try:
-        yield from _findings(sockets[0])
+        yield from _findings(sockets[0], peers)
     except (NoAnswer, QuestionRefused) as error:
         yield _unchecked(str(error))
 
 
-def _findings(socket: Path) -> Iterator[Finding]:
+def _findings(socket: Path, peers: Sequence[Seen]) -> Iterator[Finding]:
     from mesh.local.ipc.one_shot_request import ask
 
     backlog = ask(socket, "backlog", {}, ASK_S)
@@ -51,6 +55,7 @@ def _findings(socket: Path) -> Iterator[Finding]:
             name, _, version = row["skill"].partition("@")
             hosted.setdefault(name, []).append(version)
     queues = [row for row in backlog["skills"] if row["queued"]]
+    yield from short_of_slots(peers, queues)
     is_well = True
     for row in queues:
         if row["skill"] not in hosted and not row["wait_for_workers"]:

@@ -53,6 +53,7 @@ from mesh.local.messages import (
 from mesh.local.requests.streams import PARTS
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.event_log import ANSWERS, pieces, public
+from mesh.runtime.local_server.client_turns import ClientTurns
 from mesh.runtime.local_server.connection import (
     OUTGOING_LIMIT,
     Flusher,
@@ -65,7 +66,7 @@ from mesh.runtime.local_server.tasks.key_hints import Hints
 from mesh.runtime.local_server.tasks.outcomes import OutcomeService
 from mesh.runtime.local_server.tasks.replays import ReplayService
 from mesh.runtime.local_server.tasks.runs import RunService
-from mesh.runtime.local_server.tasks.tasks import TaskService
+from mesh.runtime.local_server.tasks.tasks import TaskService, refusal_message
 from mesh.runtime.local_server.token_link import TokenLink
 from mesh.runtime.local_server.unix_socket import (
     CONNECTIONS_LIMIT,
@@ -74,6 +75,7 @@ from mesh.runtime.local_server.unix_socket import (
     turn_away,
 )
 from mesh.runtime.log import get_logger
+from mesh.runtime.overload import Overload
 from protocols.errors import Refused as RefusedCommand
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.events import TaskView
@@ -137,6 +139,7 @@ class LocalServer:
         hints: says what clients are to end their drawn keys with.
         guard: makes the guard of a connection with a token; without it, tokens are refused.
         outgoing_limit: unsent bytes at which a connection is closed.
+        overload: decides whether new tasks are taken.
 
     Attributes:
         flusher: sends what is said to connections.
@@ -157,7 +160,10 @@ class LocalServer:
         hints: Hints | None = None,
         guard: Callable[["LocalServer", LocalConnection, str], Guard] | None = None,
         outgoing_limit: int = OUTGOING_LIMIT,
+        overload: Overload | None = None,
     ) -> None:
+        self._overload = overload or Overload()
+        self._turns = ClientTurns(self._overload.waited)
         self._driver = driver
         self._workers = workers
         self._welcome = welcome
@@ -206,6 +212,7 @@ class LocalServer:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
                 nursery.start_soon(self.flusher.run)
+                nursery.start_soon(self._turns.run)
                 task_status.started()
                 while True:
                     with contextlib.suppress(trio.ClosedResourceError):  # it has moved
@@ -314,8 +321,9 @@ class LocalServer:
                 connection.waits_at_end = isinstance(reader, LineReader)
             elif connection in self._guards and isinstance(reader, Unpacker):
                 reader.counts_items = True
-            messages = iter(reader.feed(data))
-            while self._take_turn(connection, messages):
+            turn = partial(self._take_turn, connection, iter(reader.feed(data)))
+            is_client = connection.role == "client"
+            while await self._turns.take(id(connection), turn) if is_client else turn():
                 await trio.lowlevel.checkpoint()
 
         try:
@@ -350,7 +358,7 @@ class LocalServer:
     def receive(self, link: LocalConnection | TokenLink, message: LocalMessage) -> None:
         """Handles a request that its sender may make."""
         if type(message) is Submit:
-            self._tasks.submit(link, message, may_merge=True)
+            self._submit(link, message)
             return
         self._tasks.submit_merged()
         match message:
@@ -365,6 +373,16 @@ class LocalServer:
             case _:
                 assert isinstance(link, LocalConnection), "a guard passes on only requests"
                 self._receive_other(link, message)
+
+    def _submit(self, link: LocalConnection | TokenLink, message: Submit) -> None:
+        # Children, and tasks that may have been accepted before, are work that is under way.
+        if not (message.parent or message.again):
+            try:
+                self._overload.admit(len(message.inputs))
+            except RefusedCommand as error:
+                link.send(refusal_message(message.request, error))
+                return
+        self._tasks.submit(link, message, may_merge=True)
 
     def _take_turn(self, connection: LocalConnection, messages: Iterator[LocalMessage]) -> bool:
         """Handle messages until the turn is over. Return whether some may be left."""

@@ -657,6 +657,7 @@ class PeerProcess:
             take_renewal=self._issuer.renew,
             hear=self._membership.hear,
             introduced=self._member_keys.credential,
+            waited=self._driver.overload.waited,
             active_version=lambda: self._core.version.number,
         )
         self._addresses.use(transport)
@@ -694,6 +695,7 @@ class PeerProcess:
             version=installed_version(),
             retires=True,
             quotes=True,
+            resizes=True,
             labels=list(self._entry.labels),
             terms=True,
         )
@@ -703,6 +705,7 @@ class PeerProcess:
             self._driver,
             self._workers,
             welcome=welcome,
+            overload=self._driver.overload,
             answers={
                 "status": lambda _: self._status(),
                 "ready": lambda _: {"why": self._health.why_not_ready()},
@@ -777,6 +780,7 @@ class PeerProcess:
         ready = all(agent["state"] in SETTLED_AGENT_STATES for agent in agents)
         own = {"ready": ready, "agents": agents, "ailing": self._workers.ailing}
         own["blobs_lacking_copies"] = self._core.blobs.count_lacking_copies()
+        own["starved"] = self._driver.overload.is_starved
         own["forbidden_skills"] = self._workers.forbidden
         own |= self._store.space.status(self._core, self._views.name_of)
         return self._draining.shown(self._views.status()) | own

@@ -168,7 +168,7 @@ class WorkerGuard:
 
     def _about_itself(self, message: local.LocalMessage) -> local.LocalMessage:
         match message:
-            case local.Ping() | local.Alive() | local.Goodbye() | local.Refused():
+            case local.Ping() | local.Alive() | local.Resize() | local.Goodbye() | local.Refused():
                 return message
             case local.Hello():
                 # A process id would let it pass for one of the peer's own workers.

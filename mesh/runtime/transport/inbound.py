@@ -22,6 +22,7 @@ import trio
 import zmq
 
 from mesh.runtime.driver import FrameSink
+from mesh.runtime.overload import LONG_WAIT_S
 from mesh.runtime.transport.handshake import skip_rest
 from mesh.runtime.transport.inbound_limits import InboundLimits
 from mesh.runtime.transport.sockets import Socket, Sockets, descriptor
@@ -33,6 +34,9 @@ SOCKET_MESSAGE_LIMIT = FRAME_LIMIT + 64
 FRAMES_PER_TURN = 256
 TURN_S = 0.015
 """After this long, other work has its turn even if more frames are waiting."""
+TURN_MOST_S = 0.25
+"""Once frames have waited long, a turn takes twice as long as the work before it, up to this. They
+carry Raft and gossip, and their senders, unlike clients and workers, do not slow down."""
 NOBLOCK = int(zmq.NOBLOCK)
 SRCFD = int(zmq.SRCFD)
 """A frame's property: ZeroMQ's descriptor of the connection it came by."""
@@ -52,7 +56,15 @@ class InboundCounters(msgspec.Struct):
 class Inbound:
     """Receives the frames of admitted peers."""
 
-    def __init__(self, sockets: Sockets, admitted: AdmittedPeers, receiver: FrameSink) -> None:
+    def __init__(
+        self,
+        sockets: Sockets,
+        admitted: AdmittedPeers,
+        receiver: FrameSink,
+        waited: Callable[[float], None],
+    ) -> None:
+        self._waited = waited
+        self._turn_s = TURN_S
         self._counters = InboundCounters()
         self._sockets = sockets
         self._admitted = admitted
@@ -87,6 +99,7 @@ class Inbound:
 
     async def _receive_all(self) -> None:
         fd = descriptor(self._socket)
+        began = time.monotonic()
         while True:
             is_drained = await self._drain(self._socket.recv, self._admitted.peer_of)
             self._receiver.flush()
@@ -96,8 +109,13 @@ class Inbound:
                 # else uses the socket, so its descriptor tells of the next message.
                 with contextlib.suppress(trio.ClosedResourceError):
                     await trio.lowlevel.wait_readable(fd)
+                began, self._turn_s = time.monotonic(), TURN_S
             else:
+                paused = time.monotonic()
+                self._waited(paused - began)
                 await trio.lowlevel.checkpoint()
+                if paused - began >= LONG_WAIT_S:
+                    self._turn_s = min(max(TURN_S, 2 * (time.monotonic() - paused)), TURN_MOST_S)
 
     def _wake(self) -> None:
         """Ends the wait for the descriptor, which stays open and is waited for again."""
@@ -115,7 +133,7 @@ class Inbound:
     ) -> bool:
         """Takes a batch of frames; whether there were no more."""
         counters, receive, limits = self._counters, self._receiver.receive, self._limits
-        hear, ends = limits.hear, time.monotonic() + TURN_S
+        hear, ends = limits.hear, time.monotonic() + self._turn_s
         expects_one, self._last_batch_frames = self._last_batch_frames == 1, 0
         for taken in range(1, FRAMES_PER_TURN + 1):
             try:

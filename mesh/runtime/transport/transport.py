@@ -70,6 +70,7 @@ class Transport:
         hear: Callable[[bytes], None] = lambda statement: None,
         introduced: Introduced = lambda curve: b"",
         active_version: Callable[[], int] = lambda: OLDEST_VERSION,
+        waited: Callable[[float], None] = lambda seconds: None,
     ) -> None:
         """Takes who this peer is, and whom it knows.
 
@@ -87,6 +88,7 @@ class Transport:
             hear: takes the statement by which this peer was revoked, as a door says.
             introduced: what gossip shows for a CURVE key (`Introductions.credential`).
             active_version: returns the mesh version.
+            waited: takes the seconds for which received frames have been left waiting.
         """
         self._sockets = Sockets(keys)
         self._admitted = AdmittedPeers(now)
@@ -108,7 +110,7 @@ class Transport:
             introduced=lambda curve: introduced(curve) or dialler.credentials.get(curve, b""),
             active_version=active_version,
         )
-        self._inbound = Inbound(self._sockets, self._admitted, steps)
+        self._inbound = Inbound(self._sockets, self._admitted, steps, waited)
         self.links = Links(dialler, steps.submit, now, rng, idle_after_ns)
         self.data_address = ""
         self.data_port = 0

@@ -168,6 +168,13 @@ class Fleet(Generic[L]):
         worker.labels, worker.code = labels, message.code[:NAME_LIMIT]
         worker.apply_prices()
 
+    def resize(self, link: L, key: Key, agent: str, count: int) -> None:
+        """Change a worker's slots for a skill, if it has registered that skill."""
+        worker = self._workers[link]
+        if slots := worker.skills.get((*key, agent) if agent else key):
+            slots.count = count
+            worker.apply_prices()
+
     def report(self, link: L, message: Price | Health, now_s: float) -> None:
         """Take an agent's prices or its health, which may come before its skills."""
         worker, agent = self._workers[link], message.agent

@@ -27,6 +27,7 @@ from mesh.local.messages import (
     Progress,
     Refused,
     Register,
+    Resize,
     Resume,
     Return,
     SkillDeclaration,
@@ -41,7 +42,7 @@ from mesh.runtime.log import get_logger
 from mesh.runtime.ticks import next_tick
 from mesh.runtime.workers.agent_reports import LOOK_S, AgentReports
 from mesh.runtime.workers.attempts import Attempts, JobId, WorkerLink, stop_status
-from mesh.runtime.workers.fleet import Fleet
+from mesh.runtime.workers.fleet import SLOTS_LIMIT, Fleet
 from mesh.runtime.workers.forked_worker import ForkedWorker
 from mesh.runtime.workers.hosted_skills import GroupKey, HostedSkills, SkillConflict
 from mesh.runtime.workers.inline import InlineHost, InlinePort, SendInside, inline_skills
@@ -474,6 +475,11 @@ class WorkerHost:
                     self._attempts.said(message)
             case Waiting():
                 self._attempts.wait_at(worker, message.jobs)
+            case Resize():
+                owner = self.fleet if worker.is_remote else self._skills
+                slots = min(max(message.slots, 1), SLOTS_LIMIT)
+                owner.resize(worker, (message.skill, message.version), message.agent, slots)
+                self._declare()
             case Stuck() | Alive():
                 self._retirements.heard(worker, message)
             case Register() | Price() | Health() | Goodbye() if worker.is_remote:

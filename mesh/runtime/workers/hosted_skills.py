@@ -115,6 +115,16 @@ class HostedSkills(Generic[L]):
             # What it declared may have changed with its file.
             self._promised[process] = dict(mine)
 
+    def resize(self, link: L, key: Key, agent: str, count: int) -> None:
+        """Change a worker's slots for a skill, if it hosts that skill."""
+        process, mine = self._by_link.get(link, (None, {}))
+        if key in mine:
+            mine[key] = msgspec.structs.replace(mine[key], slots=count)
+            _, groups = self._quoting.get(process or link, (link, {}))
+            own = (*key, own_group(agent, "" if process is None else process.target))
+            if own in groups:
+                groups[own] = msgspec.structs.replace(groups[own], slots=count)
+
     def check(self, skills: list[SkillDeclaration], instead_of: WorkerProcess) -> None:
         """Whether these could be added where that worker was not.
 

@@ -14,7 +14,7 @@ docs/protocols/tasks.md, "Poison".
 """
 
 import random
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
@@ -84,6 +84,9 @@ from protocols.tasks.state.timers import Timers
 
 MESSAGE_LIMIT = 4096
 """Characters of an error's message that are kept."""
+CROWD, CROWD_LOSSES = 16, 2
+"""Suspects run one at a time, which is too slow for hundreds. So if a worker dies with more runs of
+one workflow than this, each is only a suspect once it has been lost this often at the same step."""
 POISON_PEERS = 2
 """A task that crashed its host at this many different peers is not tried again."""
 DEATHS_LIMIT = 64
@@ -630,6 +633,13 @@ class Outcomes:
             return
         crashed, self._crashed = self._crashed, {}
         fallen = [task for task in crashed if task.current is not None]
+        runs = Counter(task.pool for task in self._store.flights.get(peer, ()))
+        for task in fallen:
+            is_in_crowd = task.envelope.is_workflow and runs[task.pool] > CROWD
+            is_unsuspected = task.losses < CROWD_LOSSES and not task.suspicions
+            if is_in_crowd and is_unsuspected and task.envelope.retries:
+                self.lost(task, crashed.pop(task)[1], now)
+        fallen = [task for task in fallen if task in crashed and task.current is not None]
         poison = self._suspicions.worker_ended(fallen, peer)
         for task in fallen:
             kind, message = crashed[task]

@@ -7,6 +7,7 @@ from protocols.tasks.lifecycle.reclaiming import Reclaiming
 from protocols.tasks.messages import Beat
 from protocols.tasks.parameters import LATE_NS, MEMBERS_LIMIT, NEVER, TaskParameters
 from protocols.tasks.parts import TimedPart
+from protocols.tasks.placement.assumed_slots import adjust_assumed_slots
 from protocols.tasks.placement.pools import Pools
 
 
@@ -28,6 +29,7 @@ class WorkerLiveness(TimedPart):
         """Handle a worker's heartbeat."""
         self._attempts.beat(link, message, now)
         self._reclaiming.beat(link, message, now)
+        adjust_assumed_slots(self._pools, link, message)
 
     def member_up(self, member: MemberUp, now: Now) -> None:
         """Note that a member is up. A higher boot number means that its old process is gone."""

@@ -72,7 +72,7 @@ def test_every_verb_field_and_message_has_been_classified():
     assert set(submissions.CLOSED_FIELDS) == set(HANDLERS_FIELDS)
     assert " ".join(messages.Terms.__struct_fields__) == "delay_ms at_ms budget ask repeats depth"
     assert " ".join(messages.Cancel.__struct_fields__) == "request task reason force gives_up"
-    assert len(get_args(messages.FromLocal)) == 22
+    assert len(get_args(messages.FromLocal)) == 23
 
 
 def test_what_is_not_allowed_is_forbidden(connect, alice, talk):

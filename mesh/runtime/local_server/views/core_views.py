@@ -136,6 +136,7 @@ class Views:
             "breakers": self.breakers(),
             "members": members,
             "work": self._work(),
+            "full_skills": self._full_skills(),
             "suspects": self.suspects(),
             "standing": self.standing(),
             "electorate": self._electorate(),
@@ -195,6 +196,14 @@ class Views:
             }
             for peer in (self._core.peer, *members)
         ]
+
+    def _full_skills(self) -> dict[str, int]:
+        """The slots of the skills that use all of them, in a version or a group of workers."""
+        full: dict[str, int] = {}
+        for each in self._core.tasks.occupancy:
+            if each.running >= each.slots > 0:
+                full[each.skill] = full.get(each.skill, 0) + each.slots
+        return full
 
     def _work(self) -> dict[str, Any]:
         """How busy this peer is: the undecided tasks that it keeps, and the jobs that it runs."""

@@ -285,3 +285,29 @@ def test_undo_steps_that_a_poison_verdict_stopped_are_what_a_redrive_runs(end: s
     made["a"].command(commands.RedriveTasks(2, (handler.task,)))
     handler.again()
     assert made["a"].view(handler.task).ends_as == end
+
+
+def test_a_crowd_of_workflows_resumes_together_and_a_poison_one_is_still_found() -> None:
+    made = Mesh("a", "b", "c")
+    made.start("a")
+    for name in "bc":
+        made.start(name, (workflow("echo", retries=2), 100), run=hanging)
+    made.run(BRIEF)
+    poison, *others = made["a"].submit(*[spec() for _ in range(60)])
+    for crashes in range(1, 5):
+        made.run(SECOND_NS)
+        for name in "bc" * len(others):  # Suspects that are ahead of it end one at a time.
+            if made["a"].view(poison).state != "running":
+                ends = [(key[0], Outcome(*key[1:], "ok", raw(1), 1)) for key in made[name].running]
+                made[name].running.clear()
+                made[name].command(commands.JobsEnded(tuple(ends)))
+                made.run(SECOND_NS)
+        peer = host(made, poison)
+        end_worker(made, peer, *[key[1] for key in peer.running])
+        made.run(SECOND_NS)
+        if crashes == 1:
+            assert {made["a"].view(task).state for task in others} == {"running"}
+        if made["a"].view(poison).state == "dead":
+            break
+    assert made["a"].view(poison).error_kind == "PoisonTask"
+    assert "dead" not in {made["a"].view(task).state for task in others}
