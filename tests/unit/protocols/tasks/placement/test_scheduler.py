@@ -178,11 +178,16 @@ def mesh(slots: int = 4) -> Mesh:
     return made
 
 
-def test_demand_is_stated_once_for_a_batch_and_has_a_cap() -> None:
+def with_urgent(made: Mesh) -> list[tuple[int, int]]:
+    return [(event.units, event.urgent) for event in made["a"].seen(SlotsWanted)]
+
+
+def test_demand_has_a_cap_and_is_stated_again_only_when_half_the_queue_has_gone() -> None:
     made = mesh()
     made["a"].submit(*[spec() for _ in range(100)])
     made.run(100 * MILLISECOND_NS)
-    assert wanted(made) == [50]
+    first, (units, urgent) = with_urgent(made)
+    assert (first, units, urgent < 50) == ((50, 100), 50, True)
 
 
 def test_a_caller_that_sends_one_task_after_another_keeps_its_slot() -> None:
@@ -227,7 +232,7 @@ def test_demand_falls_when_tasks_are_cancelled_before_any_slot_came() -> None:
     (only,) = made["a"].submit(spec())
     made["a"].command(commands.CancelTasks(1, only))
     made.run(SECOND_NS)
-    assert wanted(made) == [1, 0]
+    assert with_urgent(made) == [(1, 1), (1, 0), (0, 0)]
     made.outlast_retention()
     assert made["a"].tasks.deadline() is None
 
