@@ -1,10 +1,11 @@
 """`concurrency=`, `rate=` and `per=` hold in the whole mesh, and their waiters block nobody."""
 
 from itertools import accumulate
+from typing import Annotated
 
 import pytest
 
-from mesh import Agent, Context
+from mesh import Agent, Bid, Context, Sensitive
 from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
 from protocols.tasks.parameters import TaskParameters
@@ -200,3 +201,50 @@ def test_handlers_that_wait_for_their_own_rate_hold_up_no_other_principal():
 def test_a_bad_limit_is_refused_where_it_is_declared(options, text):
     with pytest.raises((TypeError, ValueError), match=text):
         Agent("bad").skill(**options)(work)
+
+
+def test_an_operator_can_pause_and_promote_waiters(mesh):
+    handles = spread(mesh, run, [{"n": 0, "takes": 8}] + [{"n": n} for n in range(1, 9)])
+    mesh.client.pause(handles[1].id)
+    mesh.client.set_priority(handles[8].id, 5)
+    results(handles[2:])
+    assert begun(mesh)[:2] == [0, 8]
+    assert 1 not in begun(mesh)
+    mesh.client.resume(handles[1].id)
+    handles[1].result(timeout=10)
+
+
+def test_a_redriven_task_needs_a_permit_again(mesh):
+    (dead,) = spread(mesh, work, [{"takes": -1}], retries=1, backoff=0.1)
+    assert dead.outcome().state == "dead"
+    holders = spread(mesh, work, [{"n": n, "takes": 5} for n in range(2)])
+    assert mesh.client.redrive(dead.id)["redriven"] == [dead.id]
+    mesh.run(2)
+    assert mesh.client.task(dead.id)["state"] == "accepted"
+    results(holders)
+
+
+@pytest.mark.parametrize("kind", ["actor", "subscriber", "quoted", "rated", "exclusive"])
+def test_a_limit_on_a_sensitive_value_combines_with_other_features(kind):
+    async def serve(ctx: Context, card: Annotated[str, Sensitive], n: int) -> None:
+        await run(ctx, n, 1)
+
+    other, limit = Agent("other"), {"concurrency": 2, "per": "card", "slots": 8}
+    if kind == "actor":
+        other.actor("thing", key="n").handler(**limit)(serve)
+    elif kind == "subscriber":
+        other.subscribe("cards", name="serve", **limit)(serve)
+    else:
+        other.skill(rate="3/2s" if kind == "rated" else None, **limit)(serve)
+    if kind == "quoted":
+        other.quote("serve")(lambda: Bid(cost=1))
+    settings = CoreSettings(tasks=TaskParameters(resident_tasks=4))
+    with LocalMesh(peers=1, agents=other, seed=3, settings=settings) as mesh:
+        client = mesh.client.options(exclusive=kind == "exclusive")
+        for inputs in [{"card": "4111-secret", "n": n} for n in range(8)]:
+            if kind == "subscriber":
+                mesh.client.publish("cards", inputs)
+            else:
+                assert "4111-secret" not in str(client.task(client.submit("serve", **inputs).id))
+        mesh.run_until(lambda: len(lines(mesh, "a")) == 16, 30)
+        assert peak(mesh) == 2
