@@ -49,7 +49,8 @@ def test_a_run_goes_on_without_a_warning_if_nobody_had_its_key_meanwhile(agent):
 @pytest.mark.parametrize("is_strict", [True, False])
 def test_a_run_that_a_rival_has_overtaken_stops_if_it_is_strict_or_else_warns(agent, is_strict):
     host(agent, is_strict)
-    overtaken = (is_overtaken(agent, is_strict, seed) for seed in range(1, 20))
+    # With seed 1, a rival gets the key but loses its leader before it runs, and leaves no effect.
+    overtaken = (is_overtaken(agent, is_strict, seed) for seed in range(2, 20))
     assert any(overtaken), "no rival was quicker than the run after the outage"
 
 
