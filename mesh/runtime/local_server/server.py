@@ -375,8 +375,9 @@ class LocalServer:
                 self._receive_other(link, message)
 
     def _submit(self, link: LocalConnection | TokenLink, message: Submit) -> None:
-        # Children, and tasks that may have been accepted before, are work that is under way.
-        if not (message.parent or message.again):
+        # Children are work that is under way. A repeated submission may be too, but clients that
+        # move between slow peers would keep all of them starved with those.
+        if not message.parent:
             try:
                 self._overload.admit(len(message.inputs))
             except RefusedCommand as error:

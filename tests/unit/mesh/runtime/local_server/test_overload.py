@@ -46,7 +46,7 @@ def test_a_peer_that_is_loaded_or_was_paused_takes_everything(lag):
     assert all(peer.takes(256) for _ in range(3))
 
 
-def test_a_starved_peer_refuses_only_new_tasks_until_it_has_caught_up():
+def test_a_starved_peer_refuses_tasks_other_than_children_until_it_has_caught_up():
     peer = Peer()
     peer.lag(8, 0.5, 0.45)
     assert peer.takes(256)
@@ -55,7 +55,7 @@ def test_a_starved_peer_refuses_only_new_tasks_until_it_has_caught_up():
     assert refusal.kind == "Busy"
     assert 1000 <= refusal.retry_after_ms <= 3000
     assert peer.takes(parent="t", attempt=1)
-    assert peer.takes(again=True)
+    assert not peer.takes(again=True)
     peer.now += WINDOW_S / 2
     assert all(peer.takes(256) for _ in range(3))
 
