@@ -3,13 +3,21 @@
 A mutant changes one guard of the protocols, the core or the replay code, in this process only. A
 mutant that survives means that no scenario meets what its guard is for, or that
 no checker sees what then goes wrong.
+
+Only a checker or an assertion kills a mutant, and only in a run that passes without the mutant.
+After any other error the mutant counts as broken, because a patch that no longer fits the code
+raises errors too.
 """
 
 import argparse
 import multiprocessing
+import re
 import time
 from collections.abc import Iterator
+from functools import cache
+from typing import Literal, NamedTuple
 
+from mesh.core.admission import described
 from simulations.mutants.actors import ACTOR_MUTANTS
 from simulations.mutants.board import BOARD_MUTANTS
 from simulations.mutants.history import HISTORY_MUTANTS
@@ -21,12 +29,14 @@ from simulations.mutants.replay import REPLAY_MUTANTS
 from simulations.mutants.replication import REPLICATION_MUTANTS
 from simulations.mutants.runs import RUN_MUTANTS
 from simulations.mutants.voting import VOTING_MUTANTS
-from simulations.outcome import prepare
+from simulations.outcome import execute, prepare
 from simulations.plan import draw
 from simulations.scenario import SCENARIOS
 
 SCORE_LEAST = 0.95
 """The share of guards whose absence a sweep has to notice."""
+_CRASH = re.compile(r"(no-remote-assertion|no-internal-error): (?!.*: (AssertionError|Violation):)")
+"""How checkers report an exception that a core or a handler has caught, other than an assertion."""
 
 MUTANTS = (
     *MACHINE_MUTANTS,
@@ -42,26 +52,51 @@ MUTANTS = (
 )
 
 
-def attempt(mutant: Mutant, seeds: int) -> tuple[str, str]:
-    """Sweeps with a guard taken out: what noticed it, or two empty texts."""
-    with mutant.make():
-        for seed in range(seeds):
-            for name in mutant.scenarios:
-                try:
-                    prepare(draw(SCENARIOS[name], seed)).execute()
-                except Exception as error:  # noqa: BLE001 - any failure is what is wanted
-                    return f"{name} seed {seed}", f"{type(error).__name__}: {error}"[:160]
-    return "", ""
+class Trial(NamedTuple):
+    """What became of a mutant, in which scenario and seed, and with which error."""
+
+    verdict: Literal["killed", "SURVIVED", "BROKEN"]
+    run: tuple[str, int] | None = None
+    error: str = ""
+
+    def __str__(self) -> str:
+        """Return the trial as one line."""
+        where = f" in {self.run[0]} seed {self.run[1]}" if self.run else ""
+        return f"{self.verdict}{where}: {self.error[:240]}" if self.error else self.verdict
 
 
-def _work(index_and_seeds: tuple[int, int]) -> tuple[int, str, str, float]:
+def attempt(mutant: Mutant, seeds: int) -> Trial:
+    """Sweep with a guard taken out, until a run fails."""
+    run = None
+    try:
+        with mutant.make():
+            for run in [(name, seed) for seed in range(seeds) for name in mutant.scenarios]:
+                prepare(draw(SCENARIOS[run[0]], run[1])).execute()
+    except Exception as error:  # noqa: BLE001 - it is part of the verdict
+        is_kill = run and isinstance(error, AssertionError) and not _CRASH.match(str(error))
+        return Trial("killed" if is_kill else "BROKEN", run, described(error))
+    return Trial("SURVIVED")
+
+
+@cache
+def _fails_unchanged(name: str, seed: int) -> bool:
+    return execute(draw(SCENARIOS[name], seed)).failure is not None
+
+
+def confirmed(trial: Trial) -> Trial:
+    """Reject a kill by a run that also fails with every guard in place."""
+    if trial.verdict == "killed" and trial.run and _fails_unchanged(*trial.run):
+        return Trial("BROKEN", trial.run, "this run also fails without the mutant")
+    return trial
+
+
+def _work(index_and_seeds: tuple[int, int]) -> tuple[int, Trial, float]:
     index, seeds = index_and_seeds
     begun = time.process_time()
-    where, how = attempt(MUTANTS[index], seeds)
-    return index, where, how, time.process_time() - begun
+    return index, attempt(MUTANTS[index], seeds), time.process_time() - begun
 
 
-def outcomes(chosen: list[int], seeds: int, jobs: int) -> Iterator[tuple[int, str, str, float]]:
+def outcomes(chosen: list[int], seeds: int, jobs: int) -> Iterator[tuple[int, Trial, float]]:
     """Tries mutants, each in a process of its own."""
     context = multiprocessing.get_context("spawn")
     with context.Pool(jobs, maxtasksperchild=1) as pool:
@@ -69,7 +104,7 @@ def outcomes(chosen: list[int], seeds: int, jobs: int) -> Iterator[tuple[int, st
 
 
 def main() -> int:
-    """See the module; the exit status is 1 where the score is below `SCORE_LEAST`."""
+    """See the module; the exit status is 1 if the score is too low, or a mutant is broken."""
     parser = argparse.ArgumentParser(prog="python -m simulations.mutants", description=__doc__)
     parser.add_argument("words", nargs="*", help="only mutants with one of these in their name")
     parser.add_argument("--seeds", type=int, default=24)
@@ -80,11 +115,14 @@ def main() -> int:
         for index, mutant in enumerate(MUTANTS)
         if not options.words or any(word in mutant.name for word in options.words)
     ]
-    killed = 0
-    for index, where, how, seconds in outcomes(chosen, options.seeds, options.jobs):
-        killed += bool(where)
-        verdict = f"killed by {where}: {how}" if where else "SURVIVED"
-        print(f"{seconds:6.1f} s  {MUTANTS[index].name}: {verdict}", flush=True)
+    verdicts: list[str] = []
+    for index, found, seconds in outcomes(chosen, options.seeds, options.jobs):
+        trial = confirmed(found)
+        verdicts.append(trial.verdict)
+        print(f"{seconds:6.1f} s  {MUTANTS[index].name}: {trial}", flush=True)
+    killed, broken = verdicts.count("killed"), verdicts.count("BROKEN")
     score = killed / max(1, len(chosen))
     print(f"mutation score: {killed} of {len(chosen)} guards noticed ({score:.0%})")
-    return 0 if chosen and score >= SCORE_LEAST else 1
+    if broken:
+        print(f"{broken} broken: check that their patches still fit the code that they replace")
+    return 0 if score >= SCORE_LEAST and not broken else 1
