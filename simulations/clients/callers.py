@@ -8,6 +8,7 @@ awaits or what was not acknowledged, and attaches to the rest.
 Invariants:
     client-served: a client is told the end of every task that it submitted, unless the task was
         refused, or lost with the one disk that had it.
+    calls-are-repeated: a client that awaits a call is not told that it was lost with its leader.
 """
 
 import random
@@ -23,11 +24,13 @@ from protocols.tasks.commands import AttachTasks, SubmitTasks, TaskSpec
 from protocols.tasks.events import (
     ChildrenAccepted,
     ChildrenSettled,
+    Settled,
     SubmissionRefused,
     TasksAccepted,
     TasksAttached,
     TasksSettled,
 )
+from protocols.tasks.routing.result_watches import LOST_TRACK
 from simulations.world.guaranteed_tasks import is_drawn
 from simulations.world.observations import PeerStopped, RequestRefused
 from simulations.world.peer import SimulatedPeer
@@ -209,6 +212,7 @@ class Callers:
                 for settled in event.settled:
                     for submission in self._by_task.get(settled.task, ()):
                         if submission.home is peer and submission.is_connected:
+                            self._check_not_lost(world, submission, settled)
                             self._ended(submission, [settled.task])
             case PeerStopped():
                 for submission in tuple(self._open):
@@ -243,6 +247,15 @@ class Callers:
             if is_drawn(submission.specs[0]) and not submission.is_local and core is not None:
                 submission.is_local = True
                 self._draw_keys(world, submission, core.tasks.local_hint())
+
+    def _check_not_lost(self, world: World, submission: _Submission, end: Settled) -> None:
+        """Check the end of a call that its client's present peer has acknowledged."""
+        is_awaited = submission.manner == "awaited" and end.task in submission.open
+        is_accepted = submission.is_acknowledged and submission.request not in self._by_request
+        if not (end.error_kind == LOST_TRACK and is_awaited and is_accepted):
+            return
+        if not world.deletions.may_be_gone(world, end.task):
+            raise Violation(f"calls-are-repeated: {submission.home.name} has lost {end.task}")
 
     def _ended(self, submission: _Submission, tasks: list[str]) -> None:
         for task in tasks:

@@ -252,7 +252,7 @@ class _RunsOn(contextlib.ExitStack):
 
 
 _CRASHES = ("crash-storm", "disk-trouble", "nested-crashes", "everything-at-once")
-_LOCAL = ("cut-off", "pair")
+_LOCAL = ("cut-off-restarts", "cut-off", "pair")
 """Scenarios in which tasks stay in the journal of a local store."""
 _LOSS = ("lossy", "partition-heal", "everything-at-once", "nested-crashes")
 
@@ -324,11 +324,7 @@ MACHINE_MUTANTS = (
         ("paused-peer", "partition-heal", "everything-at-once"),
     ),
     Mutant("the end of a known task is not told again", _ends_untold, ("calm", "crash-storm")),
-    Mutant(
-        "a peer's restart goes unnoticed",
-        _restarts_unnoticed,
-        ("crash-storm", "nested-crashes", "everything-at-once"),
-    ),
+    Mutant("a peer's restart goes unnoticed", _restarts_unnoticed, ("quick-restarts",)),
     Mutant("nothing ever times out", _timeless, ("sick", "everything-at-once")),
     Mutant(
         "results are sent once",

@@ -93,12 +93,12 @@ REPLICATION_MUTANTS = (
     Mutant(
         "an unknown outcome is called a refusal",
         lambda: patch.object(submissions, "UNCONFIRMED", submissions.UNAVAILABLE),
-        ("cut-off",),
+        ("cut-off-restarts",),
     ),
     Mutant(
         "a local store keeps its tasks",
-        lambda: patch.object(Promotion, "want_later", nothing),
-        ("cut-off",),
+        lambda: patch.object(Promotion, "put_off", nothing),
+        ("cut-off-restarts",),
     ),
     Mutant(
         "a leader imports nothing",
@@ -108,6 +108,6 @@ REPLICATION_MUTANTS = (
     Mutant(
         "a call that is lost with its leader is not submitted again",
         lambda: patch.object(ResultWatches, "keep_spec", nothing),
-        ("one-partition", "failover"),
+        ("quick-restarts",),
     ),
 )

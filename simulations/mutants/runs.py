@@ -104,7 +104,7 @@ RUN_MUTANTS = (
     Mutant(
         "a restart forgets steps",
         lambda: patch.object(JournalReplay, "_put_steps", nothing),
-        ("cut-off",),
+        ("cut-off-restarts",),
     ),
     Mutant("a workflow that failed begins with nothing", _workflows_make_all_anew, _FLOWS),
     Mutant(

@@ -9,6 +9,7 @@ Invariants:
 """
 
 from collections import Counter
+from collections.abc import Iterable
 
 import msgspec
 
@@ -60,6 +61,9 @@ class RequestsAreAnswered:
                         # This may answer a second copy of a request whose first answer was lost.
                         tasks = [task for task in tasks if task not in self._children]
                     self._unrefused.subtract(tasks)
+                    # By the end, a client that has tried again would have hidden a false refusal.
+                    if not _is_of_handler(world, event.request):
+                        self._check_void(tasks)
             case JobHanded() if event.task in self._unrefused:
                 self._ran[event.task] = None
             case PeerStopped():
@@ -69,15 +73,21 @@ class RequestsAreAnswered:
         if self._open.pop(request, None) is None:
             raise Violation(f"requests-answered: request {request} is answered again")
 
+    def _check_void(self, tasks: Iterable[str]) -> None:
+        for task in tasks:
+            if task in self._ran and not self._unrefused[task]:
+                raise Violation(f"refused-is-void: {task} was refused, and has run")
+
     def finish(self, world: World) -> None:
         """Nothing old is open, and nothing has run that was refused."""
-        for task in self._ran:
-            if not self._unrefused[task]:
-                raise Violation(f"refused-is-void: {task} was refused, and has run")
+        self._check_void(self._ran)
         for request, (peer, asked_at) in self._open.items():
-            is_child = any(spec.parent for spec in world.requests.get(request, ()))
-            if not is_child and asked_at + PATIENCE_NS < world.now:
+            if not _is_of_handler(world, request) and asked_at + PATIENCE_NS < world.now:
                 raise Violation(f"requests-answered: {peer.name} never answered request {request}")
+
+
+def _is_of_handler(world: World, request: int) -> bool:
+    return any(spec.parent for spec in world.requests.get(request, ()))
 
 
 def _keyed_tasks(world: World, request: int) -> list[str]:
