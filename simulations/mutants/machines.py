@@ -69,9 +69,9 @@ def _ack_at_once() -> Patch:
     send = TaskOutbox.send
 
     def eager(
-        self: TaskOutbox, to: bytes, message: msgspec.Struct, *, prompt: bool = False
+        self: TaskOutbox, to: bytes, message: msgspec.Struct, *, prompt: bool = False, **more: Any
     ) -> None:
-        send(self, to, message, prompt=prompt or isinstance(message, messages.ResultsAck))
+        send(self, to, message, prompt=prompt or isinstance(message, messages.ResultsAck), **more)
 
     return patch.object(TaskOutbox, "send", eager)
 

@@ -11,7 +11,7 @@ from protocols.tasks.lifecycle.outcomes import Change, Outcomes
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.local_store.replay import JournalReplay
 from protocols.tasks.messages import NIL, SPENT
-from protocols.tasks.operations.signals_and_answers import SignalsAndAnswers
+from protocols.tasks.operations.signals_and_answers import AnsweredAlready, SignalsAndAnswers
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state.pauses import Pauses
@@ -25,8 +25,8 @@ from simulations.mutants.patches import Mutant, Patch, nothing
 
 
 def _any_attempt() -> Patch:
-    def any_of(self: Any, link: bytes, task_id: str, number: int) -> Task | None:
-        task: Task | None = self._store.tasks.get(task_id)
+    def any_of(self: Any, link: bytes, message: Any, now: Now) -> Task | None:
+        task: Task | None = self._store.tasks.get(message.task)
         return task if task is not None and task.current is not None else None
 
     return patch.object(StepRequests, "_current", any_of)
@@ -92,6 +92,18 @@ def _redriven_for_nobody() -> Patch:
     return patch.object(ResidentTasks, "ask", deaf)
 
 
+def _acknowledges_every_answer() -> Patch:
+    taken = vars(SignalsAndAnswers)["_taken"]
+
+    def lenient(*arguments: Any) -> Any:
+        try:
+            return taken(*arguments)
+        except AnsweredAlready as refusal:
+            return refusal.by
+
+    return patch.object(SignalsAndAnswers, "_taken", lenient)
+
+
 def _kept_letter(letter: StepSnapshot, task: Task) -> StepSnapshot:
     return letter
 
@@ -134,11 +146,7 @@ RUN_MUTANTS = (
     ),
     Mutant("a pause holds nothing", lambda: patch.object(Pauses, "of", nothing), ("operators",)),
     Mutant("a redriven child stops with its parents", _redriven_for_nobody, ("tree",)),
-    Mutant(
-        "the last answer counts",
-        lambda: patch.object(SignalsAndAnswers, "_check_open", nothing),
-        _FLOWS,
-    ),
+    Mutant("a second answer is acknowledged too", _acknowledges_every_answer, _FLOWS),
     Mutant(
         "a message is received again and again",
         lambda: patch.object(open_steps, "taken_of", _kept_letter),
