@@ -360,6 +360,16 @@ MACHINE_MUTANTS = (
         ("calm", "nested"),
     ),
     Mutant(
+        "a caller's limits on bids are ignored",
+        lambda: patch("protocols.tasks.bounds.BidLimits.objection", lambda *_: ""),
+        ("prices",),
+    ),
+    Mutant(
+        "dear hosts are on every shortlist",
+        lambda: patch("protocols.tasks.placement.ranking._wait_between", lambda *_: 0),
+        ("prices",),
+    ),
+    Mutant(
         "leases never end",
         lambda: Patches(
             patch.object(Grants, "expired", lambda *_: iter(())),

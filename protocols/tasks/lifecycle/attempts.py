@@ -414,6 +414,8 @@ class Attempts:
                 if slots is not None and outcome.status == OK:
                     self._measure(sums, slots, task, attempt, outcome, now)
                 self._decide(task, attempt, outcome, now)
+                if attempt.claim is not None:
+                    self._check_claim(task, attempt, attempt.claim, now)
             elif outcome.status == OK and not attempt.token and task.ending is None:
                 self._late(task, attempt, outcome, now)
         for slots, (count, elapsed) in sums.items():
@@ -469,7 +471,10 @@ class Attempts:
             return
         if has_result(lease.task) and lease.until:
             assert lease.pending is not None, "it has a result"
-            self._decide(lease.task, lease.task.current, lease.pending.outcome, now)
+            attempt = lease.task.current
+            self._decide(lease.task, attempt, lease.pending.outcome, now)
+            if attempt.claim is not None:
+                self._check_claim(lease.task, attempt, attempt.claim, now)
         else:
             self._lease_over(lease.task, now)
 
@@ -513,11 +518,6 @@ class Attempts:
         )
         return fault_of(known.check_output if known is not None else None, outcome.value)
 
-    def _decide(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
-        self._apply(task, attempt, outcome, now)
-        if attempt.claim is not None:
-            self._check_claim(task, attempt, attempt.claim, now)
-
     def _check_claim(self, task: Task, attempt: Attempt, claim: tuple[str, int], now: Now) -> None:
         """Add an attempt's end to its agent's track record, unless somebody else caused it."""
         status, pool = attempt.status, task.pool
@@ -526,7 +526,7 @@ class Attempts:
                 pool.skill, pool.version, attempt.peer, claim, status == OK, now.monotonic_ns
             )
 
-    def _apply(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
+    def _decide(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
         pool = task.pool
         self._dirty[pool] = None
         if outcome.status == LOST:

@@ -90,6 +90,7 @@ def test_a_run_has_its_timeline_its_spending_and_its_log(page, client):
     press(retried, "research")
     expect(group(page, "Output")).to_have_text("notes from the interviews")
     expect(rows(page, "Attempts").first).to_contain_text("503 from the transcript service")
+    expect(rows(page, "Bids").first).to_contain_text("cost 0, confidence 1, expected time")
     press(page, "Below write_story")
     expect(lanes).to_have_count(1)
     visit(page, page.url)  # of the child, which is shown within its run

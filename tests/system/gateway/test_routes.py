@@ -196,6 +196,15 @@ BAD_BODIES = {
 }
 
 
+def test_limits_on_bids_reach_the_task(http, operator):
+    path, body = "/v1/skills/recite", {"words": ["a"]}
+    task = http.post(f"{path}?max_cost=0&min_confidence=0.5", json=body).json()
+    story = operator.why(task["task"])
+    assert (story["max_cost"], story["min_confidence"]) == (0, 0.5)
+    for query in ("max_cost=-1", "max_cost=nan", "min_confidence=2"):
+        assert refusal(http.post(f"{path}?{query}", json=body)) == (422, "InvalidInput"), query
+
+
 def test_a_bad_request_is_refused_and_starts_nothing(http):
     path = "/v1/skills/charge"
     for name, (body, status, kind) in BAD_BODIES.items():

@@ -14,7 +14,9 @@ NAMED_MOST = 3
 def award_view(attempt: AttemptView, skill: str) -> dict[str, Any] | None:
     """Return an attempt's award in the shape of a lot, or None if none is stored."""
     award = decoded_award(attempt.award)
-    return award and {
+    if award is None:
+        return None
+    return {
         "lot": attempt.lot,
         "skill": skill,
         "kind": award.kind,
