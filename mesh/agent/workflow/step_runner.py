@@ -571,16 +571,16 @@ class StepRunner:
             return
         wait.awaited = lambda: (place,)
         self.scheduler.set_patience(wait, "long")
-        while self._ask_if_paused is not None and not self.is_halted:
+        while (ask := self._ask_if_paused) is not None and not self.is_halted:
             tick, asked_at = host.parking.make_event(), self._pause_asked_at
             host.after(PAUSED_S, tick.set)
             await tick.wait()
             self._check_running()
             # One request serves all the branches that are waiting.
-            if self._ask_if_paused is not None and asked_at == self._pause_asked_at:
+            if asked_at == self._pause_asked_at:
                 self._pause_asked_at = host.clock()
                 try:
-                    if not (await self._ask_if_paused()).is_paused:
+                    if not (await ask()).is_paused:
                         self._ask_if_paused = None
                 except Refused as error:
                     await self.refused(wait, error)
