@@ -1,11 +1,11 @@
 """Finds what people name: a scenario by its name or its file, and what resembles a wrong name."""
 
 import difflib
+from collections.abc import Container
 from pathlib import Path
 
 import msgspec
 
-from simulations.experiments.catalogue import EXPERIMENTS
 from simulations.plan import Plan, PlanError, load
 from simulations.reexecute import is_recording
 from simulations.scenario import PEERS_MOST, SCENARIOS, Scenario, load_scenario
@@ -20,8 +20,8 @@ class NoSuchScenario(PlanError):
     """No scenario has this name, and no file either."""
 
 
-def find_scenario(word: str) -> Scenario:
-    """The scenario of this name, or in this TOML file.
+def find_scenario(word: str, experiments: Container[str] = ()) -> Scenario:
+    """The scenario of this name, or in this TOML file. The names of `experiments` get a hint.
 
     Raises:
         NoSuchScenario: there is neither; suggests names.
@@ -33,7 +33,7 @@ def find_scenario(word: str) -> Scenario:
     path = Path(word)
     if path.suffix == ".toml" or "/" in word:
         return _read(path)
-    if word in EXPERIMENTS:
+    if word in experiments:
         hint = f"it is an experiment: mesh sim experiment {word}"
         raise NoSuchScenario(f"no scenario is called {word!r}: {hint}")
     near = difflib.get_close_matches(word, SCENARIOS, RESEMBLING, cutoff=0.5)

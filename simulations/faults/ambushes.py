@@ -56,7 +56,7 @@ class Ambush(msgspec.Struct, eq=False):
 class Ambushes:
     """The faults that wait for their moments."""
 
-    hears = (
+    hears: tuple[type[msgspec.Struct], ...] = (
         Committed, LeadershipStarted, LeadershipEnded, ReplicaRetired, RaftMessages, ChunkAnswered,
         ReplicaOffered, WriteBegan, RunQuote, *LOT_MOMENTS,
     )  # fmt: skip

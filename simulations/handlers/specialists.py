@@ -38,7 +38,8 @@ def specialist(name: str) -> Agent:
             ctx.spend(tokens=1)
         await attempt.stumble(Stumble(0.03, attempt.rng.choice(("hangs", "raises"))))
         attempt.observe(quotes.Quoted(ctx.task, name))
-        return quotes.bid_of(name, index)
+        cost = quotes.cost_of(name, index)
+        return None if cost is None else Bid(cost=cost)
 
     return agent
 

@@ -4,8 +4,6 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.agent import Bid
-
 SKILL = "advise"
 TOPICS = 5
 """A task's topic is its index modulo this. Nobody bids for the last topic."""
@@ -48,10 +46,9 @@ def agents_at(position: int) -> tuple[str, str]:
     return names[2 * position % len(names)], names[(2 * position + 1) % len(names)]
 
 
-def bid_of(agent: str, index: int) -> Bid | None:
-    """Return an agent's bid for a task."""
-    cost = COSTS[agent].get(index % TOPICS)
-    return None if cost is None else Bid(cost=cost)
+def cost_of(agent: str, index: int) -> float | None:
+    """Return what an agent asks for a task, or None if it abstains."""
+    return COSTS[agent].get(index % TOPICS)
 
 
 def is_limited(index: int) -> bool:
@@ -61,5 +58,5 @@ def is_limited(index: int) -> bool:
 
 def may_run(agent: str, index: int) -> bool:
     """Return whether an agent bids for a task within its caller's limit."""
-    bid = bid_of(agent, index)
-    return bid is not None and (bid.cost <= MAX_COST or not is_limited(index))
+    cost = cost_of(agent, index)
+    return cost is not None and (cost <= MAX_COST or not is_limited(index))

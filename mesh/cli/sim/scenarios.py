@@ -279,11 +279,12 @@ def scenario_of(
     word: str, peers: int | None, duration: float | None, signatures: "Signatures | None" = None
 ) -> "Scenario":
     """The scenario that somebody named, as they want it; ends the process where there is none."""
+    from simulations.experiments.catalogue import EXPERIMENTS
     from simulations.plan import PlanError, draw
     from simulations.scenario_lookup import find_scenario, resized
 
     try:
-        scenario = resized(find_scenario(word), peers, duration, signatures)
+        scenario = resized(find_scenario(word, EXPERIMENTS), peers, duration, signatures)
         draw(scenario, 0)  # a fault that names a peer too many is told at once
     except PlanError as error:
         fail(str(error), USAGE)

@@ -81,8 +81,8 @@ class BestQuotesWin:
         index, winner = self._indexes[task], awards[-1].bids[0]
         priced = [bid for bid in awards[-1].bids if bid.score >= 0]
         for bid in priced:
-            real = quotes.bid_of(bid.agent, index)
-            if real is None or round(real.cost * 1e6) != bid.cost:
+            real = quotes.cost_of(bid.agent, index)
+            if real is None or round(real * 1e6) != bid.cost:
                 raise Violation(f"best-quote-wins: {bid.name} did not ask that price for {task}")
         world.coverage["a busy agent wins"] += bool(winner.delay_us)
         if None in awards:

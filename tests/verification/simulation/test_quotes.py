@@ -9,6 +9,7 @@ from protocols.tasks.placement import quote_ranking
 from protocols.tasks.placement.absent_hosts import AbsentHosts
 from protocols.tasks.worker import quoting
 from simulations.experiments import market
+from simulations.handlers.market_trial import DISPATCHER, QUOTES
 from simulations.plan import draw
 from simulations.run import Run
 from simulations.scenario import SCENARIOS
@@ -40,5 +41,5 @@ def test_the_checker_notices(monkeypatch, owner, name, broken, invariant):
 
 @pytest.mark.slow
 def test_a_correct_answer_costs_at_most_15_per_cent_more_than_under_the_dispatcher():
-    _, quotes = market.rows(1000, (market.DISPATCHER, market.QUOTES))
+    _, quotes = market.rows(1000, (DISPATCHER, QUOTES))
     assert quotes.over_dispatcher <= 1.15
