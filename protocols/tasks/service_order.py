@@ -90,30 +90,41 @@ class _Level(Generic[Item]):
 class ServiceOrder(Generic[Item]):
     """Distinct items that wait. Adding, finding or removing one does not look at the others.
 
+    Usually all items have the same priority, share and rank, and one line holds them. Levels and
+    lanes are built when a different item comes, and are used until nothing waits.
+
     Attributes:
-        children: How many of the items have a depth.
+        size: How many items wait. Unlike `len`, it costs no call.
         priority: The highest priority that waits, or else that of the item that left last.
     """
 
     def __init__(self) -> None:
+        self._alike: OrderedDict[Item, None] = OrderedDict()
+        self._kind: tuple[int, Hashable, Rank] = (0, None, NEW)
+        self._has_served = False
+        """The one line, what its items have in common, and whether it has had a turn."""
         self._levels: dict[int, _Level[Item]] = {}
         self._priorities: list[int] = []
         self._places: dict[Item, tuple[_Level[Item], _Lane[Item], Rank]] = {}
+        """Where the items are that came after the levels were built. The others are of `_kind`."""
         self._passed = [0, 0]
         """How many items were served while several priorities waited, without and with held lanes.
 
         With one count, all turns of a lane could come while it is held.
         """
-        self.children = self.priority = 0
+        self.size = self.priority = self._children = 0
 
     def __len__(self) -> int:
-        return len(self._places)
+        return self.size
 
     def __contains__(self, item: Item) -> bool:
-        return item in self._places
+        return item in self._alike or item in self._places
 
     def __iter__(self) -> Iterator[Item]:
         """Yield the items lazily, in the order of service. They must not change meanwhile."""
+        return self._by_turns() if self._levels else iter(self._alike)
+
+    def _by_turns(self) -> Iterator[Item]:
         priorities, passed = self._priorities.copy(), self._passed[False]
         begun: dict[int, Iterator[tuple[int, Item]]] = {}
         while priorities:
@@ -130,17 +141,52 @@ class ServiceOrder(Generic[Item]):
     @property
     def urgent(self) -> int:
         """How many items have the highest priority."""
-        return self._levels[self.priority].count if self._levels else 0
+        return self._levels[self.priority].count if self._levels else self.size
+
+    @property
+    def children(self) -> int:
+        """How many items have a depth."""
+        return self.size if not self._levels and self._kind[2][0] else self._children
 
     def top_level_in(self, key: LaneKey) -> int:
         """Return how many items of a lane are not children."""
+        if not self._levels:
+            return self.size - self.children if key == self._kind[:2] else 0
         level = self._levels.get(key[0])
         lane = None if level is None else level.lanes.get(key[1])
         return 0 if lane is None else lane.count - lane.children
 
     def add(self, item: Item, priority: int, share: Hashable, rank: Rank = NEW) -> None:
         """Add an item behind those of its rank. A new lane precedes only the one served last."""
-        assert item not in self._places, "one-place: it waits already"
+        if not self.size:
+            self._kind, self.priority, self._has_served = (priority, share, rank), priority, False
+        self.size += 1
+        if self._levels or (priority, share, rank) != self._kind:
+            if not self._levels:
+                self._build_first_lane()
+            self._place(item, priority, share, rank)
+        else:
+            assert item not in self._alike, "one-place: it waits already"
+            self._alike[item] = None
+
+    def _build_first_lane(self) -> None:
+        """Turn the one line into a lane, without looking at its items."""
+        priority, share, rank = self._kind
+        level = self._levels[priority] = _Level()
+        lane = level.lanes[share] = _Lane((priority, share))
+        lane.lines[rank], lane.ranks, self._priorities = self._alike, [rank], [priority]
+        level.count = lane.count = len(self._alike)
+        lane.children = self._children = lane.count if rank[0] else 0
+        level.served = share if self._has_served else None
+
+    def _place_of(self, item: Item) -> tuple[_Level[Item], _Lane[Item], Rank]:
+        if (place := self._places.get(item)) is not None:
+            return place
+        priority, share, rank = self._kind
+        return self._levels[priority], self._levels[priority].lanes[share], rank
+
+    def _place(self, item: Item, priority: int, share: Hashable, rank: Rank) -> None:
+        assert item not in self, "one-place: it waits already"
         level = self._levels.get(priority)
         if level is None:
             level = self._levels[priority] = _Level()
@@ -161,42 +207,52 @@ class ServiceOrder(Generic[Item]):
         lane.count += 1
         if rank[0]:
             lane.children += 1
-            self.children += 1
+            self._children += 1
 
     def advance(self, item: Item) -> None:
         """Move an item before those of its rank, and give its lane the next turn."""
-        level, lane, rank = self._places[item]
+        if not self._levels:
+            self._build_first_lane()
+        level, lane, rank = self._place_of(item)
         lane.lines[rank].move_to_end(item, last=False)
         level.lanes.move_to_end(lane.key[1], last=False)
         level.served = None
 
     def first(self) -> Item | None:
         """Return the item whose turn it is, without removing it."""
+        if not self._levels:
+            return next(iter(self._alike), None)
         count, priority = len(self._priorities), self.priority
-        if not count:
-            return None
         if count > 1:
             priority = self._priorities[_whose_turn(count, self._passed[False])]
         return next(iter(self._levels[priority].lanes.values())).first()
 
     def first_beside(self, is_held: Callable[[LaneKey], bool]) -> Item | None:
         """Return the item whose turn it is if the held lanes may serve only their children."""
-        ready = []
-        for priority in self._priorities:
+        if not self._levels:
+            return self.first() if self.children or not is_held(self._kind[:2]) else None
+        ready, passed = [], self._passed[True]
+        for priority in reversed(self._priorities):
             for lane in self._levels[priority].lanes.values():
                 if lane.children or not is_held(lane.key):
                     ready.append(lane)
                     break
+            if ready and passed % AGEING != AGEING - 1:
+                break
         if not ready:
             return None
-        lane = ready[_whose_turn(len(ready), self._passed[True])]
+        lane = ready[-1 - _whose_turn(len(ready), passed)]
         return lane.first(is_held(lane.key))
 
     def take(self, item: Item, has_held_lanes: bool = False) -> None:
         """Remove an item that is served, which uses up the turn of its priority and its share."""
+        if not self._levels:
+            del self._alike[item]
+            self.size, self._has_served = self.size - 1, True
+            return
         if len(self._priorities) > 1:
             self._passed[has_held_lanes] += 1
-        level, lane, rank = self._places[item]
+        level, lane, rank = self._place_of(item)
         lane.passed = lane.passed + 1 if rank[0] and lane.count > lane.children else 0
         level.served = lane.key[1]
         if level.count > lane.count:
@@ -205,14 +261,18 @@ class ServiceOrder(Generic[Item]):
 
     def remove(self, item: Item) -> None:
         """Remove an item without using up any turn."""
-        level, lane, rank = self._places.pop(item)
+        self.size -= 1
+        if not self._levels:
+            del self._alike[item]
+            return
+        level, lane, rank = self._places.pop(item, None) or self._place_of(item)
         line = lane.lines[rank]
         del line[item]
         level.count -= 1
         lane.count -= 1
         if rank[0]:
             lane.children -= 1
-            self.children -= 1
+            self._children -= 1
         if line:
             return
         priority, share = lane.key

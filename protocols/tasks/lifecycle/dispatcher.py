@@ -73,7 +73,7 @@ class Dispatcher(Part):
                     self._quoted.fill(pool, now)
                     continue
                 has_host = not pool.to or self._direct.tend(pool, mono)
-                if not self._prices.fill(pool, now) and has_host and len(pool.queue):
+                if not self._prices.fill(pool, now) and has_host and pool.queue.size:
                     attempts.fill(pool, now)
                 self._reclaiming.sent_ahead(pool, now)
                 self._pools.settle_demand(pool, mono)

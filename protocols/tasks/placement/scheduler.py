@@ -351,9 +351,9 @@ class Pool:
         Those that were sent ahead count only at first. Later they have either started in a spare
         place at their worker, or its heartbeats have them reclaimed.
         """
-        if not len(self.queue):
+        if not self.queue.size:
             self.avoiding = 0
-        waiting = self.queue.unheld if self.is_saturated else len(self.queue)
+        waiting = self.queue.unheld if self.is_saturated else self.queue.size
         wanted = waiting + self.seated + self.avoiding
         for slots in self.crowded:
             if now >= slots.heard_at + RECLAIMED_NS:
@@ -375,7 +375,7 @@ class Pool:
     def avoided(self, now: int) -> tuple[bytes, ...]:
         """Return the peers that every queued task avoids, where a slot would be useless."""
         first = self.queue.first()
-        if first is None or not first.avoid or len(self.queue) > TAIL_LOOK_LIMIT:
+        if first is None or not first.avoid or self.queue.size > TAIL_LOOK_LIMIT:
             return ()
         tasks = list(self.queue.upcoming())
         return tuple(peer for peer in first.avoid if all(avoids(task, peer, now) for task in tasks))
@@ -388,7 +388,7 @@ class Pool:
     @property
     def is_empty(self) -> bool:
         """Whether the pool has no tasks and no slots, so that it can be evicted."""
-        waiting = len(self.queue) + self.delayed + self.aside
+        waiting = self.queue.size + self.delayed + self.aside
         return not (waiting or self.running or self.parked or self.slots)
 
     def has_idle(self) -> bool:
@@ -409,7 +409,7 @@ class Pool:
         """
         self.again_at = NEVER
         self.avoiding = 0
-        if not len(self.queue) or not self.free:
+        if not self.queue.size or not self.free:
             return
         ready = list(self.free)
         if self.ranking is not None:
@@ -417,7 +417,7 @@ class Pool:
         elif len(ready) > 1:
             ready.sort(key=Slots.answer_us)
         for slots in ready:
-            if not len(self.queue):
+            if not self.queue.size:
                 return
             room = self._room(slots, now)
             if room <= 0:
@@ -452,7 +452,7 @@ class Pool:
         Only the worker knows which of them wait: an assignment that is held for its commit is
         overtaken by those of the fast path.
         """
-        if self.running < 2 or len(self.queue) or self.to:
+        if self.running < 2 or self.queue.size or self.to:
             return
         idle = self._idle()
         if not idle:
@@ -496,7 +496,7 @@ class Pool:
 
     def _left(self, slots: Slots) -> float:
         """Return how many queued tasks a slot can expect to get. A fast slot gets more."""
-        even = len(self.queue) / max(1, self.total)
+        even = self.queue.size / max(1, self.total)
         pace = slots.pace
         if not pace.samples or len(self.slots) > TAIL_LOOK_LIMIT:
             return even
@@ -508,7 +508,7 @@ class Pool:
 
     def _share(self, slots: Slots, room: int) -> int:
         """Return a batch size: a fair share of the queue, but at least 0.5 ms of work."""
-        fair = -(-len(self.queue) * slots.count // self.total)
+        fair = -(-self.queue.size * slots.count // self.total)
         service_us = slots.pace.mean_us
         least = int(self.target_us / 8 / max(service_us, 1.0)) if slots.pace.samples else 1
         return min(room, BATCH_LIMIT, max(fair, least, slots.count - len(slots.running)))
@@ -520,7 +520,7 @@ class Pool:
         is_saturated = self.is_saturated
         if is_saturated and not queue.unheld:
             return tasks
-        if len(queue) <= TAIL_PER_SLOT * self.total and not self._is_worth(slots, now):
+        if queue.size <= TAIL_PER_SLOT * self.total and not self._is_worth(slots, now):
             pause = int(slots.expected_us(0) * MICROSECOND_NS) // 8
             self._look_again(now + max(pause, MILLISECOND_NS))
             return tasks
@@ -562,7 +562,7 @@ class Pool:
 
     def _is_worth(self, slots: Slots, now: int) -> bool:
         """Return whether a task would end here before faster slots could finish the queue."""
-        if len(self.slots) == 1 or len(self.queue) > TAIL_LOOK_LIMIT or self.ranking is not None:
+        if len(self.slots) == 1 or self.queue.size > TAIL_LOOK_LIMIT or self.ranking is not None:
             return True
         tasks = self.queue.upcoming()
         first = next(tasks)

@@ -213,7 +213,7 @@ class Hosted:
     @property
     def queued(self) -> int:
         """The number of jobs that are assigned and have not ended, except parked ones."""
-        return len(self.queue) + self.running
+        return self.queue.size + self.running
 
     @property
     def occupancy(self) -> Occupancy:
@@ -301,8 +301,7 @@ class Hosted:
 
     def next_job(self) -> HeldJob | None:
         """Return the waiting job whose turn it is, if there is a place for it."""
-        job = self.queue.first()
-        if job is None:
+        if not self.queue.size or (job := self.queue.first()) is None:
             return None
         if job.state == QUEUED:
             return job if self.running < self.limit else None

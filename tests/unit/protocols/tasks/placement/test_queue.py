@@ -265,3 +265,18 @@ def test_newcomers_go_before_the_share_served_last_but_cannot_starve_it():
         order.append(queue.pop().id)
         queue.push(task("new", submitter=str(number)))
     assert order[:3] == ["big", "new", "big"]
+
+
+@pytest.mark.parametrize("depth", [0, 1])
+def test_tasks_of_one_kind_keep_their_places_when_another_kind_comes_and_goes(depth):
+    queue = Queue()
+    for _ in range(2):
+        alike = [task(name, depth=depth) for name in "abcd"]
+        for each in alike[:3]:
+            queue.push(each)
+        assert (queue.pop(), queue.children, queue.urgent) == (alike[0], 2 * depth, 2)
+        queue.push(task("other", submitter="other"))
+        queue.push(alike[3])
+        queue.remove(alike[2])
+        assert (len(queue), queue.children, alike[1] in queue) == (3, 2 * depth, True)
+        assert drained(queue) == ["other", "b", "d"]
