@@ -3,6 +3,7 @@
 import pytest
 
 from mesh.agent import Context
+from protocols.tasks.state.task import Lease
 from tests.support.local_mesh.agents import diary
 from tests.support.local_mesh.workflow_rig import (
     do,
@@ -12,6 +13,19 @@ from tests.support.local_mesh.workflow_rig import (
     result,
     until_suspended,
 )
+
+
+@pytest.fixture
+def holders(monkeypatch):
+    """The skills that got the key. A rival may lose its leader before it has any effect."""
+    skills, granted = set(), Lease.granted
+
+    def note(lease, *grant):
+        skills.add(lease.task.envelope.skill)
+        granted(lease, *grant)
+
+    monkeypatch.setattr(Lease, "granted", note)
+    return skills
 
 
 def host(agent, is_strict):
@@ -47,15 +61,17 @@ def test_a_run_goes_on_without_a_warning_if_nobody_had_its_key_meanwhile(agent):
 
 
 @pytest.mark.parametrize("is_strict", [True, False])
-def test_a_run_that_a_rival_has_overtaken_stops_if_it_is_strict_or_else_warns(agent, is_strict):
+def test_a_run_that_a_rival_has_overtaken_stops_if_it_is_strict_or_else_warns(
+    agent, is_strict, holders
+):
     host(agent, is_strict)
-    # With seed 1, a rival gets the key but loses its leader before it runs, and leaves no effect.
-    overtaken = (is_overtaken(agent, is_strict, seed) for seed in range(2, 20))
+    overtaken = (is_overtaken(agent, is_strict, seed, holders) for seed in range(1, 20))
     assert any(overtaken), "no rival was quicker than the run after the outage"
 
 
-def is_overtaken(agent, is_strict, seed):
+def is_overtaken(agent, is_strict, seed, holders):
     diary.clear()
+    holders.clear()
     with local_mesh(agent, peers=4, seed=seed) as mesh:
         run = mesh.client.options(exclusive="ledger", key="run").submit("book")
         mesh.run_until(effects)
@@ -68,7 +84,8 @@ def is_overtaken(agent, is_strict, seed):
         for peer in mesh.peers:
             mesh.restart(peer)
         mesh.run(20)
-        has_lost = "rival" in effects()
+        has_run = "rival" in effects()
+        has_lost = has_run or "rival" in holders
         if has_lost and is_strict:
             assert ended(mesh, run)["error"]["kind"] == "ExclusiveKeyLost"
             assert "write" not in effects()
@@ -77,4 +94,4 @@ def is_overtaken(agent, is_strict, seed):
         result(mesh, run)
         warnings = mesh.client.task(run.id)["warnings"]
         assert ["another task may have had it" in each for each in warnings] == [True] * has_lost
-    return has_lost
+    return has_run
