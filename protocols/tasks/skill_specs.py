@@ -183,6 +183,15 @@ def _kind_of(schema: bytes) -> tuple[bool, tuple[int, ...], SkillTerms]:
     return said.get("workflow") is True, tuple(backoff), terms
 
 
+def has_scoped_limits(spec: SkillSpec) -> bool:
+    """Return whether a skill has a concurrency limit, or a limit for each value of an input."""
+    schema = spec.input_schema
+    try:
+        return (b'"concurrency"' in schema or b'"per"' in schema) and _kind_of(schema)[2].is_scoped
+    except (ValueError, TypeError, RecursionError):
+        return False
+
+
 def _default_of(schema: object, name: str) -> bytes:
     """Return the digest of an input's default, which is null unless the schema has one."""
     match schema:

@@ -148,7 +148,9 @@ class TaskLeader:
         self.breakers = breakers = Breakers()
         self.pools = pools = Pools(me, parameters, outbox, breakers, catalogue, rng, version)
         self.exclusion = exclusion = Exclusion(me, boot, drawn, pools.dirty, outbox, store)
-        self.gate = gate = Gate(exclusion, self.backlog, pools.dirty, outbox, local, store)
+        self.gate = gate = Gate(
+            exclusion, self.backlog, pools.dirty, outbox, local, store, catalogue
+        )
         self.outcomes = outcomes = Outcomes(
             parameters, store, exclusion, gate, catalogue, breakers, timers, outbox, rng
         )

@@ -94,6 +94,7 @@ class _Want(msgspec.Struct, eq=False):
     since: int
     drawn: Amounts | None = None
     used_ms: int = AMOUNT_LIMIT
+    has_asked_people: bool = False
 
 
 class _Spender(msgspec.Struct):
@@ -160,6 +161,16 @@ class Budgets:
             return True
         self._reserve(task, floor, now)
         return False
+
+    def awaits_people(self, task: Task) -> bool:
+        """Return whether a task cannot start unless people raise a budget."""
+        return task in self._wants and self._wants[task].has_asked_people
+
+    def withdraw(self, task: Task) -> None:
+        """Give back what is reserved for an attempt that cannot start yet."""
+        if (tab := task.account.tab) is not None and not tab.holds:
+            self._put(task, Tab(tab.attempt, spent=tab.spent))
+            self._gate.note(task, tab=None)
 
     def _reserve(self, task: Task, floor: Amounts, now: Now) -> None:
         if task not in self._wants:
@@ -333,6 +344,9 @@ class Budgets:
                 self._ask(task, key, text, now)
             if question is None or question.is_unasked or question.state in UNFINISHED:
                 task.waits_for = f"an answer to: {text}"
+                if not want.has_asked_people:
+                    want.has_asked_people = True
+                    self._gate.recheck((task,))
                 if not budget.principal:
                     self._gate.backlog.set_aside(task)
                 return asking

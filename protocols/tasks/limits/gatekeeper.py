@@ -9,6 +9,8 @@ touched when the wait may be over, and then goes through all checks again.
 import heapq
 from collections import OrderedDict
 
+from msgspec.structs import replace
+
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.actors.mailboxes import Mailboxes
@@ -169,6 +171,7 @@ class Gatekeeper(Part):
     def _look(self, task: Task, now: Now) -> None:
         if task.state != ACCEPTED:
             self._gate.held.pop(task, None)
+            self._gate.sent_back.pop(task, None)
         if (
             task.current is None
             and task.attempts
@@ -178,9 +181,11 @@ class Gatekeeper(Part):
         ):
             task.waits_for = ""
         self._budgets.look(task, now)
+        self._rates.look(task, now.monotonic_ns)
         if task.bounds.skill.concurrency:
             self._permits.look(task)
-        self._rates.look(task, now.monotonic_ns)
+            if task.state == ACCEPTED:
+                self._yield_to_holders(task)
         if task.bounds.turn is not None or task.bounds.chain:
             self._actor_calls.look(task, now)
             if not task.envelope.stands_for:
@@ -196,8 +201,18 @@ class Gatekeeper(Part):
         if self._is_ready(task, now):
             return self._is_within_limits(task, now)
         if task.bounds.skill.concurrency:
-            self._permits.withdraw(task)
+            self._withdraw(task)
         return False
+
+    def _withdraw(self, task: Task) -> None:
+        self._permits.withdraw(task)
+        self._yield_to_holders(task)
+
+    def _yield_to_holders(self, task: Task) -> None:
+        """Have a task without a permit give back what those with permits might wait for."""
+        if task.account.permit is None and not task.envelope.stands_for:
+            self._rates.withdraw(task)
+            self._budgets.withdraw(task)
 
     def _is_ready(self, task: Task, now: Now) -> bool:
         """Return whether nothing but its limits keeps a task from starting."""
@@ -240,7 +255,19 @@ class Gatekeeper(Part):
         )
 
     def _is_within_limits(self, task: Task, now: Now) -> bool:
+        if self._catalogue.limited and (added := self._gate.added_limits(task)):
+            self._withdraw(task)
+            bounds = replace(task.bounds, skill=added)
+            self._versions.move(task, replace(task.envelope, bounds=bounds), now)
         bounds = task.bounds
+        if bounds.skill.concurrency:
+            if self._budgets.awaits_people(task):
+                self._withdraw(task)
+                return False
+            if task not in self._gate.sent_back and self._permits.lacks_host(task):
+                self._withdraw(task)
+                if task.account.permit is None:
+                    return True  # Only the queue notices a new host, or asks for workers.
         terms = terms_now(task, self._catalogue) if bounds.skill.is_scoped else bounds.skill
         # A workflow that resumes after a suspension has already had its turn.
         rate = None if is_between_steps(task) or not bounds.skill.rate else terms.rate

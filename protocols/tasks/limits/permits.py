@@ -11,6 +11,9 @@ free, and now and then to those that hold the permits for which tasks wait here.
 
 A task lends its permit to one descendant at a time, because recursion would deadlock otherwise.
 
+A task that has not begun, and waits for a host, a bid or its exclusive key, does so without a
+permit. `Gate.may_run` sends it back for one when it could start.
+
 Invariants:
     permits-are-counted: the register counts every permit that a partition has or may recover.
     permits-have-rows: a task that holds a permit of its own has a row for it.
@@ -27,6 +30,7 @@ from msgspec.structs import replace
 from mesh.limits import CONCURRENCY_LIMIT, PERMITS_PREFIX
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.tasks.bounds import Permit
+from protocols.tasks.limits.key_lines import KeyLines
 from protocols.tasks.limits.permit_ledger import (
     SERVED_LIMIT,
     SHARE_BYTES,
@@ -41,6 +45,7 @@ from protocols.tasks.limits.permit_ledger import (
 from protocols.tasks.limits.scopes import scope_in_words, scope_of, terms_now
 from protocols.tasks.messages import PermitsWanted
 from protocols.tasks.parts import Part
+from protocols.tasks.placement.backlog import ASIDE
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.registers import Register, Registers
@@ -235,6 +240,9 @@ class Permits(Part):
         self._waiting: dict[Task, _Semaphore] = {}
         self._wanted: dict[_Semaphore, None] = {}
         """The limits that have waiters."""
+        self._key_lines = KeyLines(store, gate)
+        self._stuck: dict[Task, int] = {}
+        """How many audits have found a task unable to use its permit."""
         self.releases: dict[int, deque[tuple[int, str]]] = {}
         self._uncommitted: dict[tuple[int, str], int] = {}
 
@@ -252,6 +260,9 @@ class Permits(Part):
             return False
         semaphore = self._semaphore(scope_of(task))
         lender = self._lender(task, semaphore.scope)
+        if lender is None and not self._key_lines.admits(task, semaphore.scope):
+            self._stop_waiting(task)
+            return False
         if lender is not None and self._borrows(task, lender):
             self._stop_waiting(task)
             return True
@@ -267,6 +278,7 @@ class Permits(Part):
         if (is_blocked or backlog.has_diverted(task, cause)) and backlog.divert(
             task, cause, keep=is_waiting
         ):
+            self._stuck.pop(task, None)  # It may be paged out now.
             return False
         self._waiting[task], self._wanted[semaphore] = semaphore, None
         if semaphore.waiters.add(task, lender_id):
@@ -281,6 +293,18 @@ class Permits(Part):
     def withdraw(self, task: Task) -> None:
         """Let others go before a task that cannot start now, unless it is using its permit."""
         self._stop_waiting(task)
+        self._stuck.pop(task, None)
+        self._release_unused(task)
+        if task.account.permit is None or task.state not in UNFINISHED:
+            self._key_lines.leave(task)
+
+    def lacks_host(self, task: Task) -> bool:
+        """Return whether no healthy host could run a task now."""
+        envelope = task.envelope
+        able = self._catalogue.able(envelope.skill, envelope.version, envelope.requires)
+        return envelope.to not in able if envelope.to else not able
+
+    def _release_unused(self, task: Task) -> None:
         permit = task.account.permit
         if permit is None or task.state in (RUNNING, LEFT) or self._gate.lingering.runs(task):
             return
@@ -394,7 +418,7 @@ class Permits(Part):
         self._audit(semaphore)
 
     def _audit(self, semaphore: _Semaphore) -> None:
-        """Free the permits of tasks that were erased or replaced before their handlers stopped."""
+        """Free the permits of tasks that cannot use them, or that were erased or replaced."""
         for number, led in self._partitions.by_number.items():
             holders = self._holders(semaphore, number)
             for holder in list(islice(holders, PORTION)):
@@ -405,10 +429,32 @@ class Permits(Part):
                 else:
                     permit = task.account.permit
                     is_held = permit is not None and permit.scope == semaphore.scope
+                    if permit is not None and not permit.lender:
+                        self._reclaim(task)
                 if not is_held:
                     self._free(semaphore, number, holder)
         for lender in islice(semaphore.waiters.below, PORTION):
             self._offer_loan(semaphore, lender)
+
+    def _reclaim(self, task: Task) -> None:
+        """Take a permit from its holder or last borrower, if that needs more than a slot."""
+        while (borrower := self._borrower(task)) is not None:
+            task = borrower
+        if task.state == ACCEPTED and task not in self._gate.held and self._is_stuck(task):
+            audits = self._stuck[task] = self._stuck.get(task, 0) + 1
+            # It keeps each permit twice as long as the last, so it gets a busy key in the end.
+            if audits.bit_count() == 1:
+                self._release_unused(task)
+                self._gate.touch(task)
+
+    def _is_stuck(self, task: Task) -> bool:
+        lease, ranking = task.lease, task.pool.ranking
+        if task.envelope.exclusive is not None and (lease is None or lease.why):
+            return True
+        if task in self._gate.followed:
+            return task.window is not None and task.window.lane == ASIDE  # Nobody has bid.
+        is_priced_out = task.bid_limits is not None and ranking is not None and not ranking.admitted
+        return is_priced_out or self.lacks_host(task)
 
     def _semaphore(self, scope: str) -> _Semaphore:
         found = self._registers.find(PERMITS_PREFIX + scope, _Semaphore)

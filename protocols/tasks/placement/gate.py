@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 
 from protocols.machine import Now
-from protocols.tasks.bounds import UNUSED
+from protocols.tasks.bounds import SCOPED_LIMITS, UNUSED, SkillTerms
 from protocols.tasks.events import TaskLimited
 from protocols.tasks.messages import DONE, StepsTold, StepsWanted, StepTold
 from protocols.tasks.parameters import NEVER
@@ -22,6 +22,7 @@ from protocols.tasks.placement.backlog import Backlog
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.lingering import Lingering
 from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.pauses import Pauses
@@ -37,6 +38,7 @@ class Gate:
         held: The tasks that are waiting here.
         touched: The tasks that the gatekeeper has to check.
         followed: The tasks that are placed by quotes. When one is touched, it is `stirred` too.
+        sent_back: The held tasks that were offered a slot before they were within their limits.
         turn_ends: For each task that has a turn under a rate limit, when that turn expires.
         paused: The partitions whose tasks all wait here (`pause.py`).
         pauses: What operators have paused.
@@ -52,9 +54,11 @@ class Gate:
         outbox: CommitOutbox,
         local: LocalStore,
         store: ResidentTasks,
+        catalogue: Catalogue,
     ) -> None:
         self.backlog = backlog
         self._local = local
+        self._catalogue = catalogue
         self.paused: set[int] = set()
         self._store = store
         self.pauses = Pauses(store)
@@ -69,6 +73,7 @@ class Gate:
         self.touched: dict[Task, None] = {}
         self.followed: dict[Task, None] = {}
         self.stirred: dict[Task, None] = {}
+        self.sent_back: dict[Task, None] = {}
         self.turn_ends: dict[Task, int] = {}
 
     def enter(self, task: Task, is_first: bool = False) -> None:
@@ -123,6 +128,7 @@ class Gate:
         """Forget a task that was paged out. Only the cache may still have to hear of that."""
         if not task.bounds.skill.cache_ms:
             self.held.pop(task, None)
+            self.sent_back.pop(task, None)
             self.touched.pop(task, None)
 
     def open(self, task: Task) -> None:
@@ -140,6 +146,7 @@ class Gate:
 
     def _let_go(self, task: Task) -> None:
         del self.held[task]
+        self.sent_back.pop(task, None)
         task.is_aside = False
         task.pool.aside -= 1
 
@@ -159,6 +166,12 @@ class Gate:
             self._dirty[task.pool] = None
             return False
         bounds = task.envelope.bounds
+        if (bounds is not None and bounds.skill.concurrency and task.account.permit is None) or (
+            self._catalogue.limited and self.added_limits(task)
+        ):
+            self.take_back(task)
+            self.sent_back[task] = self._dirty[task.pool] = None
+            return False
         # The start of an actor's turn concerns the gatekeeper only if it is metered.
         if bounds is not None and (bounds.turn is None or bounds.budgets or bounds.skill.rate):
             self.touched[task] = None
@@ -167,6 +180,22 @@ class Gate:
                 self.enter(task)
                 return False
         return task.envelope.exclusive is None or self._exclusion.may_run(task, now)
+
+    def added_limits(self, task: Task) -> SkillTerms | None:
+        """Return a task's new terms, if its skill has gained `concurrency` or another `per`."""
+        skill, catalogue = task.envelope.skill, self._catalogue
+        if skill not in catalogue.limited or task.account.permit is not None:
+            return None
+        known = catalogue.skill(skill, catalogue.newest(skill) or "")
+        if known is None or (task.envelope.is_workflow and task.is_resuming):
+            return None
+        own, new = task.bounds.skill, known.terms
+        is_added = new.per != own.per or (new.concurrency and not own.concurrency)
+        if not (is_added and new.is_scoped and self._store.version.allows(SCOPED_LIMITS)):
+            return None
+        return msgspec.structs.replace(
+            new, cache_ms=own.cache_ms, reserve=own.reserve, repeats=own.repeats
+        )
 
     def _may_be_doomed(self, task: Task, now: Now) -> bool:
         store = self._store

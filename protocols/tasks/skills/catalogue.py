@@ -37,6 +37,7 @@ from protocols.tasks.skill_specs import (
     Order,
     SkillSpec,
     forbidden_part,
+    has_scoped_limits,
     version_order,
 )
 from protocols.tasks.skills.adverts import advertised
@@ -105,6 +106,8 @@ class Catalogue(Part):
         """The digest of the spec that was stored last, by skill and version."""
         self.indexed: dict[str, None] = {}
         """The skills of which some stored spec may ask for a text index."""
+        self.limited: dict[str, None] = {}
+        """The skills of which some stored spec has `concurrency` or `per`."""
         self.subscribers: dict[str, None] = {}
         """The skills of which some stored spec may declare a subscription."""
         self.subscriptions: dict[tuple[str, str], tuple[str, SubscriptionTerms]] = {}
@@ -530,6 +533,8 @@ class Catalogue(Part):
         self._latest[spec.name, spec.version] = digest
         if INDEX_TEXT.encode() in spec.input_schema:
             self.indexed[spec.name] = None
+        if has_scoped_limits(spec):
+            self.limited[spec.name] = None
         if SUBSCRIPTIONS.encode() in spec.input_schema:
             self.subscribers[spec.name] = None
         if len(self._kept) > SPECS_LIMIT:
@@ -540,6 +545,7 @@ class Catalogue(Part):
                 self._drop(old)
             self.indexed = {name: None for name, _ in self._latest if name in self.indexed}
             names = [each.name for each in self._specs.values()]
+            self.limited = {name: None for name in names if name in self.limited}
             self.subscribers = {name: None for name in names if name in self.subscribers}
 
     def _drop(self, digest: bytes) -> None:

@@ -1,5 +1,6 @@
 """`concurrency=`, `rate=` and `per=` hold in the whole mesh, and their waiters block nobody."""
 
+from functools import wraps
 from itertools import accumulate
 from typing import Annotated
 
@@ -79,6 +80,16 @@ def spread(mesh, skill, inputs, **options):
         handles.append(mesh.client.options(key=f"{each}", **options).submit(skill, **each))
         mesh.run(0.02)
     return handles
+
+
+def copy_of(handler):
+    """Return a function to declare again, because a function stands for its last declaration."""
+
+    @wraps(handler, updated=())
+    async def copy(*arguments, **inputs):
+        await handler(*arguments, **inputs)
+
+    return copy
 
 
 def results(handles):
@@ -162,7 +173,7 @@ def test_many_different_values_wait_on_disk_for_slots():
 
 def test_the_newest_version_sets_the_limit_of_queued_tasks():
     newer = Agent("newer")
-    newer.workflow(version="2", concurrency=3)(run)
+    newer.workflow(version="2", concurrency=3)(copy_of(run))
     with LocalMesh(agents={"peer-1": agent, "peer-2": agent, "peer-3": newer}, seed=3) as mesh:
         mesh.kill("peer-3")
         mesh.run(15)
@@ -174,6 +185,25 @@ def test_the_newest_version_sets_the_limit_of_queued_tasks():
         assert peak(mesh) == 3
         for handle in handles:
             handle.cancel()
+
+
+@pytest.mark.parametrize(
+    "before", [{}, {"concurrency": 9, "per": "n"}, {"rate": "9/s", "per": "n"}]
+)
+def test_a_limit_that_is_added_covers_the_backlog(before):
+    older, newer = Agent("older"), Agent("newer")
+    older.skill(slots=3, **before)(copy_of(work))
+    newer.skill(version="2", concurrency=1, per="customer")(copy_of(work))
+    agents = {"peer-1": older, "peer-2": Agent("none"), "peer-3": newer}
+    settings = CoreSettings(tasks=TaskParameters(resident_tasks=4))
+    with LocalMesh(agents=agents, seed=3, settings=settings) as mesh:
+        mesh.kill("peer-3")
+        mesh.run(15)
+        handles = spread(mesh, "work@1", [{"n": n, "takes": 3} for n in range(20)])
+        mesh.restart("peer-3")
+        results(handles)
+        assert peak(mesh) == 3
+        assert [line.text for line in lines(mesh, "a")][-14:] == ["begin", "end"] * 7
 
 
 def test_handlers_that_wait_for_their_own_rate_hold_up_no_other_principal():

@@ -1,0 +1,44 @@
+"""Lets only one of a leader's tasks with the same exclusive key and limit ask for a permit.
+
+The others could not run before it has, so their permits would be idle.
+"""
+
+from collections import OrderedDict
+
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import Task
+
+
+class KeyLines:
+    """The exclusive tasks under concurrency limits, by scope and key, in order of arrival."""
+
+    def __init__(self, store: ResidentTasks, gate: Gate) -> None:
+        self._store = store
+        self._gate = gate
+        self._lines: dict[tuple[str, str], OrderedDict[Task, None]] = {}
+        self._line_of: dict[Task, tuple[str, str]] = {}
+
+    def admits(self, task: Task, scope: str) -> bool:
+        """Return whether a task may ask for a permit. If not, it is touched when it may."""
+        key = task.envelope.exclusive
+        if not key or task.lease is not None:
+            return True
+        if any(it is not task and it.envelope.exclusive == key for it in self._store.lineage(task)):
+            return True  # The first in the line may be waiting for its ancestor.
+        line = self._lines.setdefault(self._line_of.setdefault(task, (scope, key)), OrderedDict())
+        line[task] = None
+        if next(iter(line)) is task:
+            return True
+        task.waits_for = f"its turn: an earlier task of its skill has the exclusive key {key!r}"
+        return False
+
+    def leave(self, task: Task) -> None:
+        """Take a task out of its line, if it is in one."""
+        if (name := self._line_of.pop(task, None)) is None:
+            return
+        del self._lines[name][task]
+        if self._lines[name]:
+            self._gate.recheck((next(iter(self._lines[name])),))
+        else:
+            del self._lines[name]
