@@ -17,6 +17,8 @@ from simulations.world.world import World
 
 DURATIONS_MS = (10, 300, 1_000, 2_500, 6_000)
 STOPPED_WITHIN_S = 6
+EXCLUSIVE = 0.25
+"""The share of the plain tasks that also need one exclusive key, whatever their customer."""
 
 
 class LimitLoad(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -61,6 +63,7 @@ class Customers:
             skill,
             encoded({"customer": customer, **value}),
             priority=rng.choice((0, 0, 5)),
+            exclusive="account" if skill == CRUNCH and rng.random() < EXCLUSIVE else None,
             deadline_ms=rng.randint(100, STOPPED_WITHIN_S * 1000) if rng.random() < stopped else 0,
         )
         then = partial(self._plan_cancel, world) if rng.random() < stopped else None
