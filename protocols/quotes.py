@@ -23,6 +23,8 @@ QUOTES_FORMAT = "protocols.signals.SkillAdvert:quote"
 QUOTES_PER_PEER_LIMIT = 64
 """The most agents of one peer that take part in a lot."""
 REASON_LIMIT = 200
+BYTE_NS = 1_000
+"""The time that is allowed for sending each byte of inputs in invitations."""
 QUOTED = "quote:"
 """How a `bidder_id` begins. An attempt that was won by a quote has that id in place of a lot."""
 MARK = "\0"

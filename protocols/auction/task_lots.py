@@ -21,7 +21,7 @@ from protocols.auction.supply import Supply
 from protocols.auction.timers import Timers
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.quotes import Quote, QuotesAsked, QuotesMade, QuotesOpened, QuotesWanted
+from protocols.quotes import BYTE_NS, Quote, QuotesAsked, QuotesMade, QuotesOpened, QuotesWanted
 from protocols.signals import Group
 
 TRAVEL_NS = SECOND_NS
@@ -68,8 +68,10 @@ class TaskIssuer:
     def open(self, wanted: QuotesWanted, now: Now) -> None:
         """Invite the peers that the leader has chosen."""
         name = messages.lot_id(self._me, self._boot, wanted.number) + messages.TASK_LOT
-        lot = self.lots[name] = TaskLot(name, wanted)
-        self._begin_phase(lot, wanted.timeout_ms * MILLISECOND_NS, now.monotonic_ns)
+        sending_ns = BYTE_NS * sum([len(request.inputs) for _, request in wanted.requests])
+        window_ms = min(wanted.timeout_ms + sending_ns // MILLISECOND_NS, QUOTE_TIMEOUT_LIMIT_MS)
+        lot = self.lots[name] = TaskLot(name, replace(wanted, timeout_ms=window_ms))
+        self._begin_phase(lot, window_ms * MILLISECOND_NS, now.monotonic_ns)
 
     def receive(self, link: bytes, message: messages.ToTaskIssuer, now: Now) -> None:
         """Handle a bidder's message, unless its lot has ended."""

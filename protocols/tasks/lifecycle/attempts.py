@@ -13,6 +13,7 @@ import msgspec
 
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
+from protocols.quotes import QUOTED
 from protocols.signals import CompletionObserved
 from protocols.tasks.awards import AWARDS_LIMIT
 from protocols.tasks.commands import LeaseTold
@@ -187,7 +188,7 @@ class Attempts:
         outbox, partition = self._outbox, tasks[0].partition
         mark = outbox.mark()
         peer, lot = slots.peer, slots.lot
-        shown = "" if pool.has_no_lots else lot
+        shown = "" if pool.has_no_lots and not lot.startswith(QUOTED) else lot
         running = slots.running
         if len(running) < slots.count:
             slots.heard_at = now.monotonic_ns
@@ -797,7 +798,7 @@ class Attempts:
                     )
                     self._outcomes.failed(task, "timeout", "Timeout", message, now)
         for (pool, lot), jobs in again.items():
-            shown = "" if pool.has_no_lots else lot
+            shown = "" if pool.has_no_lots and not lot.startswith(QUOTED) else lot
             for job in jobs:
                 assign = Assign(shown, pool.skill, pool.version, (job,), pool.requires)
                 self._outbox.send_about(self._store.tasks[job.task], peer, assign)

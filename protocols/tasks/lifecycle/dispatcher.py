@@ -69,7 +69,7 @@ class Dispatcher(Part):
             looked_at = tuple(dirty)
             dirty.clear()
             for pool in looked_at:
-                if self._quoted.skills and self._quoted.serves(pool):
+                if (self._quoted.skills or pool.queue.had_bound_runs) and self._quoted.serves(pool):
                     self._quoted.fill(pool, now)
                     continue
                 has_host = not pool.to or self._direct.tend(pool, mono)

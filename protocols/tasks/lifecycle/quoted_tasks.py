@@ -20,6 +20,7 @@ from msgspec.structs import replace
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import (
+    BYTE_NS,
     QUOTES_FORMAT,
     Load,
     Quote,
@@ -37,6 +38,7 @@ from protocols.tasks.messages import ReserveForQuote
 from protocols.tasks.parameters import NEVER, PARKED_PER_SLOT, PARKED_SPARE
 from protocols.tasks.parts import TimedPart
 from protocols.tasks.placement.absent_hosts import AbsentHosts
+from protocols.tasks.placement.bound_runs import awaited_agent, is_bound
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.quote_holds import QuoteHold, hold_number
@@ -50,8 +52,8 @@ from protocols.versions import ActiveVersion
 LOTS_LIMIT, LOTS_BYTES = 32, 4 * 1024 * 1024
 """The most open lots of one pool, and the most bytes of their tasks."""
 WINDOW, WINDOW_MOST = 32, 256
-"""How many of a pool's tasks are asking or in lines. The second limit holds while an agent idles,
-because its work may be further back, and for tasks that are more urgent than those."""
+"""How many of a pool's tasks are asking or in lines. The second limit holds while an agent has a
+free slot, because its work may be further back, and for tasks that are more urgent than those."""
 UNBID_LIMIT = 1024
 """How many of a pool's tasks may wait for a bid without taking room in its window."""
 INVITED_LIMIT = 16
@@ -83,6 +85,9 @@ class _Window:
         to_ask: Those that need a lot, and wait for room among the open ones.
         bidders: The agents that answered the latest lot.
         priority: The lowest priority among the tasks, or less.
+        most: What it has grown to. It keeps that size, or the queue would stand still while it
+            shrinks, and with it the shares of other callers.
+        probe_at: When a lot may be repeated only to learn of loads. It sends its inputs again.
     """
 
     pool: Pool
@@ -94,6 +99,8 @@ class _Window:
     size: int = 0
     unbid: int = 0
     priority: int = NEVER
+    most: int = WINDOW
+    probe_at: int = 0
 
 
 @dataclass(eq=False, slots=True)
@@ -150,7 +157,7 @@ class QuotedTasks(TimedPart):
         self._outbox = outbox
         self._rng = rng
         self._version = version
-        self._bidders = Bidders(catalogue, pools.track_records)
+        self._bidders = Bidders(catalogue, absent, pools.track_records)
         self.skills = catalogue.quoted
         """The skills that have quotes. While there are none, the dispatcher skips this part."""
         self._had_skills = False
@@ -169,7 +176,10 @@ class QuotedTasks(TimedPart):
 
     def serves(self, pool: Pool) -> bool:
         """Return whether a pool's tasks are placed by quotes."""
-        is_quoted = (pool.skill, pool.version) in self.skills and not pool.has_no_lots
+        hosts = self.skills.get((pool.skill, pool.version), ())
+        is_quoted = pool.queue.had_bound_runs or (pool.to in hosts if pool.to else bool(hosts))
+        if is_quoted and pool.to and not self._hosts(pool):
+            return False  # `direct.py` decides how long its tasks wait for their peer.
         return is_quoted and self._version.allows(QUOTES_FORMAT)
 
     def fill(self, pool: Pool, now: Now) -> None:
@@ -189,25 +199,28 @@ class QuotedTasks(TimedPart):
         self._start_ready(now)
         if not window.tasks and not window.lots:
             del self._windows[pool]
+            pool.queue.had_bound_runs &= bool(len(pool.queue))
 
     def _hosts(self, pool: Pool) -> list[bytes]:
-        return sorted(self._catalogue.able(pool.skill, pool.version, pool.requires))
+        able = self._catalogue.able(pool.skill, pool.version, pool.requires)
+        return sorted([peer for peer in able if pool.to in (b"", peer)])
 
     def _admit(self, window: _Window, now: Now) -> bool:
         pool = window.pool
         first, count = pool.queue.first(), len(window.tasks) - min(window.unbid, UNBID_LIMIT)
         if first is None:
             return False
-        if count >= WINDOW:
-            is_idle = any(bidder.has_room and not bidder.running for bidder in window.bidders)
+        if count >= window.most:
+            has_room = any(bidder.has_room for bidder in window.bidders)
             is_urgent = first.envelope.priority > window.priority
-            if count >= WINDOW_MOST * (is_idle or is_urgent) + WINDOW * is_urgent:
+            if count >= WINDOW_MOST * (has_room or is_urgent) + WINDOW * is_urgent:
                 return False
         is_saturated = pool.parked > PARKED_SPARE and (
             pool.parked > PARKED_PER_SLOT * self._bidders.slots_for(pool.key[:2]) + PARKED_SPARE
         )
         if (task := pool.queue.pop(is_saturated)) is None:
             return False
+        window.most = min(max(window.most, count + 1), WINDOW_MOST)
         task.is_aside = True
         pool.aside += 1
         bidding = _Bidding(task, window, task.envelope.priority, task.redriven_wall, now.wall_ns)
@@ -235,7 +248,7 @@ class QuotedTasks(TimedPart):
             peers = self._rng.sample(peers, INVITED_LIMIT)
         bidding.invited += tuple(peers)
         budget = share_of(task.bounds.limits, len(peers))
-        quoted, requests, timeout_ms = self.skills[window.pool.key[:2]], [], 0
+        quoted, requests, timeout_ms = self.skills.get(window.pool.key[:2], {}), [], 0
         for peer in peers:
             terms = quoted.get(peer)
             timeout_ms = max(timeout_ms, 0 if terms is None else terms.timeout_ms)
@@ -250,6 +263,7 @@ class QuotedTasks(TimedPart):
         self._lots[self._number] = (bidding, size)
         window.lots += 1
         window.size += size
+        window.probe_at = now.monotonic_ns + size * BYTE_NS
         bidding.is_asking, bidding.asked_at, bidding.ask_at = True, now.monotonic_ns, NEVER
         self._outbox.emit(QuotesWanted(self._number, timeout_ms, tuple(requests)))
 
@@ -346,7 +360,7 @@ class QuotedTasks(TimedPart):
         if any(peer not in bidding.invited for peer in window.hosts):
             window.to_ask[bidding] = None
             return
-        absent = self._absent.of(window.pool.key[:2], window.pool.requires, now.monotonic_ns)
+        absent = self._bidders.absent_for(task, now.monotonic_ns)
         answers = {peer: _quotes_in(bidding.answers[peer]) for peer in window.hosts}
         kinds = {(peer, it.bidder): it.answer for peer in answers for it in answers[peer]}
         failed = [bidder for bidder, kind in kinds.items() if kind == "failed"]
@@ -361,9 +375,12 @@ class QuotedTasks(TimedPart):
         told = [f"{self._catalogue.name_of(peer)}: away or still starting" for peer in absent]
         told += [f"{bid.name}: {bid.outcome}" for bid in bids]
         task.waits_for = f"a bid ({'; '.join(told[:BIDS_LIMIT])[:TOLD_LIMIT]})"
+        if is_bound(task):
+            task.waits_for = awaited_agent(task)
         pause_ns = min(PAUSE_FIRST_NS << min(bidding.rounds, 16), PAUSE_MOST_NS)
         bidding.rounds += 1
-        bidding.ask_at = now.monotonic_ns + pause_ns
+        expected_until = self._absent.expected_until(window.pool.key[:2], now.monotonic_ns)
+        bidding.ask_at = min(now.monotonic_ns + pause_ns, expected_until)
         self._review_by(bidding.ask_at)
         self._gate.backlog.set_aside(task)
 
@@ -459,8 +476,8 @@ class QuotedTasks(TimedPart):
                 for bidding in window.tasks.values():
                     self._ask_again(bidding)
                 self._review_by(now.monotonic_ns)
-        for pool in self._pools.all() if self.skills or self._had_skills else ():
-            if len(pool.queue):
+        for pool in self._pools.all():
+            if (self.skills or self._had_skills or pool.queue.had_bound_runs) and len(pool.queue):
                 self._pools.touch(pool)
         self._had_skills = bool(self.skills)
 
@@ -497,7 +514,8 @@ class QuotedTasks(TimedPart):
             self._pools.touch(window.pool)
             waiting = window.tasks.values()
             window.priority = min([each.priority for each in waiting], default=NEVER)
-            if not window.lots and (won := [each for each in waiting if not each.is_unbid]):
+            may_probe = not window.lots and window.probe_at <= mono
+            if may_probe and (won := [each for each in waiting if not each.is_unbid]):
                 self._ask_again(min(won, key=lambda each: each.asked_at))
             for bidding in waiting:
                 if bidding.ask_at <= mono:

@@ -1,6 +1,6 @@
 """Says which hosts of a skill are merely away, so that a task waits for their quotes."""
 
-from protocols.machine import SECOND_NS, Now
+from protocols.machine import NEVER, SECOND_NS, Now
 from protocols.signals import MemberUp
 from protocols.tasks.parts import Part
 from protocols.tasks.routing.leaders import Leaders
@@ -47,6 +47,11 @@ class AbsentHosts(Part):
         """Stop waiting for a peer that gossip has forgotten."""
         self._awaited.pop(peer, None)
         self._seen.pop(peer, None)
+
+    def expected_until(self, skill: Skill, now: int) -> int:
+        """Return when the time is up for the last restarted host of a skill, or else `NEVER`."""
+        ends = [until for until, skills in self._awaited.values() if skill in skills]
+        return max([end for end in (*ends, self._starting_until or 0) if now < end], default=NEVER)
 
     def of(self, skill: Skill, requires: tuple[str, ...], now: int) -> list[bytes]:
         """Return the peers that may soon offer a skill. One that was never seen may host any."""

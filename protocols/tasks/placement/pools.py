@@ -312,7 +312,10 @@ class Pools(Part):
         if pool.asked:
             self._ask(pool, 0)
         for slots in tuple(pool.slots.values()):
-            self._give_back(pool, slots, slots.count)
+            if pool.has_no_lots:
+                pool.drop(slots, slots.count)
+            else:
+                self._give_back(pool, slots, slots.count)
         pool.check_at = pool.again_at = NEVER
         self._time(pool)
 

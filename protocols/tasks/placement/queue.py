@@ -7,6 +7,7 @@ they start only children, which let the parked tasks finish. Other lanes go on a
 from collections.abc import Collection, Iterator
 from itertools import islice
 
+from protocols.tasks.placement.bound_runs import is_bound
 from protocols.tasks.service_order import LaneKey, ServiceOrder
 from protocols.tasks.state.task import Task
 
@@ -19,17 +20,22 @@ class Queue(ServiceOrder[Task]):
 
     def __init__(self) -> None:
         super().__init__()
+        self.had_bound_runs = False
+        """Such runs keep the pool on quotes, even if every agent that quotes is away."""
         self._parked: dict[Task, LaneKey] = {}
         self._parked_in: dict[LaneKey, int] = {}
 
     def push(self, task: Task) -> None:
         """Add a new task."""
+        if task.steps is not None:
+            self.had_bound_runs |= is_bound(task)
         envelope = task.envelope
         rank = (envelope.depth, False, task.weight_us)
         self.add(task, envelope.priority, envelope.submitter, rank)
 
     def push_front(self, task: Task) -> None:
         """Add a task that has waited before, ahead of the new ones of its own lane and depth."""
+        self.had_bound_runs |= is_bound(task)
         envelope = task.envelope
         self.add(task, envelope.priority, envelope.submitter, (envelope.depth, True, 0))
 

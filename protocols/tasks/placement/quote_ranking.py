@@ -8,17 +8,25 @@ from protocols.quotes import Load, Quote, is_same_agent
 from protocols.scores import MILLION, score_of
 from protocols.tasks.awards import LOST, WON, ScoredBid
 from protocols.tasks.messages import ANEW, AWAY, RETURNED
+from protocols.tasks.placement.absent_hosts import AbsentHosts
+from protocols.tasks.placement.bound_runs import UNNAMED, had_unnamed_rival, is_bound, recorder_of
+from protocols.tasks.placement.price_book import DISCREDITED
 from protocols.tasks.placement.queue import Queue
+from protocols.tasks.placement.ranking import FAILED_BEFORE
 from protocols.tasks.placement.track_records import TrackRecords
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.task import REFUSED, RETRIED_STATUSES, Task
+from protocols.tasks.state.task import RETRIED_STATUSES, Task
 
 UNKNOWN_US = 1_000
 """What a task is taken to last if nobody has claimed or measured a duration."""
 AHEAD_US, AHEAD_MOST = 8_000, 8
 """Short tasks are sent ahead to a slot, up to this much work and this many tasks."""
 MULTIPLIER_LEAST, MULTIPLIER_MOST = MILLION // 2, 4 * MILLION
+BEGUN_ELSEWHERE = "another agent has begun the run"
 WAIT_MOST_US = 2**62
+TRUSTED_LEAST = MILLION // 3
+"""An agent whose correction is lower ranks behind the others, however cheap it is. This takes the
+place of a circuit breaker, and ends when the correction has faded."""
 BIDDERS_LIMIT = 4096
 """From this many bidders on, the idle ones are forgotten."""
 
@@ -75,7 +83,8 @@ class Ranking(NamedTuple):
 class Bidders:
     """The agents that have answered this leader's lots."""
 
-    def __init__(self, catalogue: Catalogue, records: TrackRecords) -> None:
+    def __init__(self, catalogue: Catalogue, absent: AbsentHosts, records: TrackRecords) -> None:
+        self._absent = absent
         self._catalogue = catalogue
         self._records = records
         self.known: dict[tuple[str, str, bytes, str], Bidder] = {}
@@ -103,7 +112,16 @@ class Bidders:
     def rank(self, task: Task, answers: Answers, hosts: list[bytes], now: int) -> Ranking:
         """Rank the answers of those peers that are among the `hosts` that can run a task now."""
         others: list[ScoredBid] = []
-        has_absent_bidder = False
+        recorder = only = recorder_of(task)
+        # An agent that seems to have gone may only have gained or dropped its quote handler.
+        if recorder and self._is_gone(task, recorder, answers, hosts, now):
+            if recorder == UNNAMED:
+                only = ""
+            elif not had_unnamed_rival(task):
+                only = UNNAMED
+        has_absent_bidder = is_bound(task)
+        # A run that has begun goes on whatever its agent would quote for it now.
+        needs_price = not (is_bound(task) or (recorder and not task.bid_limits))
         offers: list[tuple[Bidder, Quote]] = []
         for peer, quotes in answers.items():
             name = self._catalogue.name_of(peer)
@@ -113,7 +131,9 @@ class Bidders:
             for quote in quotes:
                 bidder = self.of(task, peer, quote) if peer in hosts else None
                 has_price = quote.answer == "bid" and not (quote.is_unknown and task.bid_limits)
-                if bidder and bidder.load.slots and (has_price or _began(task, quote)):
+                if only and not is_same_agent(only, quote.bidder):
+                    others.append(ScoredBid(name, quote.agent, BEGUN_ELSEWHERE, units=0))
+                elif bidder and bidder.load.slots and (has_price or not needs_price):
                     offers.append((bidder, quote))
                 else:
                     has_absent_bidder |= quote.answer == "bid" and peer in hosts
@@ -130,11 +150,22 @@ class Bidders:
         if not scored or scored[0][0].is_excluded:
             return Ranking(tuple(bids), None, has_absent_bidder)
         bids[0] = replace(bids[0], outcome=WON, slots=1)
-        if not scored[0][0].is_new_to_it:
-            for at, (place, bid, _) in enumerate(scored):
-                if place.is_new_to_it and bid.outcome == LOST:
-                    bids[at] = replace(bid, outcome="another agent has begun the run")
         return Ranking(tuple(bids), scored[0][2])
+
+    def _is_gone(
+        self, task: Task, agent: str, answers: Answers, hosts: list[bytes], now: int
+    ) -> bool:
+        """Return whether no host has an agent any more, and none is away that might."""
+        for peer in hosts:
+            quotes = answers.get(peer, "")
+            if isinstance(quotes, str) or any(is_same_agent(agent, it.bidder) for it in quotes):
+                return False
+        return not self.absent_for(task, now)
+
+    def absent_for(self, task: Task, now: int) -> list[bytes]:
+        """Return the peers that may soon have further agents for a task."""
+        absent = self._absent.of(task.pool.key[:2], task.pool.requires, now)
+        return [peer for peer in absent if task.pool.to in (b"", peer)]
 
     def _scored(
         self, task: Task, bidder: Bidder, quote: Quote, usual_us: int, now: int
@@ -150,16 +181,22 @@ class Bidders:
             pool.skill, pool.version, bidder.peer, quote.bidder, now
         )
         score = score_of(expected_us, quote.cost, quote.confidence, multiplier, correction, wait_us)
-        began = _began(task, quote)
-        objection = limits.objection(quote.cost, quote.confidence) if limits else ""
-        failures = _failures(task, bidder.peer, quote)
-        outcome = objection or ("failed at this task before" if any(failures) else LOST)
+        objection = doubt = ""
+        if limits and not is_bound(task):
+            objection = limits.objection(quote.cost, quote.confidence)
+            if limits.objection(quote.cost, quote.confidence * correction // MILLION):
+                doubt = DISCREDITED
+        if correction < TRUSTED_LEAST:
+            doubt = "fails far more often than it claims"
+        if quote.answer != "bid":
+            doubt = "made no bid"
+        of_agent, here = _failures(task, bidder.peer, quote)
+        outcome = objection or (FAILED_BEFORE if of_agent or here else doubt or LOST)
         bid = ScoredBid(
             self._catalogue.name_of(bidder.peer), quote.agent, outcome, quote.cost,
             quote.confidence, expected_us, multiplier, correction, wait_us, score,
         )  # fmt: skip
-        of_agent, here = failures
-        return _Place(bool(objection), of_agent, not began, here, score, ahead / load.slots), bid
+        return _Place(bool(objection), of_agent, here, bool(doubt), score, ahead / load.slots), bid
 
 
 class _Place(NamedTuple):
@@ -167,18 +204,10 @@ class _Place(NamedTuple):
 
     is_excluded: bool
     failures_of_agent: int
-    is_new_to_it: bool
     failures_here: int
+    is_doubted: bool
     score: int
     busyness: float
-
-
-def _began(task: Task, quote: Quote) -> bool:
-    """Return whether an agent has recorded a workflow's latest steps, which binds it to the run."""
-    if not (task.envelope.is_workflow and task.steps and quote.agent):
-        return False
-    last = next((each for each in reversed(task.history) if each.status != REFUSED), None)
-    return last is not None and is_same_agent(last.lot, quote.bidder)
 
 
 def _failures(task: Task, peer: bytes, quote: Quote) -> tuple[int, int]:

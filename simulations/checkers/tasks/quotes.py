@@ -3,7 +3,8 @@
 Invariants:
     quoted-first: an agent runs only tasks that it has bid for, within their callers' limits.
     best-quote-wins: an award shows the prices that were really quoted, and its winner has the best
-        score of those that have not failed at the task.
+        score of those that have not failed at the task. Agents that have earned less than a
+        third of their claims come after all others.
     quotes-are-kept: a running peer does not ask an agent again that has answered for a task.
     quotes-see-named-inputs: an invitation has only the inputs that quote handlers name.
     no-bidder-is-true: a task ends as NoBidder only if no agent would have run it.
@@ -91,7 +92,8 @@ class BestQuotesWin:
         for rival in priced[1:]:
             if rival.agent in tried or not quotes.may_run(rival.agent, index):
                 continue
-            if tried.get(winner.agent) == "failed" or _score(rival) * 1.001 < _score(winner):
+            is_better = _place(rival, margin=1.001) < _place(winner)
+            if tried.get(winner.agent) == "failed" or is_better:
                 raise Violation(f"best-quote-wins: {task} goes to {winner.name}, not {rival.name}")
         world.coverage["a task goes to the next best bid"] += bool(tried.keys() - {winner.agent})
 
@@ -108,6 +110,7 @@ class BestQuotesWin:
         """Do nothing, because other checkers see to it that all tasks end."""
 
 
-def _score(bid: ScoredBid) -> float:
+def _place(bid: ScoredBid, margin: float = 1.0) -> tuple[bool, float]:
     price = bid.expected_us * bid.multiplier / 1e6 + bid.delay_us + bid.cost
-    return price / max(0.01, bid.confidence * bid.correction / 1e12)
+    score = price / max(0.01, bid.confidence * bid.correction / 1e12)
+    return bid.correction < 333_333, score * margin

@@ -180,8 +180,73 @@ def test_only_hosts_that_may_run_a_task_are_asked():
     eu = doctor("eu", always(5), labels="eu")
     with mesh_of(doctor("us", always(0), asked=asked), eu) as mesh:
         assert mesh.client.options(requires="eu").call("diagnose") == "eu"
-        assert mesh.client.options(to="peer-2").call("diagnose") == "us"
+        assert mesh.client.options(to="peer-3").call("diagnose") == "eu"
         assert not asked
+        assert mesh.client.options(to="peer-2").call("diagnose") == "us"
+
+
+@pytest.mark.parametrize(
+    "options", [{"to": "peer-2"}, {"strategy": "least_loaded"}, {"strategy": "board"}]
+)
+def test_no_strategy_gives_a_task_to_an_agent_that_abstains(options):
+    with mesh_of([doctor("db", only("db")), doctor("net", only("net"))]) as mesh:
+        client, topics = mesh.client.options(**options), ["db", "net", "net"]
+        assert [client.call("diagnose", topic=it) for it in topics] == topics
+        with pytest.raises(TaskFailed, match="NoBidder"):
+            client.call("diagnose", topic="other")
+
+
+def test_a_task_for_a_named_peer_ends_if_that_peer_goes_during_its_lot():
+    with mesh_of(doctor("slow", always(0), seconds=1), doctor("other", always(0))) as mesh:
+        handle = mesh.client.options(to="peer-2").submit("diagnose")
+        mesh.kill("peer-2")
+        with pytest.raises(TaskFailed, match="PeerGone"):
+            handle.result()
+
+
+@pytest.mark.parametrize(("limits", "most"), [({}, 10), ({"min_confidence": 0.9}, 2)])
+def test_a_free_agent_that_always_fails_loses_its_work_and_is_tried_again_later(limits, most):
+    agents = doctor("free", always(0), fails=True), doctor("good", always(1))
+    with LocalMesh(peers=1, agents=agents, seed=1) as mesh:
+
+        def attempts():
+            handle = mesh.client.options(retries=1, **limits).submit("diagnose")
+            assert handle.result() == "good"
+            return len(mesh.client.why(handle.id)["history"])
+
+        assert [attempts() for _ in range(30)].count(2) <= most
+        mesh.run(900)
+        assert attempts() == 2
+
+
+def test_a_specialist_fills_its_slots_from_behind_the_line_of_another():
+    agents = doctor("db", only("db")), doctor("net", only("net"), slots=4)
+    with LocalMesh(peers=1, agents=agents, seed=1, takes=5) as mesh:
+        topics = ["net"] + ["db"] * 50 + ["net"] * 3
+        handles = [mesh.client.submit("diagnose", topic=it) for it in topics]
+        assert handles[-1].result(7) == "net"
+        for handle in handles:
+            handle.cancel()
+
+
+def test_a_small_caller_does_not_wait_for_a_grown_window_to_shrink():
+    agents = doctor("db", only("db")), doctor("net", only("net"))
+    with LocalMesh(peers=1, agents=agents, seed=1, takes=1) as mesh:
+        large = mesh.client.options(principal="large")
+        handles = [large.submit("diagnose", topic=it) for it in ["db"] * 60 + ["net"] * 30]
+        mesh.run(1.5)
+        assert mesh.client.options(principal="small").submit("diagnose").result(4) == "db"
+        for handle in handles:
+            handle.cancel()
+
+
+def test_a_task_that_nobody_wants_ends_as_soon_as_a_restarted_host_has_had_its_time():
+    with mesh_of(doctor("db", only("db"))) as mesh:
+        mesh.kill("peer-2")
+        mesh.restart("peer-2")
+        mesh.run(13)
+        with pytest.raises(TaskFailed, match="NoBidder"):
+            mesh.client.submit("diagnose", topic="net").result(20)
 
 
 def test_the_other_hosts_are_invited_if_the_first_ones_do_not_bid(monkeypatch):
@@ -327,23 +392,59 @@ def test_a_quote_that_waits_for_the_outside_world_is_recorded_and_replayed(tmp_p
             assert mesh.client.call("diagnose") == "db"
 
 
-def test_a_suspended_workflow_goes_on_at_the_agent_that_began_it():
-    def writer(name, cost):
-        agent = Agent(name)
+def writer(name, cost, undone=None):
+    """Return an agent whose steps no other agent can replay."""
+    agent = Agent(name)
+    agent.skill(name=f"draft-{name}")(lambda: name)
 
-        @agent.workflow
-        async def write(ctx: Context) -> str:
-            await ctx.sleep(600)
-            return name
+    def retract():
+        undone.append(name)
 
+    @agent.workflow
+    async def write(ctx: Context) -> str:
+        await ctx.call(f"draft-{name}")
+        ctx.compensate(retract)
+        await ctx.sleep(90)
+        return name
+
+    if cost:
         agent.quote(write)(lambda: Bid(cost=cost))
-        return agent
+    else:
+        agent.bid(lambda offer: Bid(cost=5))
+    return agent
 
-    with mesh_of(writer("cheap", 1), writer("dear", 2)) as mesh:
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+@pytest.mark.parametrize("rival", [2, None])
+def test_a_run_and_its_undo_steps_wait_for_the_agent_that_began_it(rival, is_cancelled):
+    undone = []
+    with mesh_of(writer("cheap", 1, undone), writer("dear", rival, undone)) as mesh:
+        handle = mesh.client.submit("write")
+        mesh.run(88)
+        mesh.kill("peer-2")
+        if is_cancelled:
+            handle.cancel()
+        mesh.run(6)
+        story = mesh.client.why(handle.id)
+        assert "the agent cheap" in str(story["waits_for"]), story["error"]
+        mesh.restart("peer-2")
+        if is_cancelled:
+            mesh.run_until(lambda: undone == ["cheap"])
+        else:
+            assert handle.result() == "cheap"
+
+
+@pytest.mark.parametrize("cost", [2, None])
+def test_a_suspended_workflow_goes_on_at_the_agent_that_began_it(cost):
+    with mesh_of(writer("cheap", 1), writer("dear", cost)) as mesh:
         mesh.kill("peer-2")
         handle = mesh.client.submit("write")
         mesh.run(10)
         mesh.restart("peer-2")
+        mesh.run(78)
+        mesh.kill("peer-3")
+        mesh.run(6)
+        mesh.restart("peer-3")
         assert handle.result() == "dear"
 
 

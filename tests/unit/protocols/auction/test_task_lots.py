@@ -48,6 +48,17 @@ def test_a_lost_commitment_and_a_lost_reveal_are_repeated_without_asking_the_age
     assert pair.issuer.timers.next() is pair.bidder.timers.next() is None
 
 
+def test_a_lot_allows_for_the_time_that_large_inputs_take_to_arrive():
+    pair, large = Pair(), QuoteRequest("task", 0, "skill", "1", (), bytes(8_000_000))
+    pair.issuer.open(QuotesWanted(1, 2000, ((BIDDER, large),)), NOW)
+    commit, later = pair.commit(*pair.taken()), Now(8 * SECOND_NS, 0)
+    pair.issuer.wake(later)
+    pair.bidder.wake(later)
+    pair.issuer.receive(BIDDER, commit, later)
+    pair.bidder.on_book(ISSUER, *pair.taken())
+    assert pair.taken()[0].quotes == (QUOTE,)
+
+
 def test_a_stranger_can_neither_bid_nor_have_a_quote_revealed():
     pair = Pair()
     invite = pair.invite()

@@ -1,0 +1,45 @@
+"""Says which agent has recorded a workflow's steps. Its rivals may have quite different code."""
+
+from protocols.quotes import QUOTED, bidder_id, is_same_agent
+from protocols.tasks.awards import ScoredBid, decoded_award
+from protocols.tasks.state.task import REFUSED, Attempt, Task
+
+UNNAMED = bidder_id(None)
+"""Stands for all agents without a quote handler, which a leader cannot tell apart."""
+
+
+def recorder_of(task: Task) -> str:
+    """Return the `bidder_id` of that agent, or "" if the task has no steps to replay."""
+    if (last := _last_attempt(task)) is None:
+        return ""
+    is_named = last.lot.startswith(QUOTED) and not is_same_agent(last.lot, UNNAMED)
+    return last.lot if is_named else UNNAMED
+
+
+def is_bound(task: Task) -> bool:
+    """Return whether a task has to wait for one agent."""
+    return recorder_of(task) not in ("", UNNAMED)
+
+
+def awaited_agent(task: Task) -> str:
+    """Return what a bound task waits for while its agent is away."""
+    bids = _last_bids(task)
+    name = f"the agent {bids[0].agent}" if bids else "its agent"
+    return f"{name}, which has recorded its steps and is away or unhealthy"
+
+
+def had_unnamed_rival(task: Task) -> bool:
+    """Return whether an agent without a quote handler took part in the lot of the last attempt."""
+    return any(not (it.agent or it.outcome.startswith("no answer")) for it in _last_bids(task))
+
+
+def _last_bids(task: Task) -> tuple[ScoredBid, ...]:
+    last = _last_attempt(task)
+    award = None if last is None else decoded_award(last.award)
+    return () if award is None else award.bids
+
+
+def _last_attempt(task: Task) -> Attempt | None:
+    if not (task.envelope.is_workflow and task.steps):
+        return None
+    return next((each for each in reversed(task.history) if each.status != REFUSED), None)
