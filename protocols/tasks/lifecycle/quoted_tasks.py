@@ -226,7 +226,7 @@ class QuotedTasks(TimedPart):
         bidding = _Bidding(task, window, task.envelope.priority, task.redriven_wall, now.wall_ns)
         window.tasks[task] = self._waiting[task] = bidding
         window.priority = min(window.priority, bidding.priority)
-        self._gate.followed[task] = None
+        self._gate.followed[task] = True
         if answers := self._held_back.pop(_next_attempt(task), None):
             bidding.answers = answers
             self._rank(bidding, now)
@@ -343,11 +343,11 @@ class QuotedTasks(TimedPart):
         if before is not None and winner is not before:
             before.line.purge((task,))
         window.unbid += (winner is None) - bidding.is_unbid
-        bidding.is_unbid = winner is None
+        bidding.is_unbid = self._gate.followed[task] = winner is None
         if winner is None:
             return
         if winner is not before:
-            (winner.line.push_front if task.is_resuming else winner.line.push)(task)
+            _line_up(task, winner)
         winner.lined[bidding.priority] = winner.lined.get(bidding.priority, 0) + 1
         task.waits_for = f"a slot of {bidding.ranking.bids[0].name}, which has made the best bid"
         bidding.ask_at = NEVER
@@ -406,7 +406,7 @@ class QuotedTasks(TimedPart):
             claim = (quote.bidder, quote.confidence)
             attempt = self._attempts.send_to(task, bidder.peer, claim, award.encoded(), now)
             self._started[task] = (attempt, bidder, quote)
-            bidder.running[task] = self._gate.followed[task] = None
+            bidder.running[task], self._gate.followed[task] = None, False
         else:
             self._held_back[_next_attempt(task)] = bidding.answers
             if len(self._held_back) > UNBID_LIMIT:
@@ -505,10 +505,19 @@ class QuotedTasks(TimedPart):
         lined = [each for each in self._waiting.values() if each.ranking.winner is not None]
         for winner in filter(None, map(_winner_of, lined)):
             winner.lined.clear()
+        joined: set[tuple[Bidder, int, str]] = set()
         for bidding in sorted(lined, key=lambda each: -each.priority):
+            task, before = bidding.task, _winner_of(bidding)
             self._rank(bidding, now, is_counted=False)
-            if bidding.is_unbid:
+            if (after := _winner_of(bidding)) is None:
                 self._ask_again(bidding)
+                continue
+            lane = (after, bidding.priority, task.envelope.submitter)
+            if after is not before:
+                joined.add(lane)
+            elif lane in joined:  # An older task has come from another line, and goes first.
+                after.line.purge((task,))
+                _line_up(task, after)
         self.due = mono + REVIEW_NS if lined else NEVER
         for window in self._windows.values():
             self._pools.touch(window.pool)
@@ -538,6 +547,10 @@ class QuotedTasks(TimedPart):
 
 def _winner_of(bidding: _Bidding) -> Bidder | None:
     return None if bidding.ranking.winner is None else bidding.ranking.winner[0]
+
+
+def _line_up(task: Task, winner: Bidder) -> None:
+    (winner.line.push_front if task.is_resuming else winner.line.push)(task)
 
 
 def _quotes_in(answer: tuple[Quote, ...] | str | None) -> tuple[Quote, ...]:

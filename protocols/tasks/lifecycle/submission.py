@@ -589,6 +589,14 @@ class Checks:
         requires = tuple(sorted({*spec.requires, *known.spec.requires}))
         if known.waits_for_workers and not is_direct:
             return self._waiting(spec, known, to, now)
+        is_withheld = (spec.skill, version) in self._catalogue.withheld
+        if is_withheld and not (may_wait or self._catalogue.able(spec.skill, version)):
+            raise _refused(
+                index,
+                "UnknownSkill",
+                f"the agents of {spec.skill} use @agent.quote, which needs a newer mesh version: "
+                "upgrade all hosts, and run `mesh upgrade finalize`",
+            )
         seen = self._catalogue.labels_seen
         if requires and not (may_wait and all(label in seen for label in spec.requires)):
             self._check_labels(index, f"{spec.skill}@{version}", requires, version, to)

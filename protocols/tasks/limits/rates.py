@@ -110,6 +110,8 @@ class _Turn(msgspec.Struct, eq=False):
     attempts: int
     at_ms: int = 0
     misses: int = 0
+    was_passed: bool = False
+    """It expired while its task had no bid, so the next ones of its lane went on to their lots."""
     queued_with: int = 0
     """The priority that it had when it joined its lane."""
 
@@ -173,7 +175,7 @@ class _Line(Register):
     def _choose(self) -> None:
         self.chosen = [turn for turn in self.chosen if self._rates.is_wanted(turn)]
         ahead = sum([turn.amount for turn in (*self.chosen, *self.booked)])
-        blocked = {turn.lane for turn in self.slotless}
+        blocked = {turn.lane for turn in self.slotless if not self._rates.lacks_bid(turn)}
         ready: dict[int, deque[Hashable]] = {}
         for whose, lane in self.lanes.items():
             if whose not in blocked:
@@ -244,8 +246,12 @@ class Rates:
             if self._gate.turn_ends[task] >= now:
                 return True
             del self._gate.turn_ends[task]
-            turn.since, turn.misses = now, turn.misses + 1
-            self._again(turn)
+            turn.since = now
+            if turn.was_passed and turn in turn.line.slotless:
+                self._rejoin(turn)
+            else:
+                turn.misses += 1
+                self._again(turn)
         task.waits_for = f"the rate limit {turn.line.name}"
         return False
 
@@ -300,6 +306,10 @@ class Rates:
             self._gate.turn_ends.pop(task, None)
             self._pass(turn, used_at)
 
+    def lacks_bid(self, turn: _Turn) -> bool:
+        """Return whether a turn's task waits for quotes, which says nothing about the next task."""
+        return self._gate.followed.get(turn.task, False)
+
     def is_wanted(self, turn: _Turn) -> bool:
         """Return whether a turn is still needed, and forget its request if it is not."""
         if turn.request is None:
@@ -330,6 +340,7 @@ class Rates:
                 if task.attempts == turn.attempts:
                     self._pass(turn)
                     turn.line.slotless[turn] = None
+                    turn.was_passed = self.lacks_bid(turn)
             elif not self.is_wanted(turn) or not self._gate.keeps(task):
                 self._pass(turn)
             elif ends < now:
@@ -364,6 +375,12 @@ class Rates:
         if turn.lane not in line.lanes:
             self._registers.want(line)
         line.lanes.setdefault(turn.lane, deque()).append(turn)
+
+    def _rejoin(self, turn: _Turn) -> None:
+        """Put a turn back into its lane, before those whose tasks have yet to be quoted."""
+        self._pass(turn)
+        lane = turn.line.lanes.setdefault(turn.lane, deque())
+        lane.insert(next((at for at, it in enumerate(lane) if not it.was_passed), len(lane)), turn)
 
     def _again(self, turn: _Turn) -> None:
         line = turn.line

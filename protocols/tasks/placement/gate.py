@@ -37,7 +37,8 @@ class Gate:
     Attributes:
         held: The tasks that are waiting here.
         touched: The tasks that the gatekeeper has to check.
-        followed: The tasks that are placed by quotes. When one is touched, it is `stirred` too.
+        followed: The tasks that are placed by quotes, and whether each still lacks a bid. When one
+            is touched, it is `stirred` too.
         sent_back: The held tasks that were offered a slot before they were within their limits.
         turn_ends: For each task that has a turn under a rate limit, when that turn expires.
         paused: The partitions whose tasks all wait here (`pause.py`).
@@ -71,7 +72,7 @@ class Gate:
         self._unwritten: dict[Task, None] = {}
         self.held: dict[Task, None] = {}
         self.touched: dict[Task, None] = {}
-        self.followed: dict[Task, None] = {}
+        self.followed: dict[Task, bool] = {}
         self.stirred: dict[Task, None] = {}
         self.sent_back: dict[Task, None] = {}
         self.turn_ends: dict[Task, int] = {}

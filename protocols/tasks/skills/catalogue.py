@@ -17,6 +17,7 @@ import msgspec
 from protocols.hosting import HostingLimit, allows_skill
 from protocols.identity import text_id
 from protocols.machine import Now
+from protocols.quotes import agent_of
 from protocols.signals import Labels, LoadChanged, MemberUp, QuoteTerms, SkillAdvert
 from protocols.tasks.bounds import ActorTerms, SubscriptionTerms
 from protocols.tasks.commands import HostSkills
@@ -96,6 +97,8 @@ class Catalogue(Part):
         """By host and skill, the labels of each group that runs it there."""
         self.quoted: dict[tuple[str, str], dict[bytes, QuoteTerms]] = {}
         """By skill and version, the live hosts that have quote handlers for it."""
+        self.withheld: set[tuple[str, str]] = set()
+        """The skills for which this peer's agents may not quote until an upgrade is finalised."""
         self.labels_seen: dict[str, None] = {}
         """The labels that members have had, up to a limit. They are stored on disk."""
         self._sick: dict[tuple[str, str], dict[bytes, None]] = {}
@@ -199,6 +202,8 @@ class Catalogue(Part):
         """Replace the set of skills that this peer hosts."""
         specs = [spec for spec, _ in command.skills]
         adverts = advertised(command)
+        quoting = [group for group in command.groups if agent_of(group.labels)]
+        self.withheld = {(group.skill, group.version) for group in quoting if group.quote is None}
         self._unhost(self._me, tuple(self._own))
         self._label(self._me, command.labels, adverts)
         deployed = [spec for spec in specs if self._own.get((spec.name, spec.version)) != spec]

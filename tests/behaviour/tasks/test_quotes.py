@@ -6,7 +6,7 @@ from typing import Annotated
 
 import pytest
 
-from mesh import Agent, Bid, Context, Sensitive, TaskFailed
+from mesh import Agent, Bid, Context, Refused, Sensitive, TaskFailed
 from mesh.core.commands import ShowSoftware
 from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
@@ -233,7 +233,8 @@ def test_a_small_caller_does_not_wait_for_a_grown_window_to_shrink():
     agents = doctor("db", only("db")), doctor("net", only("net"))
     with LocalMesh(peers=1, agents=agents, seed=1, takes=1) as mesh:
         large = mesh.client.options(principal="large")
-        handles = [large.submit("diagnose", topic=it) for it in ["db"] * 60 + ["net"] * 30]
+        handles = [large.submit("diagnose", topic=it) for it in ["db"] * 60]
+        handles += large.submit_many("diagnose", [{"topic": "net"}] * 20)
         mesh.run(1.5)
         assert mesh.client.options(principal="small").submit("diagnose").result(4) == "db"
         for handle in handles:
@@ -262,6 +263,37 @@ def test_a_slow_lot_does_not_keep_a_limited_task_from_starting(options):
         client = mesh.client if options else mesh.client.options(exclusive="one")
         handles = [client.submit("diagnose") for _ in range(4)]
         assert {handle.result() for handle in handles} == {"good"}
+
+
+def test_a_rate_limit_lets_slow_lots_run_side_by_side():
+    agent = doctor("db", always(0), seconds=1.5, rate="2/s")
+    with LocalMesh(peers=1, agents=agent, seed=1) as mesh:
+        assert set(mesh.client.map("diagnose", [{}] * 12)) == {"db"}
+        assert 6.5 <= mesh.now < 10
+
+
+def test_a_task_without_a_bid_holds_up_no_other_at_a_rate_limit():
+    with mesh_of(*[doctor(it, only(it), rate="2/s") for it in ("db", "net")]) as mesh:
+        mesh.kill("peer-2")
+        mesh.run(5)
+        handle = mesh.client.submit("diagnose")
+        assert mesh.client.submit("diagnose", topic="net").result(3) == "net"
+        mesh.restart("peer-2")
+        assert handle.result() == "db"
+
+
+def test_tasks_keep_their_order_when_they_move_between_the_hosts_of_an_agent():
+    agent, started = Agent("db"), []
+
+    @agent.skill(slots=1)
+    def note(number: int) -> None:
+        started.append(number)
+
+    agent.quote(note)(lambda: Bid())
+    with LocalMesh(peers=3, agents=agent, seed=1, takes=0.5) as mesh:
+        for handle in [mesh.client.submit("note", number=number) for number in range(50)]:
+            handle.result()
+    assert max(abs(at - number) for at, number in enumerate(started)) <= 5, started
 
 
 def test_a_paused_skill_is_not_quoted_and_a_new_priority_reorders_a_line():
@@ -303,6 +335,8 @@ def test_an_agent_that_quotes_gets_no_tasks_until_the_upgrade_is_finalised():
         mesh.kill("peer-3")
         handle = mesh.client.submit("diagnose")
         mesh.run(3)
+        with pytest.raises(Refused, match="mesh upgrade finalize"):
+            mesh.connect("peer-2").call("diagnose")
         for peer in mesh._world.peers[:2]:  # noqa: SLF001
             peer.submit(ShowSoftware(Software()))
         assert handle.result() == "db"
