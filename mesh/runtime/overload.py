@@ -22,6 +22,8 @@ ONE_WAIT_S = 1.25
 """The most that one wait counts for, so that a peer that was paused takes work at once."""
 TASKS_PER_S, PAUSE_MOST_S = 10, 5.0
 """A starved peer still takes this many new tasks, so that a light load is not refused for long."""
+LIGHT_S = 0.2
+"""Single tasks of a client that has sent none for this long have a second such allowance."""
 RETRY_S = (1.0, 3.0)
 """The time to retry is drawn from this range, so that refused clients do not return together."""
 
@@ -33,7 +35,10 @@ class Overload:
         self._clock = clock
         self._waits: deque[tuple[float, float]] = deque()
         """Their starts and ends. They do not overlap, so the window holds only a few."""
-        self._taken_until = 0.0
+        self._taken_until = {False: 0.0, True: 0.0}
+        """Until when each allowance is used up, by whether it is that of light clients."""
+        self._recent: dict[int, float] = {}
+        """When clients have submitted within the last `LIGHT_S`, the earliest first."""
         self._rng = random.SystemRandom()
 
     def waited(self, seconds: float) -> None:
@@ -56,8 +61,8 @@ class Overload:
             return False
         return sum(max(0.0, end - max(began, since)) for began, end in self._waits) >= STARVED_S
 
-    def admit(self, tasks: int) -> None:
-        """Let a number of new tasks in.
+    def admit(self, client: int, tasks: int) -> None:
+        """Let a number of a client's new tasks in.
 
         Raises:
             Refused: Busy, with a time to retry.
@@ -65,7 +70,9 @@ class Overload:
         if not self.is_starved:
             return
         now = self._clock()
-        if self._taken_until > now:
+        taken = self._taken_until
+        is_light = self._has_paused(client, now) and tasks == 1 and taken[True] <= now
+        if taken[is_light] > now:
             raise Refused(
                 "Busy",
                 "this peer is short of processor time, and finishes its running work first: try "
@@ -73,5 +80,13 @@ class Overload:
                 int(self._rng.uniform(*RETRY_S) * SECOND_NS),
             )
         # A second's allowance may be saved up.
-        start = max(self._taken_until, now - 1)
-        self._taken_until = min(start + tasks / TASKS_PER_S, now + PAUSE_MOST_S)
+        start = max(taken[is_light], now - 1)
+        taken[is_light] = min(start + tasks / TASKS_PER_S, now + PAUSE_MOST_S)
+
+    def _has_paused(self, client: int, now: float) -> bool:
+        recent = self._recent
+        while recent and recent[earliest := next(iter(recent))] <= now - LIGHT_S:
+            del recent[earliest]
+        has_paused = recent.pop(client, None) is None
+        recent[client] = now
+        return has_paused

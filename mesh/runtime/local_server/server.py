@@ -379,7 +379,7 @@ class LocalServer:
         # move between slow peers would keep all of them starved with those.
         if not message.parent:
             try:
-                self._overload.admit(len(message.inputs))
+                self._overload.admit(id(link), len(message.inputs))
             except RefusedCommand as error:
                 link.send(refusal_message(message.request, error))
                 return

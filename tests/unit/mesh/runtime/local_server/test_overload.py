@@ -16,6 +16,7 @@ from mesh.runtime.overload import WINDOW_S, Overload
 class Peer:
     def __init__(self):
         self.now, self.refusals = 100.0, []
+        self.flooder, self.bystander = (InsideLink(self.refusals.append) for _ in range(2))
         self.overload = Overload(lambda: self.now)
         self.driver, part = mock.MagicMock(), mock.MagicMock()
         self.server = LocalServer(
@@ -28,10 +29,10 @@ class Peer:
             self.now += every_s
             self.overload.waited(wait_s)
 
-    def takes(self, count=1, **fields):
+    def takes(self, count=1, link=None, **fields):
         self.driver.reset_mock()
         message = Submit(request=1, skill="echo", inputs=[NIL] * count, **fields)
-        self.server.receive(InsideLink(self.refusals.append), message)
+        self.server.receive(link or self.flooder, message)
         return self.driver.submit.called
 
 
@@ -66,6 +67,16 @@ def test_a_starved_peer_takes_a_light_load():
         peer.lag(1, 1, 1)
         assert all(peer.takes() for _ in range(5))
     assert peer.overload.is_starved
+
+
+@pytest.mark.parametrize("batch", [1, 256])
+def test_a_flood_does_not_use_up_the_allowance_of_an_occasional_caller(batch):
+    peer = Peer()
+    peer.lag(5, 1, 1)
+    for _ in range(5):
+        peer.lag(1, 0.5, 1)
+        assert sum(peer.takes(batch) for _ in range(20)) <= 12
+        assert peer.takes(link=peer.bystander)
 
 
 async def test_other_work_runs_between_the_turns_of_many_clients():
