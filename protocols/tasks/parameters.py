@@ -81,6 +81,9 @@ OFFER_KEPT_NS = 15 * SECOND_NS
 """Offers and claims expire this long after their last write, which removes those of dead peers."""
 PARKED_PER_SLOT, PARKED_SPARE = 4, 16
 """With more than 4 × slots + 16 parked tasks of a skill, their lanes start only children."""
+CROWD, CROWD_LOSSES = 16, 2
+"""More runs of one workflow than this are too many to try one at a time after their worker has
+died. They run together until they have been lost this often at one step, and then in groups."""
 
 
 class TaskParameters(msgspec.Struct, frozen=True, kw_only=True):

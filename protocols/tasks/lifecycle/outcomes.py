@@ -14,7 +14,7 @@ docs/protocols/tasks.md, "Poison".
 """
 
 import random
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Iterable, Sequence
 from typing import Any, NamedTuple
 
@@ -22,6 +22,7 @@ import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import QUOTED
+from protocols.tasks.awards import NO_BIDDER
 from protocols.tasks.events import (
     AttemptsFailed,
     CacheHit,
@@ -34,6 +35,7 @@ from protocols.tasks.lifecycle.retry_policy import RetryPolicy
 from protocols.tasks.messages import (
     ANEW,
     AWAY,
+    IN_CROWD,
     LEASE_OVER,
     NIL,
     OUTDATED,
@@ -44,7 +46,7 @@ from protocols.tasks.messages import (
     WARNINGS_LIMIT,
     Outcome,
 )
-from protocols.tasks.parameters import HISTORY_LIMIT, INPUT_KEPT_BYTES, TaskParameters
+from protocols.tasks.parameters import CROWD_LOSSES, HISTORY_LIMIT, INPUT_KEPT_BYTES, TaskParameters
 from protocols.tasks.placement.breakers import Breakers
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
@@ -84,9 +86,6 @@ from protocols.tasks.state.timers import Timers
 
 MESSAGE_LIMIT = 4096
 """Characters of an error's message that are kept."""
-CROWD, CROWD_LOSSES = 16, 2
-"""Suspects run one at a time, which is too slow for hundreds. So if a worker dies with more runs of
-one workflow than this, each is only a suspect once it has been lost this often at the same step."""
 POISON_PEERS = 2
 """A task that crashed its host at this many different peers is not tried again."""
 DEATHS_LIMIT = 64
@@ -243,6 +242,14 @@ class Outcomes:
             self._compensate(task, end, attempt, now)
         else:
             self.settle(task, end, now, attempt)
+
+    def no_bidder(self, task: Task, text: str, now: Now) -> None:
+        """End a queued task that has no acceptable bid. If it is paused, it is held instead."""
+        if self._gate.pauses.of(task) is None:
+            self.end(task, DEAD, NO_BIDDER, text, now, None)
+        else:
+            task.pool.queue.remove(task)
+            self._gate.take_back(task)
 
     def _compensate(self, task: Task, end: End, attempt: Attempt | None, now: Now) -> None:
         """Start the undo steps of a workflow that is to end. `attempt`, if any, has just failed.
@@ -633,9 +640,8 @@ class Outcomes:
             return
         crashed, self._crashed = self._crashed, {}
         fallen = [task for task in crashed if task.current is not None]
-        runs = Counter(task.pool for task in self._store.flights.get(peer, ()))
         for task in fallen:
-            is_in_crowd = task.envelope.is_workflow and runs[task.pool] > CROWD
+            is_in_crowd = crashed[task][1].endswith(IN_CROWD)
             is_unsuspected = task.losses < CROWD_LOSSES and not task.suspicions
             if is_in_crowd and is_unsuspected and task.envelope.retries:
                 self.lost(task, crashed.pop(task)[1], now)

@@ -9,7 +9,7 @@ from dataclasses import dataclass
 
 from protocols.machine import MILLISECOND_NS, NEVER, Now
 from protocols.signals import PricesListed
-from protocols.tasks.awards import NO_BIDDER, no_bidder_text
+from protocols.tasks.awards import no_bidder_text
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.parts import TimedPart
@@ -17,7 +17,6 @@ from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.price_book import Market, PriceBook
 from protocols.tasks.placement.ranking import Needs, Ranking, needs_of
 from protocols.tasks.placement.scheduler import Pool
-from protocols.tasks.state.task import DEAD
 
 RANKED_NS = 50 * MILLISECOND_NS
 """How long a ranking is reused while no price changes and no attempt fails."""
@@ -64,7 +63,7 @@ class StandingPrices(TimedPart):
                     break
                 ranking = self._book.rank(market, pool, needs_of(task, mono), mono)
                 text = no_bidder_text(pool.skill, [entry.bid for entry in ranking.entries])
-                self._outcomes.end(task, DEAD, NO_BIDDER, text, now, None)
+                self._outcomes.no_bidder(task, text, now)
 
     def listed(self, listed: PricesListed, now: Now) -> None:
         """Take a host's prices."""

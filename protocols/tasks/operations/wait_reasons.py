@@ -11,7 +11,7 @@ from protocols.tasks.parameters import CALLS_CHECKED
 from protocols.tasks.placement import exclusive
 from protocols.tasks.placement.breakers import CLOSED, Breakers
 from protocols.tasks.placement.gate import Gate
-from protocols.tasks.placement.scheduler import avoids
+from protocols.tasks.placement.scheduler import avoids, runs_in_group
 from protocols.tasks.rows.index import QUEUED, PagedOut
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skills.catalogue import Catalogue
@@ -164,6 +164,8 @@ def _of_queued(task: Task, now: Now) -> str:
         return "a free slot at another host than that of its last attempt"
     if task.suspicions:
         return "a free slot at a host without another task that is suspected of crashing workers"
+    if runs_in_group(task):
+        return "its turn among the runs whose worker died twice, which are tried in small groups"
     if pool.ranking is not None and task.bid_limits is not None:
         if pool.ranking.admitted:
             return "a free slot at a host that bids within its max_cost and min_confidence"

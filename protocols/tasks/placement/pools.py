@@ -49,6 +49,7 @@ from protocols.tasks.placement.scheduler import (
     Pool,
     Slots,
     avoids,
+    runs_in_group,
 )
 from protocols.tasks.placement.track_records import TrackRecords
 from protocols.tasks.records import Envelope
@@ -506,6 +507,8 @@ class LeastLoadedPool(Pool):
         self, task: Task, room: dict[Slots, int], chosen: dict[Slots, list[Task]], now: int
     ) -> Slots | None:
         ready = list(room)
+        if runs_in_group(task):
+            ready = [it for it in ready if not self._runs_group(it.peer, chosen.get(it, []))]
         if task.avoid or task.suspicions:
             ready = [
                 slots

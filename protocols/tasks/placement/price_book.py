@@ -150,6 +150,8 @@ class PriceBook(Part):
     def _score(
         self, pool: Pool, peer: bytes, seller: Seller, needs: Needs, usual_us: int, now: int
     ) -> ScoredBid:
+        if not seller.slots:
+            return ScoredBid(self._catalogue.name_of(peer), seller.title, "away", units=0)
         expected_us, multiplier = _expected(pool, peer, seller.duration_us, usual_us)
         correction = self._records.correction(pool.skill, pool.version, peer, seller.name, now)
         limits, cost, confidence = needs.limits, seller.cost, seller.confidence

@@ -13,13 +13,13 @@ from itertools import chain, islice
 
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS
 from protocols.signals import LotResult, Shortlist
-from protocols.tasks.messages import BATCH_LIMIT
-from protocols.tasks.parameters import NEVER, PARKED_PER_SLOT, PARKED_SPARE
+from protocols.tasks.messages import BATCH_LIMIT, IN_CROWD
+from protocols.tasks.parameters import CROWD, CROWD_LOSSES, NEVER, PARKED_PER_SLOT, PARKED_SPARE
 from protocols.tasks.placement.breakers import CLOSED, HALF_OPEN, Breaker, Breakers
 from protocols.tasks.placement.queue import Queue
 from protocols.tasks.placement.ranking import Ranking, needs_of
 from protocols.tasks.skill_specs import KnownSkill
-from protocols.tasks.state.task import Task
+from protocols.tasks.state.task import LOST, Task
 
 Key = tuple[str, str, bytes, tuple[str, ...], str, *tuple[int, ...]]
 """The skill, its version, the peer for ``direct`` (otherwise empty), the required labels, and the
@@ -524,6 +524,7 @@ class Pool:
             pause = int(slots.expected_us(0) * MICROSECOND_NS) // 8
             self._look_again(now + max(pause, MILLISECOND_NS))
             return tasks
+        is_group_full = False
         while len(tasks) < most and len(aside) < TAIL_LOOK_LIMIT:
             if self.ranking is not None:
                 head = queue.head(is_saturated)
@@ -535,7 +536,11 @@ class Pool:
             if avoids(task, slots.peer, now):
                 self._look_again(task.avoid_until)
                 aside.append(task)
-            elif task.suspicions and self._runs_suspect(slots.peer, tasks):
+            elif (task.suspicions and self._runs_suspect(slots.peer, tasks)) or (
+                task.losses
+                and runs_in_group(task)
+                and (is_group_full := is_group_full or self._runs_group(slots.peer, tasks))
+            ):
                 self._look_again(now + SUSPECT_PAUSE_NS)
                 aside.append(task)
             else:
@@ -556,6 +561,11 @@ class Pool:
             if slots.peer == peer
             for task in slots.running
         )
+
+    def _runs_group(self, peer: bytes, taken: list[Task]) -> bool:
+        """Return whether a peer has as many tasks of a crowd as its next crash may affect."""
+        there = chain(taken, *(it.running for it in self.slots.values() if it.peer == peer))
+        return sum(runs_in_group(task) for task in there if task.losses) >= CROWD
 
     def _look_again(self, at: int) -> None:
         self.again_at = min(self.again_at, at)
@@ -651,6 +661,14 @@ def _gain_ns(slots: Slots, quickest_us: float) -> int:
     This assumes that an attempt that has run for some time will run for as long again.
     """
     return int(max(0.0, quickest_us - slots.expected_us(0))) * MICROSECOND_NS
+
+
+def runs_in_group(task: Task) -> bool:
+    """Return whether a task was lost in a crowd so often that the crowd may hide a poison task."""
+    if task.losses < CROWD_LOSSES:
+        return False
+    lost = [attempt.message for attempt in task.history if attempt.status == LOST]
+    return sum(message.endswith(IN_CROWD) for message in lost[-task.losses :]) >= CROWD_LOSSES
 
 
 def avoids(task: Task, peer: bytes, now: int) -> bool:

@@ -11,7 +11,7 @@ Invariants:
         that is acknowledged or is dropped because of a named limit.
 """
 
-from collections import OrderedDict
+from collections import Counter, OrderedDict
 from collections.abc import Container, Iterable, Sized
 
 import msgspec
@@ -32,6 +32,7 @@ from protocols.tasks.events import (
 )
 from protocols.tasks.messages import (
     BATCH_LIMIT,
+    IN_CROWD,
     INPUT_LIMIT,
     LEASE_OVER,
     NIL,
@@ -56,6 +57,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.outbox import TaskOutbox
 from protocols.tasks.parameters import (
+    CROWD,
     GRANTS_LIMIT,
     JOBS_BYTES_LIMIT,
     JOBS_PER_CUSTODIAN_LIMIT,
@@ -91,6 +93,7 @@ TEXT_LIMIT = 4096
 UNHEEDED_NS = 5 * SECOND_NS
 """A draining peer waits this long for a leader to take the result of a replicated task."""
 Jobs = dict[tuple[str, int], HeldJob]
+WORKER_DIED = ("crashed", "lost")
 
 
 class Worker(Part):
@@ -489,6 +492,7 @@ class Worker(Part):
         """Handle the attempts that the agents have finished or given back."""
         sums: dict[Hosted, list[int]] = {}
         returned: dict[HeldJob, None] = {}
+        is_crowd = len(command.ends) > CROWD and self._has_lost_crowd(command)
         for custodian, outcome in command.ends:
             job = self._named(custodian, outcome.task, outcome.attempt)
             if job is None or job.state == ENDED:
@@ -496,6 +500,9 @@ class Worker(Part):
             if outcome.status == RETURNED:
                 returned[job] = None
                 continue
+            if is_crowd and outcome.status in WORKER_DIED:
+                message = outcome.error_message + IN_CROWD
+                outcome = msgspec.structs.replace(outcome, error_message=message)
             outcome = fit_to_send(outcome)
             # An attempt that was cancelled, or ended with its worker, shows no duration.
             if outcome.status == "ok" or (outcome.elapsed_us and outcome.status != "cancelled"):
@@ -508,6 +515,16 @@ class Worker(Part):
             self._touched.update((job.hosted, None) for job in returned)
         for hosted, (count, elapsed_us) in sums.items():
             hosted.observe(count, elapsed_us)
+
+    def _has_lost_crowd(self, command: commands.JobsEnded) -> bool:
+        """Return whether a worker has died with more than `CROWD` runs of one workflow."""
+        jobs = [
+            self._named(custodian, outcome.task, outcome.attempt)
+            for custodian, outcome in command.ends
+            if outcome.status in WORKER_DIED
+        ]
+        runs = [it.hosted for it in jobs if it and it.job and it.job.workflow is not None]
+        return len(runs) > CROWD and max(Counter(runs).values()) > CROWD
 
     def _end(self, job: HeldJob, outcome: Outcome) -> None:
         job.hosted.leave(job)

@@ -246,3 +246,27 @@ def test_nothing_new_is_used_before_the_upgrade_is_finalised():
             mesh.client.options(max_cost=1).call("work")
         with pytest.raises(TaskFailed, match="mesh upgrade finalize"):
             mesh.client.call("order", limit=1)
+        with pytest.raises(Refused, match="mesh upgrade finalize"):
+            mesh.client.options(max_cost=1).schedule("* * * * *", "work")
+
+
+def test_a_paused_task_outlasts_prices_beyond_its_limit():
+    host = Host("only", 1, cost=1)
+    with Market(host) as mesh:
+        tasks = [mesh.start(5, max_cost=1) for _ in range(6)]
+        mesh.run(1)
+        mesh.client.pause(skill="work")
+        host.bid = Bid(cost=9)
+        mesh.run(10)
+        host.bid = Bid(cost=1)
+        mesh.run(1)
+        mesh.client.resume(skill="work")
+        assert {task.result() for task in tasks} == {"only"}
+
+
+def test_an_urgent_task_overtakes_a_backlog_with_other_limits():
+    with Market(Host("only", 1, cost=1)) as mesh:
+        backlog = [mesh.start(1, max_cost=1) for _ in range(20)]
+        mesh.run(1)
+        mesh.start(max_cost=50, priority=5).result()
+        assert sum(state(mesh, task) == "done" for task in backlog) <= 3

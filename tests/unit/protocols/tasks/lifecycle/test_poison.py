@@ -311,3 +311,39 @@ def test_a_crowd_of_workflows_resumes_together_and_a_poison_one_is_still_found()
             break
     assert made["a"].view(poison).error_kind == "PoisonTask"
     assert "dead" not in {made["a"].view(task).state for task in others}
+
+
+def crowded(*hosts: str) -> tuple[Mesh, list[str]]:
+    made = Mesh("a", *hosts)
+    made.start("a")
+    for name in hosts:
+        skills = (workflow("echo", retries=2), 100), (skill("plain", retries=2), 1)
+        made.start(name, *skills, run=hanging)
+    made.run(BRIEF)
+    return made, list(made["a"].submit(*[spec() for _ in range(80)]))
+
+
+def test_a_bystander_is_not_convicted_while_the_crowd_beside_it_is_spared() -> None:
+    made, _ = crowded("b", "c")
+    (bystander,) = made["a"].submit(spec(name="plain"))
+    for _ in range(2):
+        made.run(SECOND_NS)
+        peer = host(made, bystander)
+        end_worker(made, peer, *[key[1] for key in peer.running])
+    made.run(SECOND_NS)
+    assert made["a"].view(bystander).state == "running"
+
+
+@pytest.mark.parametrize("status", ["crashed", "lost"], ids=["own worker", "remote worker"])
+def test_a_crowd_that_was_lost_twice_runs_in_small_groups(status: str) -> None:
+    made, tasks = crowded("b")
+    sizes = []
+    for end in (status, status, *["ok"] * 5):
+        made.run(SECOND_NS)
+        ends = [(key[0], Outcome(*key[1:], end, raw(1), 1)) for key in made["b"].running]
+        made["b"].running.clear()
+        made["b"].command(commands.JobsEnded(tuple(ends)))
+        sizes.append(len(ends))
+    made.run(SECOND_NS)
+    assert sizes == [80, 80, *[16] * 5]
+    assert {made["a"].view(task).state for task in tasks} == {"done"}
