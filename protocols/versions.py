@@ -97,6 +97,7 @@ INTRODUCED: dict[str, int] = {
     "auction.invite:sellers": 9,
     "auction.reveal:seller": 9,
     "protocols.signals.Seller": 9,
+    "growing slots": 9,
     "forks.groups": 9,
     "protocols.tasks.records.WorkflowStatus:fork_group": 9,
     "protocols.tasks.lifecycle.fork_groups.Member": 9,

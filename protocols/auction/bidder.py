@@ -208,9 +208,11 @@ class Bidder:
         """
         if isinstance(command, SetPrice):
             self.supply.price(command)
+            hosted = self.supply.exact(command.skill, command.version)
         elif hosted := self.supply.exact(command.skill, command.version, command.group):
             hosted.prices = command.prices
-            gone = hosted.sold.keys() - {seller.name for seller in hosted.sellers}
+        if hosted is not None:
+            gone = hosted.sold.keys() - {seller.name for seller in hosted.sellers if seller.slots}
             for grant in self.grants if gone else ():
                 if grant.hosted is hosted and grant.seller in gone:
                     lost = self.grants.keep(grant, 0)

@@ -28,6 +28,8 @@ class SetPrice(msgspec.Struct, frozen=True):
     agent: str = ""
     is_unknown: bool = False
     """The agent has a bid handler, whose price is missing."""
+    sellers: "tuple[PricedSlots, ...]" = ()
+    """If several workers have the skill: their bounded prices, of which the above is the worst."""
 
 
 class PricedSlots(msgspec.Struct, frozen=True):

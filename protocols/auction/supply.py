@@ -130,7 +130,7 @@ class HostedSkill:
     @property
     def sellers(self) -> tuple[Seller, ...]:
         """Its slots by price, the cheapest first."""
-        if self.group is None:
+        if self.group is None and not self.price.sellers:
             own = self.price
             price = (own.duration_us, own.cost, own.confidence, own.is_unknown)
             return (Seller("", own.agent[:NAME_LIMIT], self.slots, *price),)
@@ -138,7 +138,7 @@ class HostedSkill:
             Seller(
                 it.name, it.title, it.slots, it.duration_us, it.cost, it.confidence, it.is_unknown
             )
-            for it in self.prices
+            for it in self.prices or self.price.sellers
         ) or (Seller(f"all-{crc32(encode(self.group)):x}", "remote workers", self.slots),)
 
     def sell(self, seller: str | None, slots: int) -> None:
@@ -240,8 +240,8 @@ class Supply:
         """
         key = (command.skill, command.version)
         asked = PricedSlots(0, command.duration_us, command.cost, command.confidence).bounded()
-        price = SetPrice(
-            *key, asked.duration_us, asked.cost, asked.confidence, command.agent, command.is_unknown
+        price = msgspec.structs.replace(
+            command, duration_us=asked.duration_us, cost=asked.cost, confidence=asked.confidence
         )
         if price == SetPrice(*key, agent=command.agent):
             self._prices.pop(key, None)
@@ -408,7 +408,7 @@ class Grants:
                 hosted.version,
                 grant.slots,
                 hosted.group,
-                (grant.seller or "") if hosted.prices else "",
+                (grant.seller or "") if hosted.prices or hosted.price.sellers else "",
             )
         )
 

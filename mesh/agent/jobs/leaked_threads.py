@@ -4,6 +4,7 @@ A coroutine stops at once when it is cancelled, but a step or an `asyncio.to_thr
 was waiting for does not. Enough of those would use up the threads that all handlers share.
 """
 
+import socket
 import threading
 from collections.abc import Callable, Container
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -55,6 +56,8 @@ class CountedExecutor(ThreadPoolExecutor):
         call, gate = counted(partial(function, *args, **kwargs)), THREADS.get()
         if not isinstance(gate, ThreadGate) or threading.get_ident() != self._loop_thread:
             return super().submit(call)
+        if function in (socket.getaddrinfo, socket.getnameinfo):
+            return super().submit(call)  # Or connections to models would time out at the gate.
         loop, job = asyncio.get_running_loop(), JOB.get()
         future: Future[T] = Future()
 

@@ -1,25 +1,28 @@
 """What workers say of their agents beside their jobs: what they ask, and whether they can work.
 
 A price holds for as long as its worker said, so that one that says nothing more does
-not bind the peer for ever. Where several local workers price one skill, its slots are offered
-at the least favourable of what they ask, for nobody knows which of them will serve.
+not bind the peer for ever. Where several local workers price one skill, each is a seller. Slots
+that are bought without naming a seller have the worst of their prices, as any of them may serve.
 
 While a handler gives no price, or its worker is being replaced, the price is *unknown*. The skill
 then bids from measurements, but gets no task whose caller has set a limit.
 """
 
+from collections import Counter
 from collections.abc import Callable
 from typing import Any
 
 import trio
+from msgspec.structs import replace
 
 from mesh.local.messages import Health, Price, Register, SkillPrice
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.ticks import next_tick
 from mesh.runtime.workers.attempts import WorkerLink
 from mesh.runtime.workers.hosted_skills import HostedSkills, Key
-from protocols.auction.commands import SetPrice
+from protocols.auction.commands import PricedSlots, SetPrice
 from protocols.errors import Refused
+from protocols.wire import NAME_LIMIT
 
 PRICES_LIMIT = 256
 """Skills that one message may price; more are not looked at."""
@@ -77,7 +80,7 @@ class AgentReports:
         if (priced := self._priced.get((worker, message.agent))) is not None:
             priced.skills = skills
         self._orphans = [key for key in self._orphans if key not in skills]
-        self._tell()
+        self.tell()
 
     def left(self, worker: WorkerLink) -> None:
         """A worker is gone, and nothing that it asked holds."""
@@ -86,7 +89,7 @@ class AgentReports:
             lost = [each for each in self._priced.pop(key).skills if not self._skills.links(*each)]
             self._orphans = [*self._orphans, *lost][-PRICES_LIMIT:]
         if gone:
-            self._tell()
+            self.tell()
 
     async def run(self) -> None:
         """Lets prices run out, until cancelled."""
@@ -97,7 +100,7 @@ class AgentReports:
                 if priced.prices and now >= priced.holds_until:
                     priced.prices = {}
                     self._failed(agent, priced, "its worker has stopped reporting prices")
-            self._tell()
+            self.tell()
 
     def _health(self, worker: WorkerLink, message: Health) -> None:
         reason = message.sick[:REASON_LIMIT]
@@ -118,7 +121,7 @@ class AgentReports:
         elif priced.fault:
             priced.fault = ""
             self._show({"event": "agent.bid-restored", "agent": message.agent})
-        self._tell()
+        self.tell()
 
     def _failed(self, agent: str, priced: _Priced, reason: str) -> None:
         """Told once for each time that an agent has no price, whatever the reasons."""
@@ -126,7 +129,7 @@ class AgentReports:
             self._show({"event": "agent.bid-failed", "agent": agent, "reason": reason})
         priced.fault = reason
 
-    def _tell(self) -> None:
+    def tell(self) -> None:
         """Tells the auction of every price that is not what it was told last."""
         asked = {key: SetPrice(*key, is_unknown=True) for key in self._orphans}
         for (_, agent), priced in self._priced.items():
@@ -135,7 +138,8 @@ class AgentReports:
         for key in [key for key in self._told if key not in asked]:
             del self._told[key]
             self._driver.submit(SetPrice(*key))
-        for key, command in asked.items():
+        for key, worst in asked.items():
+            command = replace(worst, sellers=self._sellers(key))
             if self._told.get(key) != command:
                 try:
                     self._driver.submit(command)
@@ -143,6 +147,27 @@ class AgentReports:
                     event = {"event": "agent.bid-refused", "skill": key[0], "version": key[1]}
                     self._show({**event, "reason": refused.message})
                 self._told[key] = command
+
+    def _sellers(self, key: Key) -> tuple[PricedSlots, ...]:
+        """Return the price of each worker that has a skill, unless there is only one."""
+        asked: dict[str, SetPrice] = {}
+        slots: Counter[str] = Counter()
+        for name, agent, link, count in self._skills.sellers(key):
+            price = SetPrice(*key, agent=agent, is_unknown=link is None)
+            if link is not None and (priced := self._priced.get((link, agent))):
+                price = _command(key, priced.prices.get(key), agent)
+            asked[name] = _dearer(asked.get(name), price)
+            slots[name] += count
+        sellers = [
+            replace(
+                PricedSlots(slots[name], it.duration_us, it.cost, it.confidence).bounded(),
+                name=name,
+                title=it.agent[:NAME_LIMIT],
+                is_unknown=it.is_unknown,
+            )
+            for name, it in asked.items()
+        ]
+        return tuple(sorted(sellers, key=lambda it: it.score)) if len(sellers) > 1 else ()
 
 
 def valid_s(message: Price) -> float:

@@ -5,6 +5,7 @@ What runs at this moment, and how it ended, is kept by `attempts`.
 
 from collections.abc import Callable, Iterable
 from itertools import cycle, islice
+from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
@@ -53,6 +54,7 @@ from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols import errors
 from protocols.hosting import HostingLimit
 from protocols.quotes import QUOTES_FORMAT, agent_of, is_own
+from protocols.signals import Group
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.events import ResumeJobs, ReturnJobs, RunJobs, RunQuote, StopJobs, StopQuote
 from protocols.tasks.messages import RETURNED
@@ -295,6 +297,7 @@ class WorkerHost:
         if self._nursery is not None and skills != self._declared:
             self._declared = skills
             self._driver.submit(skills)
+        self._reports.tell()
         self._declare_prices()
 
     def _declare_prices(self) -> None:
@@ -314,17 +317,17 @@ class WorkerHost:
         match job:
             case RunJobs():
                 jobs, first = [self._attempts.take(run) for run in job.jobs], job.jobs[0]
-                if first.group is None:
+                if first.group is None and not any(map(attrgetter("seller"), job.jobs)):
                     self._place(jobs)
-                elif is_own(first.group):
-                    self._place_with_agent((first.skill, first.version, first.group), jobs)
-                else:
+                elif first.group is not None and is_own(first.group):
                     group = (first.skill, first.version, first.group)
+                    self._spread(jobs, self._skills.links_of(group))
+                else:
                     by_seller: dict[str, list[LocalJob]] = {}
                     for run, taken in zip(job.jobs, jobs, strict=True):
                         by_seller.setdefault(run.seller, []).append(taken)
                     for seller, theirs in by_seller.items():
-                        self._place_remotely(group, theirs, seller)
+                        self._place_with_seller(first.group, theirs, seller)
             case RunQuote():
                 owner = self._skills if is_own(job.group) else self.fleet
                 group = (job.request.skill, job.request.version, job.group)
@@ -375,6 +378,16 @@ class WorkerHost:
         if homeless:
             self._attempts.end(homeless)
 
+    def _place_with_seller(self, group: Group, jobs: list[LocalJob], seller: str) -> None:
+        key = (jobs[0].skill, jobs[0].version)
+        if group is not None:
+            self._place_remotely((*key, group), jobs, seller)
+        elif seller:
+            sellers = self._skills.sellers(key)
+            self._spread(jobs, [link for name, _, link, _ in sellers if link and name == seller])
+        else:
+            self._place(jobs)
+
     def _place_remotely(self, group: GroupKey, jobs: list[LocalJob], seller: str) -> None:
         by_number = {job.job: job for job in jobs}
         links = self.fleet.place(
@@ -382,8 +395,8 @@ class WorkerHost:
         )
         self._give(jobs, links)
 
-    def _place_with_agent(self, group: GroupKey, jobs: list[LocalJob]) -> None:
-        links = sorted(self._skills.links_of(group), key=lambda link: len(link.jobs))
+    def _spread(self, jobs: list[LocalJob], links: list[WorkerLink]) -> None:
+        links = sorted(links, key=lambda link: len(link.jobs))
         self._give(jobs, list(islice(cycle(links), len(jobs))))
 
     def _give(self, jobs: list[LocalJob], links: list[WorkerLink]) -> None:
@@ -476,10 +489,7 @@ class WorkerHost:
             case Waiting():
                 self._attempts.wait_at(worker, message.jobs)
             case Resize():
-                owner = self.fleet if worker.is_remote else self._skills
-                slots = min(max(message.slots, 1), SLOTS_LIMIT)
-                owner.resize(worker, (message.skill, message.version), message.agent, slots)
-                self._declare()
+                self._resize(worker, message)
             case Stuck() | Alive():
                 self._retirements.heard(worker, message)
             case Register() | Price() | Health() | Goodbye() if worker.is_remote:
@@ -494,6 +504,14 @@ class WorkerHost:
                 self._declare()
             case _:
                 self._log.warning("worker-message-ignored", kind=type(message).__name__)
+
+    def _resize(self, worker: WorkerLink, message: Resize) -> None:
+        # After one crash, an older leader would resume hundreds of runs one at a time.
+        if self._version.allows("growing slots"):
+            owner = self.fleet if worker.is_remote else self._skills
+            slots = min(max(message.slots, 1), SLOTS_LIMIT)
+            owner.resize(worker, (message.skill, message.version), message.agent, slots)
+            self._declare()
 
     def left(self, link: LocalConnection) -> None:
         """A worker is gone; what it ran has crashed."""

@@ -11,6 +11,7 @@ calls sick stays so when that process ends, until the next one says otherwise.
 
 from itertools import chain
 from typing import Generic, TypeVar
+from zlib import crc32
 
 import msgspec
 
@@ -190,6 +191,22 @@ class HostedSkills(Generic[L]):
             return links
         well = [k for k in links if self._is_well(self._by_link[k][0] or k, (skill, version))]
         return well or links
+
+    def sellers(self, key: Key) -> list[tuple[str, str, L | None, int]]:
+        """Return the workers that sell a skill's slots, each as seller, agent, link and slots.
+
+        One that is away or sick has no link and no slots. A seller's name outlasts restarts.
+        """
+        links = {process or link: link for link, (process, _) in self._by_link.items()}
+        found = []
+        for owner, skills in self._sources() if key not in self._inline else ():
+            if owner is not None and key in skills and skills[key].quote is None:
+                agent = self._agents.get((owner, key), "")
+                file = owner.target if isinstance(owner, WorkerProcess) else ""
+                link = links.get(owner) if self._is_well(owner, key) else None
+                name = f"own-{crc32(ascii((file, agent)).encode()):x}"
+                found.append((name, agent, link, 0 if link is None else skills[key].slots))
+        return found
 
     def links_of(self, group: GroupKey) -> list[L]:
         """Return the connected workers of an agent that quotes."""

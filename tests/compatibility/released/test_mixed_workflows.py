@@ -18,7 +18,7 @@ from tests.compatibility.released.flows import (
 )
 from tests.support.processes.fleet import first_line
 from tests.support.processes.gates import TENANTS, Call
-from tests.support.processes.rig import until
+from tests.support.processes.rig import AGENTS, until
 from tests.support.releases.release import PROGRAMS, SECOND, THIRD, at_hand, mesh_folder, socket_of
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
@@ -68,6 +68,22 @@ def test_a_worker_with_left_threads_keeps_its_link_to_a_released_peer():
             time.sleep(2 * STOP_GRACE_S)
             other.finish()
             Call(client, folder, "in_thread").cancelled().until_killed()
+
+
+def test_default_slots_grow_once_the_upgrade_is_finalised():
+    with mesh_folder() as folder:
+        older, newer, marks = THIRD.at(folder), at_hand(folder), folder / "model"
+        older.mesh("up", "--peers", "1", "--detach")
+        older.mesh("down")
+        newer.mesh("up", "--agents", str(AGENTS / "crowds.py"), "--detach")
+        marks.touch()
+        with Client(address=socket_of(folder, "peer-1")) as client:
+            list(client.submit_many("usual", [{"folder": str(folder)}] * 60))
+            until(lambda: len(marks.read_text().split()) >= 16, "the first runs", PATIENCE_S)
+            time.sleep(1)
+            assert len(marks.read_text().split()) == 16
+            newer.mesh("upgrade", "finalize")
+            until(lambda: len(marks.read_text().split()) == 60, "all runs", PATIENCE_S)
 
 
 def test_no_effect_is_repeated_when_runs_meet_released_and_new_workers():

@@ -25,6 +25,10 @@ async def model(folder: str) -> None:
         await asyncio.sleep(0.2)
 
 
+async def look_up() -> None:
+    await asyncio.get_running_loop().getaddrinfo("127.0.0.1", 80)
+
+
 def tool(folder: str) -> None:
     mark(f"{folder}/tool")
     while not is_open(f"{folder}/tool"):
@@ -38,6 +42,7 @@ async def tool_in_executor(folder: str) -> None:
 @agent.workflow
 async def usual(ctx: Context, folder: str, in_executor: bool = False) -> None:
     await ctx.step(model, folder)
+    await ctx.step(look_up)
     mark(f"{folder}/between")
     await ctx.step(tool_in_executor if in_executor else tool, folder)
 

@@ -1,6 +1,7 @@
 """Real workers with labels and prices, and a fleet that scales to zero."""
 
 import contextlib
+import os
 import shutil
 import signal
 
@@ -47,6 +48,31 @@ def test_workers_of_one_peer_keep_their_own_labels_and_prices(tmp_path, start):
         cheap.kill()
         assert call.result(PATIENCE_S) == dear.pid
         assert len(client.ask("workers")["workers"]) == 2
+
+
+def test_agent_files_of_one_peer_keep_their_own_prices_across_a_crash_and_a_reload(tmp_path):
+    files = []
+    for name, cost in (("dear", "77"), ("cheap", "0.01")):
+        (tmp_path / name).mkdir()
+        (tmp_path / name / "cost").write_text(cost)
+        file = tmp_path / name / f"{name}.py"
+        file.write_text((AGENTS / "elastic.py").read_text().replace("getppid", "getpid"))
+        files.append(str(file))
+    with local_mesh(tmp_path / "mesh", 1, files) as mesh, mesh.client() as client:
+
+        def cheap_worker():
+            limited = client.options(max_cost=1, retries=1, deadline=PATIENCE_S)
+            (pid,) = set(limited.map("render", [{}] * 20))
+            assert [client.call("render") for _ in range(20)].count(pid) >= 19
+            return pid
+
+        os.kill(cheap_worker(), signal.SIGKILL)
+        second = cheap_worker()
+        mesh.cli("reload", "--all")
+        assert cheap_worker() != second
+        task = client.submit("render")
+        task.result(PATIENCE_S)
+        assert [bid["cost"] for bid in client.why(task.id)["lots"][0]["bids"]] == [0.01, 77]
 
 
 def test_prices_and_limits_hold_while_a_leader_is_frozen_and_killed(tmp_path, start):
