@@ -56,6 +56,7 @@ INTRODUCED: dict[str, int] = {
     "pauses.read": 9,
     "pauses.change": 9,
     "pauses.await": 9,
+    "protocols.tasks.handlers.backlog_counts.SkillCount:paused": 9,
     "protocols.tasks.pause_table.Pause": 9,
     "protocols.tasks.pause_table.PauseTable": 9,
     "protocols.tasks.messages.StepTold:is_paused": 9,

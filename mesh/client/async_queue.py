@@ -28,7 +28,7 @@ class AsyncQueueCalls(ABC):
         """Pauses a run, a skill, an actor or a subscription in the whole mesh, until `resume`.
 
         Tasks are still accepted, but do not start. Running functions finish, and running workflows
-        are suspended before their next step. Deadlines keep running.
+        are suspended after at most one more step. Deadlines keep running.
 
         Args:
             task: The id of a run, which is paused with its descendants.

@@ -103,6 +103,7 @@ class Backlog(Struct):
     oldest_seconds: float
     wait_for_workers: bool
     complete: bool
+    paused: int = 0
 
 
 class Question(Struct):

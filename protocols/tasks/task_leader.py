@@ -162,7 +162,7 @@ class TaskLeader:
             WorkflowOutcomes(store, outcomes, self.versions, outbox), catalogue, timers, leaders,
             local, self.strays, outbox,
         )  # fmt: skip
-        self.reclaiming = Reclaiming(store, catalogue, outbox)
+        self.reclaiming = Reclaiming(store, catalogue, gate.pauses, outbox)
         ids = Ids(me, boot, drawn)
         self.submissions = Submissions(
             parameters, ids, leaders, store, partitions, pools, gate, outcomes, local,
@@ -301,7 +301,7 @@ class TaskLeader:
         self.answers = SignalsAndAnswers(keyring, trust, store, open_steps, compile_schema, outbox)
         cancels = Cancels(
             keyring, self.attempts, self.stopping, local, self.mailboxes, self.queries,
-            outbox,
+            gate, outbox,
         )  # fmt: skip
         priorities = Priorities(parameters, store, local, gate, self.versions, outbox)
         self.pause_replication = PauseReplication(

@@ -4,7 +4,8 @@ They use the peers' real services, and ask again elsewhere if a request fails or
 
 Invariants:
     paused-stays-put: no host runs an attempt that was sent after its pause was confirmed, and
-        before anybody asked to resume it, unless the answer named its sender as missing.
+        before anybody asked to resume it, unless the answer named its sender as missing. A request
+        to cancel a run ends the pause of that run too.
     pauses-can-end: every pause is resumed in the end.
 """
 
@@ -21,7 +22,7 @@ from protocols.tasks.events import AttemptsStarted
 from simulations.executor.coroutines import DrivenCoroutine
 from simulations.handlers.hosting import Executors
 from simulations.workloads.operators import OperatorLoad
-from simulations.world.observations import JobHanded
+from simulations.world.observations import CancelAsked, JobHanded
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import Violation, World
 
@@ -33,7 +34,7 @@ Target = tuple[str, str]
 class Operators:
     """The operators of a run."""
 
-    hears = (AttemptsStarted, JobHanded)
+    hears = (AttemptsStarted, CancelAsked, JobHanded)
 
     def __init__(self, load: OperatorLoad, rng: random.Random) -> None:
         self._load = load
@@ -44,6 +45,7 @@ class Operators:
         self._paused: dict[Target, list[str]] = {}
         """The confirmed pauses, and the peers that were missing."""
         self._forbidden: set[tuple[bytes, str, int]] = set()
+        self._cancelled: set[Target] = set()
 
     def begin(self, world: World, duration_ns: int) -> None:
         """Plan the requests."""
@@ -56,8 +58,11 @@ class Operators:
             self._latest = event
             if (event.custodian, event.task, event.attempt) in self._forbidden:
                 raise Violation(f"paused-stays-put: {peer.name} runs {event.task}")
+        elif isinstance(event, CancelAsked):
+            self._cancelled.add(("task", event.task))
         elif isinstance(event, AttemptsStarted) and self._paused:
             held = {target for target, missing in self._paused.items() if peer.name not in missing}
+            held -= self._cancelled
             for key in event.attempts:
                 above = list(world.promises.lineage(key.task))
                 # A shared child belongs to only one of its callers.

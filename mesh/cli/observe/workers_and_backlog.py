@@ -17,7 +17,15 @@ from mesh.cli.terminal.output import (
 )
 
 WORKER_COLUMNS = ["name", "peer", "state", "running", "slots", "skills", "labels"]
-BACKLOG_COLUMNS = ["skill", "backlog", "queued", "running", "oldest_seconds", "wait_for_workers"]
+BACKLOG_COLUMNS = [
+    "skill",
+    "backlog",
+    "queued",
+    "running",
+    "paused",
+    "oldest_seconds",
+    "wait_for_workers",
+]
 
 
 def workers(folder: DirOption = None, as_json: JsonOption = False) -> None:

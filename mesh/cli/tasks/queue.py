@@ -65,7 +65,7 @@ def pause(
     """Pause a run, a skill, an actor or a subscription in the whole mesh.
 
     Tasks are still accepted, but do not start. Running functions finish, and running workflows are
-    suspended before their next step. Exits with status 1 if a partition has not confirmed it.
+    suspended after at most one more step. Exits with status 1 if a partition has not confirmed it.
     """
     target = _target(task, skill, actor, key, topic, subscription)
     with connect(folder) as client:

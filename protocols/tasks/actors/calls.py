@@ -206,7 +206,10 @@ class ActorCalls:
 
     def has_arrived(self, stand_in: Task) -> bool:
         """Return whether the task that a stand-in stands for is known to have been accepted."""
-        return stand_in.bounds.turn is None or self._channels.is_delivered(
+        if stand_in.bounds.turn is None:
+            return True
+        is_sent = stand_in.turn.is_forwarded or stand_in.state in FINISHED
+        return is_sent and self._channels.is_delivered(
             stand_in.partition, stand_in.envelope.stands_for, stand_in.turn.ticket
         )
 

@@ -233,12 +233,16 @@ class Mailboxes(Part):
             self._end_deadlock(task, chain, now)
 
     def _waits_for_pause(self, task: Task, now: Now) -> bool:
-        """Return whether the holder of the key that a turn waits for is paused."""
-        holder = self._load(self.actor_of(task).holder, task, now)
-        return self._gate.pauses.of(holder or task) is not None
+        """Return whether a pause may be why a turn waits, or may have been until recently."""
+        pauses = self._gate.pauses
+        if pauses.changed_wall and 0 <= now.wall_ns - pauses.changed_wall < DEADLOCK_NS:
+            return True
+        if not pauses.by_target:
+            return False
+        return pauses.may_delay(self._load(self.actor_of(task).holder, task, now) or task)
 
     def _end_deadlock(self, task: Task, chain: tuple[Address, ...], now: Now) -> None:
-        if self._gate.pauses.by_target and self._waits_for_pause(task, now):
+        if self._waits_for_pause(task, now):
             if task.turn.until_wall_ns:
                 self._gate.note_turn(task, until_wall_ns=now.wall_ns + DEADLOCK_NS)
                 self._gate.touch(task)

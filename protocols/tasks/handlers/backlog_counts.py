@@ -9,9 +9,12 @@ from typing import Annotated
 import msgspec
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.pause_table import ACTOR, SKILL
 from protocols.tasks.rows import index, tables
 from protocols.tasks.rows.kinds import Kind
 from protocols.tasks.rows.partition import Partition
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.pauses import Pauses
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import SCHEDULE
@@ -37,6 +40,8 @@ class SkillCount(msgspec.Struct, array_like=True):
     queued: CountField = 0
     running: CountField = 0
     oldest_ms: CountField = 0
+    paused: CountField = 0
+    """These are not among the queued ones, because more workers would not start them."""
 
 
 class BacklogCounted(msgspec.Struct, frozen=True, array_like=True):
@@ -46,22 +51,34 @@ class BacklogCounted(msgspec.Struct, frozen=True, array_like=True):
 
 
 def count_backlog(
-    store: ResidentTasks, partition: Partition, request: CountBacklog, now: Now
+    store: ResidentTasks,
+    catalogue: Catalogue,
+    pauses: Pauses,
+    partition: Partition,
+    request: CountBacklog,
+    now: Now,
 ) -> BacklogCounted:
     """Answer a `CountBacklog`."""
     queued: dict[str, list[int]] = {}
     running: dict[str, int] = {}
+    paused: dict[str, int] = {}
     for task in map(store.tasks.get, partition.in_memory):
         if task is None or task.envelope.stands_for:
             continue
-        if task.state == ACCEPTED:
+        if task.state == ACCEPTED and pauses.by_target and pauses.of(task) is not None:
+            paused[task.envelope.skill] = paused.get(task.envelope.skill, 0) + 1
+        elif task.state == ACCEPTED:
             queued.setdefault(task.envelope.skill, []).append(task.accepted_wall)
         elif task.state == RUNNING:
             running[task.envelope.skill] = running.get(task.envelope.skill, 0) + 1
     on_disk: dict[str, list[bytes]] = {}
     for range_ in partition.index.ranges(index.BY_STATE + ACCEPTED.encode()):
-        on_disk.setdefault(Kind.of_range(range_).skill, []).append(range_)
-    names = sorted({*queued, *running, *on_disk} - {PEOPLE, SCHEDULE})
+        skill = Kind.of_range(range_).skill
+        if pauses.by_target and _is_wholly_paused(skill, catalogue, pauses):
+            paused[skill] = paused.get(skill, 0) + partition.index.counts[range_]
+        else:
+            on_disk.setdefault(skill, []).append(range_)
+    names = sorted({*queued, *running, *paused, *on_disk} - {PEOPLE, SCHEDULE})
     names = [name for name in names if name > request.after and request.skill in ("", name)]
     counts = {}
     for name in names[:SKILLS_LIMIT]:
@@ -69,8 +86,15 @@ def count_backlog(
         oldest = min([now.wall_ns, *times, *(_oldest(partition, r, now.wall_ns) for r in ranges)])
         total = len(times) + sum(partition.index.counts[range_] for range_ in ranges)
         age_ms = (now.wall_ns - oldest) // MILLISECOND_NS
-        counts[name] = SkillCount(total, running.get(name, 0), age_ms)
+        counts[name] = SkillCount(total, running.get(name, 0), age_ms, paused.get(name, 0))
     return BacklogCounted(counts)
+
+
+def _is_wholly_paused(skill: str, catalogue: Catalogue, pauses: Pauses) -> bool:
+    actor = catalogue.actor_of(skill, "")
+    if actor is not None and not actor.query and (ACTOR, actor.type, "") in pauses.by_target:
+        return True
+    return (SKILL, skill, "") in pauses.by_target
 
 
 def _oldest(partition: Partition, range_: bytes, latest: int) -> int:

@@ -149,7 +149,9 @@ class PartitionHandlers:
             case ConfirmLeader():
                 return ConfirmedLeader(self._me)
             case backlog_counts.CountBacklog():
-                return backlog_counts.count_backlog(self._store, partition, request, now)
+                return backlog_counts.count_backlog(
+                    self._store, self._catalogue, self._gate.pauses, partition, request, now
+                )
             case topics.Publish():
                 return self._topic_requests.publish(partition, request, now)
             case topics.ListTopics():

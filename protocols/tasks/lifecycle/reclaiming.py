@@ -1,4 +1,4 @@
-"""Takes back attempts that wait at a worker, so that they can run elsewhere.
+"""Takes back attempts that wait at a worker, so that they can run elsewhere, pause or expire.
 
 There are two ways to find them. The leader's own count of slots shows within milliseconds which
 attempts it has sent ahead to a slot that turns out slow. That count can be wrong, because a worker
@@ -17,6 +17,7 @@ from protocols.tasks.placement.exclusive import relies_on_key
 from protocols.tasks.placement.scheduler import RECLAIMED_NS, Pool
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.pauses import Pauses
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import REFUSED, Attempt, Task
 
@@ -27,9 +28,12 @@ BLIND_MOVES = 8
 class Reclaiming:
     """Asks workers to return attempts. `Attempts.rejected` handles their answers."""
 
-    def __init__(self, store: ResidentTasks, catalogue: Catalogue, outbox: CommitOutbox) -> None:
+    def __init__(
+        self, store: ResidentTasks, catalogue: Catalogue, pauses: Pauses, outbox: CommitOutbox
+    ) -> None:
         self._store = store
         self._catalogue = catalogue
+        self._pauses = pauses
         self._outbox = outbox
 
     def sent_ahead(self, pool: Pool, now: Now) -> None:
@@ -40,7 +44,7 @@ class Reclaiming:
             self._ask(slots.peer, tasks, now.monotonic_ns)
 
     def beat(self, link: bytes, message: Beat, now: Now) -> None:
-        """Reclaim the attempts that a heartbeat lists as waiting, if they have waited too long."""
+        """Reclaim the attempts that a heartbeat lists as waiting, if they should not stay there."""
         held_up: list[Task] = []
         for key in message.waiting:
             task = self._store.tasks.get(key.task)
@@ -48,7 +52,10 @@ class Reclaiming:
             if task is None or attempt is None:
                 continue
             is_current = attempt.number == key.attempt and attempt.peer == link
-            if is_current and self._is_held_up(task, attempt, now.monotonic_ns):
+            is_too_old = 0 < task.start_by_wall_without(attempt) <= now.wall_ns
+            if is_current and (is_too_old or self._pauses.of(task) is not None):
+                held_up.append(task)
+            elif is_current and self._is_held_up(task, attempt, now.monotonic_ns):
                 attempt.is_held_up = True
                 held_up.append(task)
         self._ask(link, held_up, now.monotonic_ns)

@@ -228,6 +228,8 @@ class Gatekeeper(Part):
                 self._put_off(task, until)
             return False
         if envelope.stands_for:
+            if self._gate.holds_actor_call(task):
+                return False
             self._note_digest(task)
             if not bounds.run or self._is_no_loop(task, now):
                 self._actor_calls.forward(task, now)
@@ -287,7 +289,7 @@ class Gatekeeper(Part):
             self._rates.withdraw(task)
             self._cache.leave(task.account.digest, task, now.monotonic_ns)
             # The pause of a skill holds whole lanes, whose tasks can stay where they are.
-            if not backlog.turns_away(task) and pause.kind != SKILL:
+            if not backlog.turns_away(task) and pause.target != (SKILL, task.envelope.skill, ""):
                 backlog.divert(task, "/".join(pause.target))
         return pause is not None
 

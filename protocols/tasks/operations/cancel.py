@@ -24,6 +24,8 @@ from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.stopping import Stopping
 from protocols.tasks.messages import PENDING, Cancelled, CancelTask, Redirect, TaskFound
 from protocols.tasks.operations.queries import Queries
+from protocols.tasks.pause_table import RUN
+from protocols.tasks.placement.gate import Gate
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.task import CANCELLED, UNFINISHED, Task
@@ -86,6 +88,7 @@ class Cancels:
         local: LocalStore,
         mailboxes: Mailboxes,
         queries: Queries,
+        gate: Gate,
         outbox: CommitOutbox,
     ) -> None:
         self._keyring = keyring
@@ -94,6 +97,7 @@ class Cancels:
         self._local = local
         self._mailboxes = mailboxes
         self._queries = queries
+        self._gate = gate
         self._outbox = outbox
 
     def answer(self, link: bytes, message: CancelTask, task: Task, now: Now) -> None:
@@ -121,6 +125,8 @@ class Cancels:
             )
             if force and task.state in UNFINISHED:
                 self._attempts.skip_undo(task, now)
+            if (RUN, task.id, "") in self._gate.pauses.by_target:
+                self._gate.pauses_changed()  # The pause of a cancelled run holds nothing.
 
 
 def _cut(text: str, limit: int) -> str:

@@ -15,7 +15,6 @@ Invariants:
 """
 
 from collections.abc import Iterator
-from operator import attrgetter
 
 import msgspec
 from msgspec.structs import replace
@@ -37,7 +36,6 @@ from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
-from protocols.tasks.state.task import Task
 from protocols.tasks.topics.deliveries import Deliveries
 from protocols.versions import ActiveVersion
 from protocols.wire import CountField, encode
@@ -112,8 +110,6 @@ class PauseReplication(Part):
         self._version = version
         self._members: dict[bytes, _Member] = {}
         self._resender: Resender[_Member] = Resender(leaders, outbox)
-        self._unchecked: list[Task] = []
-        """The tasks at the gate that have yet to be checked against the table, oldest first."""
 
     # An operator's requests.
 
@@ -178,9 +174,9 @@ class PauseReplication(Part):
 
     def _adopt(self, table: PauseTable, now: Now) -> None:
         if table.revision > self._pauses.table.revision:
-            self._pauses.replace(table)
+            self._pauses.replace(table, now.wall_ns)
             self._outbox.persist(PausesRecorded(table), sync=True)
-            self._unchecked = sorted(self._gate.held, key=attrgetter("accepted_wall"))
+            self._gate.pauses_changed()
             self._deliveries.hosts_changed(now)
             self._spread()
 
@@ -196,12 +192,12 @@ class PauseReplication(Part):
 
     def deadline(self) -> int:
         """Return when to call `wake`."""
-        return 0 if self._unchecked else self._resender.due
+        return 0 if self._gate.unchecked else self._resender.due
 
     def wake(self, now: Now) -> None:
         """Have a portion of the held tasks checked, and send the table to those who lack it."""
-        if portion := self._unchecked[: self._portion]:
-            del self._unchecked[: self._portion]
+        if portion := self._gate.unchecked[: self._portion]:
+            del self._gate.unchecked[: self._portion]
             self._gate.recheck([task for task in portion if not isinstance(task.window, Overflow)])
         table = self._pauses.table
         for member in self._resender.due_requests(now.monotonic_ns):

@@ -8,7 +8,9 @@ Invariants:
     held-aside: a task at the gate is in the state accepted, and is in no queue.
 """
 
+from bisect import insort
 from collections.abc import Iterable
+from operator import attrgetter
 from typing import Any
 
 import msgspec
@@ -30,6 +32,8 @@ from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import ACCEPTED, UNFINISHED, WAITING, Task
 from protocols.wire import encode
 
+_AGE = attrgetter("accepted_wall")
+
 
 class Gate:
     """The tasks of one leader that have bounds or accounts.
@@ -43,6 +47,7 @@ class Gate:
         turn_ends: For each task that has a turn under a rate limit, when that turn expires.
         paused: The partitions whose tasks all wait here (`pause.py`).
         pauses: What operators have paused.
+        unchecked: The held tasks to be checked against changed pauses, oldest first.
         is_stopping: Tasks are being cancelled or expired in portions.
         doomed: The tasks that wait here meanwhile, because they may be among those.
     """
@@ -63,6 +68,7 @@ class Gate:
         self.paused: set[int] = set()
         self._store = store
         self.pauses = Pauses(store)
+        self.unchecked: list[Task] = []
         self.is_stopping = False
         self.doomed: list[Task] = []
         self.lingering = Lingering(store, self.touch)
@@ -111,6 +117,25 @@ class Gate:
             paused = [task for task in self.held if self.is_paused(task)]
             self.paused.remove(partition)
             self.touched |= {task: None for task in paused if not self.is_paused(task)}
+
+    def pauses_changed(self) -> None:
+        """Have all tasks that wait here checked again, in portions."""
+        self.unchecked = sorted(self.held, key=_AGE)
+
+    def holds_actor_call(self, stand_in: Task) -> bool:
+        """Return whether a call must not go to its actor yet, because its caller is paused."""
+        if not (self.pauses.by_target or self.unchecked) or stand_in.turn.is_forwarded:
+            return False
+        caller = self._store.tasks.get(stand_in.envelope.parent)
+        if caller is not None and caller.bounds.turn is not None and not stand_in.bounds.chain:
+            return False  # The next turn's calls could overtake this one-way call.
+        if self.pauses.inherited_by(stand_in) is not None:
+            return True
+        # Calls keep their order, and an earlier one may have been held until just now.
+        is_early = bool(self.unchecked) and _AGE(self.unchecked[0]) < _AGE(stand_in)
+        if is_early:
+            insort(self.unchecked, stand_in, key=_AGE)
+        return is_early
 
     def recheck(self, tasks: Iterable[Task]) -> None:
         """Have these tasks checked again if they wait here."""

@@ -2,9 +2,10 @@
 
 from collections.abc import Callable, Iterator
 
+from protocols.machine import MILLISECOND_NS
 from protocols.tasks.pause_table import ACTOR, RUN, SKILL, SUBSCRIPTION, Pause, PauseTable, Target
 from protocols.tasks.state.resident_tasks import ResidentTasks
-from protocols.tasks.state.task import Task
+from protocols.tasks.state.task import CANCELLED, Task
 
 Find = Callable[[str], Task | None]
 
@@ -14,24 +15,51 @@ class Pauses:
 
     Attributes:
         by_target: Its pauses. Hot paths test whether there are any before they call `of`.
+        changed_wall: When this peer applied it, or 0 if it comes from the journal.
     """
 
     def __init__(self, store: ResidentTasks) -> None:
         self._store = store
         self.table = PauseTable()
         self.by_target: dict[Target, Pause] = {}
+        self.changed_wall = 0
 
-    def replace(self, table: PauseTable) -> None:
+    def replace(self, table: PauseTable, wall_ns: int = 0) -> None:
         """Apply another table from now on."""
-        self.table = table
+        self.table, self.changed_wall = table, wall_ns
         self.by_target = {pause.target: pause for pause in table.pauses}
 
     def of(self, task: Task, find: Find | None = None) -> Pause | None:
         """Return a pause that holds a task. `find` reads ancestors that may be paged out."""
         if not self.by_target:
             return None
-        targets = _targets_of(task, find or self._store.tasks.get)
-        return next(filter(None, map(self.by_target.get, targets)), None)
+        return self._of_its_own(task) or self.inherited_by(task, find)
+
+    def _of_its_own(self, task: Task) -> Pause | None:
+        return next(filter(None, map(self.by_target.get, _targets_of(task))), None)
+
+    def inherited_by(self, task: Task, find: Find | None = None) -> Pause | None:
+        """Return the pause of a task's run, or one under which a workflow has called the task."""
+        find = find or self._store.tasks.get
+        for run_id, run in _lineage(task, find):
+            pause = self.by_target.get((RUN, run_id, ""))
+            if pause is not None and not (run and _is_cancelled(run)):
+                return pause
+        caller = find(task.envelope.parent) if task.envelope.parent else None
+        pause = self._of_its_own(caller) if caller and caller.envelope.is_workflow else None
+        return pause if pause and task.accepted_wall >= pause.wall_ms * MILLISECOND_NS else None
+
+    def may_delay(self, top: Task) -> bool:
+        """Return whether a task may be waiting for paused work.
+
+        It can reach any skill or actor through calls in other partitions, which are not seen here.
+        """
+        store = self._store
+        for kind, name, _ in self.by_target:
+            run = store.tasks.get(name) if kind == RUN else None
+            if kind in (SKILL, ACTOR) or (run is not None and top in store.lineage(run)):
+                return True
+        return self.of(top) is not None
 
     def of_subscription(self, topic: str, name: str, skill: str) -> Pause | None:
         """Return a pause that keeps a subscription from starting deliveries."""
@@ -39,7 +67,7 @@ class Pauses:
         return paused.get((SUBSCRIPTION, topic, name)) or paused.get((SKILL, skill, ""))
 
 
-def _targets_of(task: Task, find: Find) -> Iterator[Target]:
+def _targets_of(task: Task) -> Iterator[Target]:
     yield SKILL, task.envelope.skill, ""
     turn, event = task.bounds.turn, task.bounds.event
     if turn is not None and not turn.is_query:
@@ -47,10 +75,19 @@ def _targets_of(task: Task, find: Find) -> Iterator[Target]:
         yield ACTOR, turn.address.type, turn.address.key
     if event is not None:
         yield SUBSCRIPTION, event.topic, event.subscription
-    yield RUN, task.id, ""
+
+
+def _lineage(task: Task, find: Find) -> Iterator[tuple[str, Task | None]]:
+    yield task.id, task
     parent, seen = task.envelope.parent, {""}
     while parent not in seen:
-        yield RUN, parent, ""
         seen.add(parent)
         above = find(parent)
+        yield parent, above
         parent = "" if above is None else above.envelope.parent
+
+
+def _is_cancelled(run: Task) -> bool:
+    """Return whether somebody has cancelled this very task, and so wants its undo steps to run."""
+    end = run.ending or run
+    return end.state == CANCELLED and bool(end.by)

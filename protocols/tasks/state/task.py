@@ -338,10 +338,14 @@ class Task:
     @property
     def start_by_wall(self) -> int:
         """When it expires for having been queued too long, or 0 if it has started or may wait."""
+        return self.envelope.queue_age_ms and self.start_by_wall_without(None)
+
+    def start_by_wall_without(self, queued: Attempt | None) -> int:
+        """Return what `start_by_wall` would be if a host gave back an attempt unstarted."""
         envelope = self.envelope
         if not envelope.queue_age_ms or envelope.stands_for or self.redriven_wall:
             return 0
-        if self.turn.joined or any(attempt.status != REFUSED for attempt in self.history):
+        if self.turn.joined or any(a.status != REFUSED and a is not queued for a in self.history):
             return 0
         if self.steps is not None and (self.steps.by_place or self.steps.state != NIL):
             return 0  # It is a fork, or its first attempts have been trimmed from its history.

@@ -57,13 +57,14 @@ class StepReplies(Part):
                     self.add(task, place)
             else:
                 told.append(told_of(step))
-        if self._pauses.by_target and self._pauses.of(task) is not None:
-            told = [replace(step, is_paused=True) for step in told]
-        self._outbox.send_about(
-            task, link, StepsTold(task.id, task.current.number, number, tuple(told))
-        )
+        self._send(task, link, task.current.number, number, told)
         if late:
             self._watchers.asked(link, FollowTasks(tuple(late)))
+
+    def _send(self, task: Task, to: bytes, attempt: int, number: int, told: list[StepTold]) -> None:
+        if self._pauses.by_target and self._pauses.of(task) is not None:
+            told = [replace(step, is_paused=True) for step in told]
+        self._outbox.send_about(task, to, StepsTold(task.id, attempt, number, tuple(told)))
 
     def add(self, task: Task, place: str) -> None:
         """Queue the end of a step for the current attempt."""
@@ -86,16 +87,12 @@ class StepReplies(Part):
                     continue
                 more = told_bytes(step)
                 if told and (size + more > PAGE_BYTES or len(told) >= BATCH_LIMIT):
-                    self._outbox.send_about(
-                        task, attempt.peer, StepsTold(task.id, attempt.number, 0, tuple(told))
-                    )
+                    self._send(task, attempt.peer, attempt.number, 0, told)
                     told, size = [], 0
                 told.append(told_of(step))
                 size += more
             if told:
-                self._outbox.send_about(
-                    task, attempt.peer, StepsTold(task.id, attempt.number, 0, tuple(told))
-                )
+                self._send(task, attempt.peer, attempt.number, 0, told)
 
     def check(self) -> None:
         """Check the invariant in the module docstring."""

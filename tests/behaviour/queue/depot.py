@@ -90,3 +90,27 @@ async def items(ctx: Context, name: str) -> list[int]:
 @agent.workflow
 async def log(ctx: Context, n: int) -> None:
     await ctx.step(note, n)
+
+
+@shelf.handler
+async def restock(ctx: Context, name: str) -> None:
+    await ctx.call("pack", n=0)
+
+
+@agent.workflow
+async def fills(ctx: Context, is_one_way: bool) -> None:
+    await ctx.call("pack", n=0)
+    for n in range(60):
+        await (ctx.submit if is_one_way else ctx.call)("put", name="a", n=n)
+
+
+@agent.workflow
+async def packs(ctx: Context) -> None:
+    for n in range(10):
+        await ctx.call("pack", n=n)
+
+
+@agent.workflow
+async def naps(ctx: Context) -> None:
+    await ctx.sleep(3)
+    await ctx.step(note, "awake")

@@ -17,7 +17,7 @@ FROZEN = [
     ),
     (ListActors(actor="t", after=ADDRESS, limit=1), ["actors.list", "t", ADDRESS, 1, None]),
     (CountBacklog(skill="s", after="a"), ["backlog.count", "s", "a"]),
-    (BacklogCounted({"s": SkillCount(queued=1, running=2, oldest_ms=3)}), [{"s": [1, 2, 3]}]),
+    (BacklogCounted({"s": SkillCount(queued=1, running=2, oldest_ms=3)}), [{"s": [1, 2, 3, 0]}]),
     (ShowActor(address=ADDRESS, after="n"), ["actors.show", ADDRESS, "n"]),
     (DeleteActor(address=ADDRESS, memory=1, revision=2), ["actors.delete", ADDRESS, 1, 2]),
     (

@@ -91,6 +91,7 @@ def _row(skill: str, counts: list[SkillCount], waits: bool) -> dict[str, Any]:
         "backlog": queued + running,
         "queued": queued,
         "running": running,
+        "paused": sum(each.paused for each in counts),
         "oldest_seconds": max((each.oldest_ms for each in counts), default=0) / 1000,
         "wait_for_workers": waits,
     }

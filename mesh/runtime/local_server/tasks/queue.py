@@ -11,7 +11,8 @@ from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LOOK_S, LeaderClient
-from mesh.runtime.local_server.tasks.runs import RunService
+from mesh.runtime.local_server.pending import PendingRequests
+from mesh.runtime.local_server.tasks.runs import ask_about_run
 from mesh.runtime.local_server.waits import TrioWaits, Waits
 from protocols.errors import Refused
 from protocols.tasks.events import RunAnswered
@@ -27,6 +28,7 @@ from protocols.tasks.options import NUMBER_LIMIT
 from protocols.tasks.pause_table import (
     ACTOR,
     DETAIL_LIMIT,
+    PAUSES_LIMIT,
     REASON_LIMIT,
     RUN,
     SKILL,
@@ -108,13 +110,14 @@ class QueueService:
     ) -> None:
         self._core = core
         self._leaders = leaders
-        self._runs = RunService(driver, name_of, waits, FIRST_REQUEST)
+        self._requests = PendingRequests[RunAnswered](driver, waits, FIRST_REQUEST)
         self._name_of = name_of
         self._waits = waits or TrioWaits()
 
     def notify(self, event: msgspec.Struct) -> None:
         """Take an event of the core."""
-        self._runs.notify(event)
+        if isinstance(event, RunAnswered):
+            self._requests.answer(event.request, event)
 
     def verbs(self) -> dict[str, Callable[[Any, str], Any]]:
         """Return the handlers by verb. Each takes the arguments and the user who asks."""
@@ -138,7 +141,22 @@ class QueueService:
         table = await self._read()
         if not asked.force and table.find(pause.target) is None:
             await self._check_known(pause)
+        if len(table.pauses) >= PAUSES_LIMIT and table.find(pause.target) is None:
+            table = await self._make_room(table)
         return await self._change(table, pause, is_paused=True)
+
+    async def _make_room(self, table: PauseTable) -> PauseTable:
+        """Remove the oldest pause of a run that has ended, if there is one."""
+        for pause in [each for each in table.pauses if each.kind == RUN]:
+            try:
+                await self._priority_of(pause.name)
+            except Refused as error:
+                if error.kind == "Unavailable":
+                    break  # Each further lookup could take as long to fail.
+                if error.kind in ("Ended", "UnknownTask"):
+                    await self._change(table, pause, is_paused=False)
+                    return await self._read()
+        return table
 
     async def _resume(self, arguments: Any, user: str) -> dict[str, Any]:
         pause = checked(arguments, _Target).pause()
@@ -147,12 +165,13 @@ class QueueService:
     async def _priority(self, arguments: Any, user: str) -> dict[str, Any]:
         asked = checked(arguments, _Priority)
         before, changes = await self._priority_of(asked.task)
-        await self._runs.ask(PriorityWanted(0, asked.task, asked.priority, changes))
+        await ask_about_run(self._requests, PriorityWanted(0, asked.task, asked.priority, changes))
         return {"task": asked.task, "priority": asked.priority, "previous": before}
 
     async def _priority_of(self, task: str) -> tuple[int, int]:
         """Return a run's priority and how often it was changed. Only an open run has one."""
-        told = (await self._runs.ask(PriorityWanted(0, task, is_dry_run=True))).priority
+        wanted = PriorityWanted(0, task, is_dry_run=True)
+        told = (await ask_about_run(self._requests, wanted)).priority
         if told is None:
             raise Refused("Malformed", "the reply from the run's leader lacks its priority")
         return told

@@ -82,16 +82,12 @@ class RunService:
     """Passes requests about runs to their leaders."""
 
     def __init__(
-        self,
-        driver: CommandSink,
-        name_of: Callable[[bytes], str],
-        waits: Waits | None = None,
-        after: int = 0,
+        self, driver: CommandSink, name_of: Callable[[bytes], str], waits: Waits | None = None
     ) -> None:
-        """Takes the way to the core, how to name peers and to wait, and where its numbers start."""
+        """Takes the way to the core, a function that names peers, and how to wait."""
         self._name_of = name_of
-        self._requests = PendingRequests[RunAnswered](driver, waits, after)
-        self._erasure = ErasureService(driver, self.ask, name_of, waits)
+        self._requests = PendingRequests[RunAnswered](driver, waits)
+        self._erasure = ErasureService(driver, self._ask, name_of, waits)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """What it answers, by verb."""
@@ -114,7 +110,7 @@ class RunService:
         """Returns one step of a task, or one page of its steps or of its unread messages."""
         asked = checked(arguments, _Steps)
         wanted = DetailsWanted(0, asked.task, asked.place, asked.after, is_for_unread=asked.unread)
-        page = (await self.ask(wanted)).details
+        page = (await self._ask(wanted)).details
         if page is None:
             raise Refused("Malformed", "the reply from the run's leader lacks the requested steps")
         return (message_rows if asked.unread else step_rows)(page, self._name_of)
@@ -125,7 +121,7 @@ class RunService:
         wanted = ExportWanted(
             0, asked.task, asked.after, asked.sensitive, version=asked.version or ""
         )
-        page = (await self.ask(wanted)).page
+        page = (await self._ask(wanted)).page
         if page is None:
             raise Refused(
                 "Malformed", "the reply from the run's leader lacks the requested history"
@@ -147,7 +143,7 @@ class RunService:
             0, asked.task, asked.place, asked.key, asked.version, asked.repeat, asked.dry_run,
             user=asked.user,
         )  # fmt: skip
-        told = (await self.ask(wanted)).fork
+        told = (await self._ask(wanted)).fork
         if told is None:
             raise Refused(
                 "Malformed", "the reply from the run's leader does not describe the requested fork"
@@ -160,24 +156,27 @@ class RunService:
     async def move(self, arguments: Any) -> dict[str, Any]:
         """Moves a run to another version, and returns once that is on disk."""
         asked = checked(arguments, _Move)
-        await self.ask(MoveWanted(0, asked.task, asked.version, asked.revision, asked.dry_run))
+        await self._ask(MoveWanted(0, asked.task, asked.version, asked.revision, asked.dry_run))
         return {"task": asked.task, "version": asked.version}
 
-    async def ask(self, wanted: AboutRun) -> RunAnswer:
-        """Takes a request to whoever has its task, and raises its refusal."""
-        event = await self._requests.ask(lambda number: AskAboutRun(number, wanted))
-        answer = event.answer
-        if answer is None and event.unavailable:
-            if not isinstance(wanted, DetailsWanted | ExportWanted) and not wanted.is_dry_run:
-                done, doing = CHANGES[type(wanted)]
-                text = (
-                    f"task {wanted.task} may or may not have been {done}, because "
-                    f"{event.unavailable}"
-                )
-                raise Refused("OutcomeUnknown", f"{text}; {doing} it again is safe")
-            raise unavailable(f"task {wanted.task}", event.unavailable)
-        if answer is None:
-            raise unknown_task(wanted.task, "workflows")
-        if answer.refusal:
-            raise Refused(answer.refusal, answer.message)
-        return answer
+    async def _ask(self, wanted: AboutRun) -> RunAnswer:
+        return await ask_about_run(self._requests, wanted)
+
+
+async def ask_about_run(requests: PendingRequests[RunAnswered], wanted: AboutRun) -> RunAnswer:
+    """Takes a request to whoever has its task, and raises its refusal."""
+    event = await requests.ask(lambda number: AskAboutRun(number, wanted))
+    answer = event.answer
+    if answer is None and event.unavailable:
+        if not isinstance(wanted, DetailsWanted | ExportWanted) and not wanted.is_dry_run:
+            done, doing = CHANGES[type(wanted)]
+            text = (
+                f"task {wanted.task} may or may not have been {done}, because {event.unavailable}"
+            )
+            raise Refused("OutcomeUnknown", f"{text}; {doing} it again is safe")
+        raise unavailable(f"task {wanted.task}", event.unavailable)
+    if answer is None:
+        raise unknown_task(wanted.task, "workflows")
+    if answer.refusal:
+        raise Refused(answer.refusal, answer.message)
+    return answer

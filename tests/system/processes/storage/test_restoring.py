@@ -253,3 +253,18 @@ def test_a_full_disk_fails_a_backup_or_a_restore_and_leaves_no_files(tmp_path):
         mesh.cli("backup", str(source))
     for size in ("64k", "2m"):
         fails_on(tmp_path / size, size, "restore", source, "--dir", tmp_path / size)
+
+
+def test_a_paused_skill_stays_paused_after_a_restore(tmp_path, host):
+    source = str(tmp_path / "backups")
+    with local_mesh(tmp_path, 1, [BANK]) as old, old.client() as client:
+        client.pause(skill="transfer")
+        run = client.options(key="held").submit("transfer", n=1).id
+        old.cli("backup", source)
+    new = host("new")
+    new.cli("restore", source, "--name", "new", "--agents", BANK)
+    new.up()
+    with new.client() as client:
+        assert "is paused" in client.why(run)["waits_for"]
+        assert client.resume(skill="transfer")["changed"]
+        assert client.handle(run).result(60) == 1
