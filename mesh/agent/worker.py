@@ -80,9 +80,8 @@ T = TypeVar("T")
 Runner = ThreadRunner | CoroutineRunner
 
 LATE_QUOTES_LIMIT = 128
-NO_QUOTES = (
-    "this peer's release does not know @agent.quote: upgrade every host, and then run "
-    "`mesh upgrade finalize`"
+OLDER_PEER = (
+    "this peer's release does not know {}: upgrade every host, and then run `mesh upgrade finalize`"
 )
 WAITING_S = 1.0
 """A coroutine job is reported to the peer, this often, once it has waited at least this long."""
@@ -364,8 +363,8 @@ class Worker:
             case Accepted() | Settled() | Refused() | Answer():
                 self._loop.want()
                 self._loop.post(self._tell_children, message)
-            case Welcome() if self._quoting and not message.quotes:
-                print(f"mesh worker: {NO_QUOTES}", file=sys.stderr)
+            case Welcome() if unknown := self._unknown_to(message):
+                print(f"mesh worker: {OLDER_PEER.format(unknown)}", file=sys.stderr)
                 lifetime.leave(EXIT_REFUSED)
             case Welcome():
                 self._welcomed(message)
@@ -375,6 +374,14 @@ class Worker:
                     self._finish()
             case _:
                 pass  # answers that nobody waits for
+
+    def _unknown_to(self, welcome: Welcome) -> str:
+        """Name the features in use that the peer would silently ignore."""
+        unknown = ["@agent.quote"] if self._quoting and not welcome.quotes else []
+        if not welcome.limits:
+            skills = [skill for agent in self._agents for skill in agent.skills.values()]
+            unknown += [option for skill in skills for option in skill.queue_limits]
+        return " or ".join(dict.fromkeys(unknown))
 
     def _welcomed(self, welcome: Welcome) -> None:
         self.peer, self._may_ask_to_retire = welcome.name, welcome.retires

@@ -72,8 +72,13 @@ from protocols.machine import NEVER, Instant, Now
 from protocols.partitions.storage.store import Store
 from protocols.quotes import QUOTES_FORMAT
 from protocols.signals import CredentialRenewed, MemberDown, MemberForgotten, MemberUp, SkillAdvert
+from protocols.tasks.bounds import SCOPED_LIMITS
 from protocols.tasks.commands import HostSkills, SetName, StopStartingJobs
-from protocols.tasks.skills.adverts import advertised, without_quoting_agents
+from protocols.tasks.skills.adverts import (
+    advertised,
+    without_limited_skills,
+    without_quoting_agents,
+)
 from protocols.versions import ActiveVersion, Software
 from protocols.voting.disclosure import WITH_INPUT, may_disclose
 from protocols.wire import decode_frame, tag_of
@@ -160,7 +165,7 @@ class PeerCore:
         self._announced = Announce("", "")
         self._skills: tuple[SkillAdvert, ...] = ()
         self._withheld: HostSkills | None = None
-        """What this peer hosts once the mesh version allows quotes."""
+        """What this peer hosts once the mesh version allows quotes and limits."""
         self.labels: tuple[str, ...] = ()
         self._orders: dict[bytes, FrameOrder] = {}
         self._bulk = BulkTraffic(boot)
@@ -561,9 +566,12 @@ class PeerCore:
     # What this peer says of itself.
 
     def _host(self, command: HostSkills) -> None:
-        self._withheld = None
-        if not self.version.allows(QUOTES_FORMAT) and any(each.quote for each in command.groups):
-            self._withheld, command = command, without_quoting_agents(command)
+        whole = command
+        if not self.version.allows(QUOTES_FORMAT):
+            command = without_quoting_agents(command)
+        if not self.version.allows(SCOPED_LIMITS):
+            command = without_limited_skills(command)
+        self._withheld = None if command == whole else whole
         self._skills, self.labels = advertised(command), command.labels
         self._enqueue([(TASKS, command)])
         self._enqueue((name, self._myself()) for name in (AUCTION, PARTITIONS, BLOBS))

@@ -76,6 +76,8 @@ class Welcome(LocalMessage, frozen=True, tag="welcome"):
     """It asks for quotes. An older peer would send an agent the tasks that it abstains from."""
     resizes: bool = False
     """It knows `Resize`."""
+    limits: bool = False
+    """It knows `concurrency`, `per` and `queue_age_ms` in a schema. An older peer ignores them."""
 
 
 class Refused(LocalMessage, frozen=True, tag="refused"):

@@ -205,6 +205,12 @@ class Skill:
             raise ValueError(f"skill {self.name}: a skill can have at most {most} subscriptions")
         self.subscriptions[terms["topic"], terms["name"]] = terms
 
+    @property
+    def queue_limits(self) -> list[str]:
+        """The options in use that only a peer with `Welcome.limits` enforces. Internal."""
+        options = {"concurrency": "concurrency=", "per": "per=", "queue_age_ms": "max_queue_age="}
+        return [option for term, option in options.items() if term in self._terms]
+
     def declaration(self) -> SkillDeclaration:
         """Returns the message that declares this skill to a peer."""
         return SkillDeclaration(

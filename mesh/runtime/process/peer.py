@@ -696,6 +696,7 @@ class PeerProcess:
             retires=True,
             quotes=True,
             resizes=True,
+            limits=True,
             labels=list(self._entry.labels),
             terms=True,
         )

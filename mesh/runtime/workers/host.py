@@ -55,12 +55,15 @@ from protocols import errors
 from protocols.hosting import HostingLimit
 from protocols.quotes import QUOTES_FORMAT, agent_of, is_own
 from protocols.signals import Group
+from protocols.tasks.bounds import SCOPED_LIMITS
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.events import ResumeJobs, ReturnJobs, RunJobs, RunQuote, StopJobs, StopQuote
 from protocols.tasks.messages import RETURNED
+from protocols.tasks.skill_specs import has_scoped_limits
 from protocols.versions import NEWEST_VERSION, ActiveVersion
 
 NOT_FINALIZED = "its skills with quotes get no tasks until you run `mesh upgrade finalize`"
+NO_LIMITS = "it has concurrency= or per=, and gets no tasks until you run `mesh upgrade finalize`"
 STOP_GRACE_S = 2.0
 """How long a stopped job may go on before its worker is retired."""
 
@@ -188,6 +191,9 @@ class WorkerHost:
         if self._declared is not None and not self._version.allows(QUOTES_FORMAT):
             quoting = {agent_of(each.labels) for each in self._declared.groups if each.quote}
             failed += [(agent, NOT_FINALIZED) for agent in sorted(quoting)]
+        if self._declared is not None and not self._version.allows(SCOPED_LIMITS):
+            specs = [spec for spec, _ in self._declared.skills]
+            failed += [(spec.name, NO_LIMITS) for spec in specs if has_scoped_limits(spec)]
         return [{"agent": agent, "reason": why} for agent, why in self._skills.ailing() + failed]
 
     @property

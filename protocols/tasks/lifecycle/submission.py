@@ -16,6 +16,7 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.bounds import (
     NO_SKILL_TERMS,
     NO_TERMS,
+    SCOPED_LIMITS,
     UNBOUND,
     ActorPrefixes,
     ActorTerms,
@@ -718,7 +719,7 @@ class Checks:
         if spec.terms is None and known.terms == NO_SKILL_TERMS and above == UNBOUND:
             return None
         terms, skill, budgets = spec.terms or NO_TERMS, known.terms, above.budgets
-        if skill.is_scoped and not self._version.allows("limits by concurrency or value"):
+        if skill.is_scoped and not self._version.allows(SCOPED_LIMITS):
             raise Refused(
                 "OlderPeer",
                 f"{spec.skill} has concurrency= or per=, which older peers would ignore: upgrade "

@@ -6,7 +6,7 @@ from mesh.limits import QUOTE_INPUTS_LIMIT
 from protocols.quotes import labels_of
 from protocols.signals import QuoteTerms, SkillAdvert
 from protocols.tasks.commands import HostSkills
-from protocols.tasks.skill_specs import SlotGroup
+from protocols.tasks.skill_specs import SlotGroup, has_scoped_limits
 
 
 def advertised(command: HostSkills) -> tuple[SkillAdvert, ...]:
@@ -40,3 +40,14 @@ def without_quoting_agents(command: HostSkills) -> HostSkills:
     """Return what a peer hosts before quotes are allowed: agents that quote have no slots."""
     groups = [replace(each, slots=0, quote=None) if each.quote else each for each in command.groups]
     return replace(command, groups=tuple(groups))
+
+
+def without_limited_skills(command: HostSkills) -> HostSkills:
+    """Return what a peer hosts while older leaders would ignore `concurrency` and `per`."""
+    limited = [(spec.name, spec.version) for spec, _ in command.skills if has_scoped_limits(spec)]
+    groups = [
+        replace(each, slots=0) if (each.skill, each.version) in limited else each
+        for each in command.groups
+    ]
+    sick = tuple(dict.fromkeys([*command.sick, *limited]))
+    return replace(command, sick=sick, groups=tuple(groups))

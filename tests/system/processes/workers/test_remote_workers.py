@@ -78,6 +78,26 @@ def test_a_workflow_can_cancel_a_child_that_it_started_at_another_worker(client,
             run.result(PATIENCE_S)
 
 
+LIMITED = """
+import asyncio, mesh
+agent, running = mesh.Agent("limited"), []
+
+@agent.skill(concurrency=1, per="customer", slots=8)
+async def overlaps(customer: str) -> int:
+    running.append(customer)
+    await asyncio.sleep(0.05)
+    running.remove(customer)
+    return running.count(customer)
+"""
+
+
+def test_a_concurrency_limit_holds(client, token, tmp_path):
+    (tmp_path / "limited.py").write_text(LIMITED)
+    with started(token, agents=str(tmp_path / "limited.py")) as worker:
+        first_line(worker)
+        assert set(client.map("overlaps", [{"customer": each} for each in "ab" * 4])) == {0}
+
+
 def test_sigterm_lets_the_attempts_in_all_slots_finish(client, token, tmp_path):
     ready = tmp_path / "ready"
     with working(token, "--slots", "2", "--ready-file", str(ready)) as worker:

@@ -179,13 +179,24 @@ def test_jobs_of_a_worker_that_dies_have_crashed(client: Client) -> None:
     assert client.submit("plain", n=1).result(10) == 2
 
 
-def run_worker(tmp_path: Path, text: str, name: str = "") -> "subprocess.CompletedProcess[str]":
+def run_worker(
+    tmp_path: Path, text: str, name: str = "", socket: str = "nowhere"
+) -> "subprocess.CompletedProcess[str]":
     file = tmp_path / "their_agent.py"
     file.write_text(text)
-    command = [sys.executable, "-m", "mesh.agent.worker", "--socket", "nowhere"]
+    command = [sys.executable, "-m", "mesh.agent.worker", "--socket", socket]
     return subprocess.run(
         [*command, f"{file}{name}"], capture_output=True, text=True, timeout=20, check=False
     )
+
+
+@pytest.mark.parametrize("option", ["concurrency=", "max_queue_age="])
+def test_a_worker_refuses_a_peer_that_would_ignore_its_limits(tmp_path: Path, option: str) -> None:
+    text = f"import mesh\nagent = mesh.Agent('a')\n@agent.skill({option}1)\ndef f() -> None: ..."
+    with running_peer(tmp_path) as older:
+        ended = run_worker(tmp_path, text, socket=str(older.socket))
+    assert ended.returncode
+    assert f"does not know {option}: upgrade" in ended.stderr
 
 
 def test_a_file_that_cannot_be_imported_says_so(tmp_path: Path) -> None:
