@@ -303,6 +303,8 @@ class Gatekeeper(Part):
         if (bounds.run or bounds.skill.cache_ms) and not task.account.digest:
             # A result may depend on who calls, so callers with tokens share no cached results.
             owner = f"\0{envelope.principal}" if envelope.submitted_by else ""
+            if bounds.skill.cache_ms and (limits := envelope.bid_limits) and limits.min_confidence:
+                owner += f"\0\0{limits.min_confidence}"  # Others may accept a less sure agent.
             digest = call_digest(
                 envelope.space + owner, envelope.skill, envelope.version, task.input
             )

@@ -19,11 +19,11 @@ from tests.support.local_mesh.workflow_rig import ended, state
 class Host:
     """An agent whose price and health the test changes."""
 
-    def __init__(self, name, slots=4, **bid):
+    def __init__(self, name, slots=4, cache=None, **bid):
         self.bid, self.fails = Bid(**bid), lambda: False
         self.agent = agent = Agent(name)
 
-        @agent.skill(slots=slots, retries=2, backoff=0.01)
+        @agent.skill(slots=slots, retries=2, backoff=0.01, cache=cache)
         async def work(ctx: Context, seconds: float = 0.1) -> str:
             await ctx.sleep(seconds)
             if self.fails():
@@ -226,6 +226,14 @@ def test_a_token_for_its_own_runs_sets_limits_and_sees_no_awards():
         task = alice.options(min_confidence=0.9).submit("work")
         assert task.result() == "dear"
         assert [each["award"] for each in alice.why(task.id)["history"]] == [None]
+
+
+def test_the_cache_gives_no_answer_from_below_a_callers_min_confidence():
+    with Market(Host("vague", cache=60, confidence=0.6), Host("sure", cache=60, cost=9)) as mesh:
+        for is_cached in (False, True):
+            tasks = [ended(mesh, task) for task in (mesh.start(), mesh.start(min_confidence=0.9))]
+            assert [task["result"] for task in tasks] == ["vague", "sure"]
+            assert [not task["history"] for task in tasks] == [is_cached] * 2
 
 
 def test_bad_limits_are_refused():
