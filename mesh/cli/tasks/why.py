@@ -6,7 +6,6 @@ from typing import Any
 
 from mesh.cli.tasks.bounds import bounds_lines, latency
 from mesh.cli.tasks.wait_chain import chain_line
-from mesh.local.wording.bids import bidder_of, figures_of
 from mesh.telemetry.step_titles import state_of, title_of
 
 DECISIONS = "decisions"
@@ -82,6 +81,8 @@ def task_lines(story: dict[str, Any]) -> list[str]:
 
 
 def _lot_lines(lot: dict[str, Any], begin: float) -> list[str]:
+    from mesh.local.wording.bids import bidder_of, figures_of
+
     lines = [
         f"  {_since(begin, lot['opened'])}  lot {lot['lot']} opened for {lot['units']} slots; "
         f"{lot['awarded']} awarded at {_since(begin, lot['cleared']).strip()}"
