@@ -368,6 +368,8 @@ class WorkObserved(msgspec.Struct, frozen=True, tag="tasks.work-observed"):
     """Those of them that hold no slot: they came without a lot, or theirs has ended. No bid
     offers their places."""
     group: Group = None
+    waiting_priority: int | None = None
+    """The highest priority that waits beside those. A higher one is offered their places too."""
 
 
 class PeerBarred(msgspec.Struct, frozen=True, tag="tasks.peer-barred"):

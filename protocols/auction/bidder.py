@@ -255,6 +255,7 @@ class Bidder:
             hosted.queued = min(max(command.queued, 0), 2**31)
             hosted.mean_us = min(max(command.mean_us, 0), 2**62)
             hosted.direct = min(max(command.direct, 0), 2**31)
+            hosted.waiting_priority = command.waiting_priority
             self._waiting.tell(now.monotonic_ns)
             self._waiting.recall_idle(hosted, now.monotonic_ns)
 

@@ -73,7 +73,7 @@ class HostedSkill:
         slots: in all.
         granted: promised to issuers under leases.
         reserved: offered in bids that are not decided.
-        queued, mean_us: what bids are made from (`WorkObserved`).
+        queued, mean_us, waiting_priority: what bids are made from (`WorkObserved`).
         direct: places taken by tasks that hold no slot (`WorkObserved`).
         price: what the skill's agent asks, where it asks for anything.
         prices: what the remote workers of its group ask instead, the cheapest first.
@@ -93,6 +93,7 @@ class HostedSkill:
         "slots",
         "sold",
         "version",
+        "waiting_priority",
     )
 
     def __init__(
@@ -109,6 +110,7 @@ class HostedSkill:
         self.mean_us = 0
         self.price = price or SetPrice(skill, version)
         self.direct = 0
+        self.waiting_priority: int | None = None
         self.sold: dict[str, int] = {}
 
     @property
@@ -170,11 +172,12 @@ class HostedSkill:
 
         Empty where nothing is free beside what is kept for others. A stream of tasks
         without slots does not shut out an issuer for ever: once those before it should
-        have ended, and as long again, its tasks queue beside theirs.
+        have ended, and as long again, its tasks queue beside theirs. More urgent ones do at once.
         """
         turn_ns = 2 * self.mean_us * MICROSECOND_NS * (self.queued // self.slots + 1)
         is_its_turn = turn_ns and waited_ns >= max(turn_ns, TENURE_NS)
-        free = self.unpromised if is_its_turn else self.free
+        is_urgent = self.waiting_priority is not None and invite.priority > self.waiting_priority
+        free = self.unpromised if is_its_turn or is_urgent else self.free
         offered = min(invite.units, free - kept, UNITS_PER_BID_LIMIT)
         if offered <= 0:
             return (), None

@@ -158,7 +158,7 @@ def _of_retry(task: Task, now: Now) -> str:
 def _of_queued(task: Task, now: Now) -> str:
     """Return why a queued task may be passed over although a slot is free."""
     pool = task.pool
-    if pool.is_saturated and not task.envelope.depth:
+    if pool.is_saturated and pool.queue.holds(task):
         return f"some of the {pool.parked} tasks of its skill that are waiting for their own calls"
     if any(avoids(task, peer, now.monotonic_ns) for peer in task.avoid):
         return "a free slot at another host than that of its last attempt"

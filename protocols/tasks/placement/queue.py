@@ -1,18 +1,19 @@
 """The tasks of one skill that are waiting for a slot, in the order of `service_order.py`.
 
-A pool in which too many tasks are parked is *saturated*. The lanes of those tasks are then held:
-they start only children, which let the parked tasks finish. Other lanes go on as usual.
+A pool in which too many tasks are parked is *saturated*. The lanes with many of them are then
+held: they start only children, which let the parked tasks finish. Other lanes go on as usual.
 """
 
 from collections.abc import Collection, Iterator
 from itertools import islice
 
+from protocols.tasks.parameters import PARKED_SPARE
 from protocols.tasks.placement.bound_runs import is_bound
 from protocols.tasks.service_order import LaneKey, ServiceOrder
 from protocols.tasks.state.task import Task
 
 PARKED_LANES_LIMIT = 64
-"""Once this many lanes have parked tasks, a saturated pool holds all lanes."""
+"""The lanes of a saturated pool share this many parked tasks. With as many lanes, all are held."""
 
 
 class Queue(ServiceOrder[Task]):
@@ -90,7 +91,15 @@ class Queue(ServiceOrder[Task]):
         """How many of the queued tasks may start while the pool is saturated."""
         if len(self._parked_in) >= PARKED_LANES_LIMIT:
             return self.children
-        return len(self) - sum(map(self.top_level_in, self._parked_in))
+        return self.size - sum(map(self.top_level_in, filter(self._is_held, self._parked_in)))
+
+    def holds(self, task: Task) -> bool:
+        """Return whether a task may not start while the pool is saturated."""
+        envelope = task.envelope
+        return not envelope.depth and self._is_held((envelope.priority, envelope.submitter))
 
     def _is_held(self, key: LaneKey) -> bool:
-        return key in self._parked_in or len(self._parked_in) >= PARKED_LANES_LIMIT
+        lanes = len(self._parked_in)
+        if key not in self._parked_in:
+            return lanes >= PARKED_LANES_LIMIT
+        return self._parked_in[key] >= min(PARKED_SPARE, PARKED_LANES_LIMIT // lanes)

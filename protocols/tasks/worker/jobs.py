@@ -149,6 +149,7 @@ class Hosted:
         "timed",
         "told_direct",
         "told_mean_us",
+        "told_priority",
         "told_queued",
     )  # fmt: skip
 
@@ -177,6 +178,7 @@ class Hosted:
         self.observed_at = 0
         self.told_queued = 0
         self.told_direct = 0
+        self.told_priority: int | None = None
         self.told_mean_us = 0
         self._handed: deque[HeldJob] = deque()
         self._begun = 0

@@ -34,7 +34,9 @@ class SkillWorkloads:
             return  # Its quotes carry its load.
         queued, mean_us = hosted.queued, int(hosted.mean_us)
         direct = min(hosted.slots_taken, hosted.slots)
-        if direct != hosted.told_direct:
+        priority = hosted.queue.priority if direct and hosted.queue.size else None
+        if direct != hosted.told_direct or priority != hosted.told_priority:
+            hosted.told_priority = priority
             self._tell(hosted, queued, mean_us, direct, now)
             return
         moved = abs(queued - hosted.told_queued) > max(hosted.slots, hosted.told_queued // 4)
@@ -53,9 +55,9 @@ class SkillWorkloads:
         hosted.told_queued, hosted.told_mean_us = queued, mean_us
         hosted.told_direct = direct
         self._waiting.pop(hosted, None)
-        spec = hosted.spec
+        spec, priority = hosted.spec, hosted.told_priority
         self._outbox.emit(
-            WorkObserved(spec.name, spec.version, queued, mean_us, direct, hosted.group)
+            WorkObserved(spec.name, spec.version, queued, mean_us, direct, hosted.group, priority)
         )
 
     def wake(self, now: int) -> None:

@@ -139,3 +139,62 @@ def test_a_priority_reaches_an_actors_turn_and_its_calls():
         mesh.client.options(priority=3).submit_many("job", [{"who": "other"}] * 12)
         mesh.client.options(priority=5).submit("top", callee="turn", options={})
         assert overtakers(mesh, started, "below") <= 4
+
+
+@pytest.mark.parametrize("options", [{"principal": "small"}, {"priority": 1}])
+def test_the_parked_runs_of_others_do_not_limit_a_caller_to_one_run_at_a_time(options):
+    mesh, _ = shop(1)
+    with mesh:
+        mesh.client.submit_many("plain", [{"who": "big", "calls": 8}] * 30)
+        mesh.run(1)
+        for _ in range(2):
+            run = mesh.client.options(**options).submit("plain", who="small", calls=20)
+            mesh.run(0.5)
+            assert mesh.client.task(run.id)["state"] == "running"
+
+
+@pytest.mark.parametrize("options", [{"to": "peer-1"}, {"strategy": "least_loaded"}])
+def test_an_urgent_call_does_not_wait_for_a_backlog_that_holds_no_slots(options):
+    mesh, started = shop(1)
+    with mesh:
+        mesh.client.options(**options).submit_many("job", [{"who": "low"}] * 40)
+        mesh.run(1)
+        mesh.client.options(priority=1).submit("job", who="high")
+        assert overtakers(mesh, started, "high") <= 2
+
+
+def test_nested_runs_of_many_shares_and_priorities_finish_with_one_slot():
+    agent = Agent("nest")
+
+    @agent.skill(slots=1)
+    async def nest(ctx: Context, depth: int) -> int:
+        if not depth:
+            return 0
+        return 1 + await ctx.options(priority=-depth).call("nest", depth=depth - 1)
+
+    with LocalMesh(peers=1, agents=[agent], seed=1, takes=0.01, patience=60) as mesh:
+        callers = [mesh.client.options(principal=f"p{n}", priority=n % 2) for n in range(80)]
+        runs = [caller.submit("nest", depth=2) for caller in callers]
+        assert [run.result() for run in runs] == [2] * 80
+
+
+def test_the_calls_of_each_subscriber_have_their_own_share():
+    agent, started = Agent("news"), []
+
+    @agent.skill(slots=1)
+    async def job(who: str) -> None:
+        started.append(who)
+
+    @agent.subscribe("big", name="big")
+    async def big(ctx: Context) -> None:
+        await ctx.map("job", [{"who": "big"}] * 30)
+
+    @agent.subscribe("small", name="small")
+    async def small(ctx: Context) -> None:
+        await ctx.call("job", who="small")
+
+    with LocalMesh(peers=1, agents=[agent], seed=1, takes={job: 0.2}) as mesh:
+        mesh.client.publish("big", {})
+        mesh.run_until(lambda: len(started) > 1)
+        mesh.client.publish("small", {})
+        assert overtakers(mesh, started, "small") <= 2

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from protocols.machine import MILLISECOND_NS, SECOND_NS
-from protocols.signals import LoadChanged, SlotsGranted
+from protocols.signals import LoadChanged, SlotsGranted, SlotsRecalled
 from protocols.tasks import commands, messages
 from protocols.tasks.lifecycle.reclaiming import BLIND_MOVES
 from protocols.tasks.messages import AWAY, RETURNED, Assign, Rejected
@@ -382,3 +382,20 @@ def test_a_job_that_has_a_slot_but_does_not_start_moves_if_there_is_another_host
         blocked.command(commands.JobsWaiting((key,)))
     view = a.view(task)
     assert (view.state, len(view.history)) == (("done", 2) if "c" in workers else ("running", 1))
+
+
+@pytest.mark.parametrize("is_urgent", [False, True])
+def test_an_urgent_recall_takes_back_what_was_sent_ahead(is_urgent: bool) -> None:
+    made = Mesh("a", "b", delay_ns=5 * MILLISECOND_NS)
+    a = made.start("a")
+    b = made.start("b", (skill(), 1), run=one_by_one)
+    made.run(100 * MILLISECOND_NS)
+    tasks = a.submit(*[spec(value=100) for _ in range(60)])
+    made.run_until(lambda: len(b.started) == 15)
+    made.run(30 * MILLISECOND_NS)
+    lot = a.view(b.started[-1].task).history[-1].lot
+    a.command(SlotsRecalled(lot, "echo", "1", b.id, 1, is_urgent=is_urgent))
+    made.run(30 * MILLISECOND_NS)
+    assert bool(came_back(made)) == is_urgent
+    ends_within(made, tasks, 20 * SECOND_NS)
+    assert sorted(job.task for job in b.started) == sorted(tasks)

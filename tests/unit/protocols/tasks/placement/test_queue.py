@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import AGEING
 from protocols.tasks.messages import NIL
+from protocols.tasks.parameters import PARKED_SPARE
 from protocols.tasks.placement.breakers import Breakers
 from protocols.tasks.placement.queue import PARKED_LANES_LIMIT, Queue
 from protocols.tasks.placement.scheduler import Pool
@@ -84,6 +85,11 @@ def filled(*tasks: Task) -> Queue:
     return queue
 
 
+def park(queue, count, submitter=""):
+    for _ in range(count):
+        queue.note_parked(task("parent", submitter=submitter))
+
+
 def test_submitters_take_turns_whoever_came_first() -> None:
     queue = filled(
         *[task(f"many-{number}", submitter="many") for number in range(4)],
@@ -114,17 +120,18 @@ def test_a_higher_priority_does_not_starve_children(depth: int) -> None:
 def test_a_saturated_pool_does_not_starve_the_children_of_a_lower_priority() -> None:
     higher = [task(f"high-{number}", priority=5, depth=1) for number in range(50)]
     queue = filled(*higher, task("plain"), task("child", depth=1))
-    queue.note_parked(task("parent"))
+    park(queue, PARKED_SPARE)
     order = [each.id for each in iter(lambda: queue.pop(is_saturated=True), None)]
     assert (order.index("child"), len(order)) == (AGEING - 1, 51)
 
 
 @pytest.mark.parametrize("phase", [0, 1])
-def test_a_pool_that_is_saturated_every_other_time_starves_nobody(phase: int) -> None:
-    children = [task(f"child-{number}", priority=number % 2, depth=1) for number in range(400)]
-    queue = filled(*children, task("plain", submitter="other"))
-    queue.note_parked(task("parent", submitter="other"))
-    taken = [queue.pop(is_saturated=number % 2 == phase) for number in range(4 * AGEING)]
+@pytest.mark.parametrize(("share", "within"), [("other", 4 * AGEING), ("", 2 * AGEING**2)])
+def test_a_pool_that_is_saturated_every_other_time_starves_nobody(phase, share, within):
+    children = [task("child", priority=number % 2, depth=1) for number in range(2 * within)]
+    queue = filled(*children, task("plain", submitter=share))
+    park(queue, PARKED_SPARE, share)
+    taken = [queue.pop(is_saturated=number % 2 == phase) for number in range(within)]
     assert "plain" in [each.id for each in taken]
 
 
@@ -280,3 +287,14 @@ def test_tasks_of_one_kind_keep_their_places_when_another_kind_comes_and_goes(de
         queue.remove(alike[2])
         assert (len(queue), queue.children, alike[1] in queue) == (3, 2 * depth, True)
         assert drained(queue) == ["other", "b", "d"]
+
+
+@pytest.mark.parametrize(("others", "allowed"), [(1, PARKED_SPARE), (15, 4)])
+def test_a_lane_of_a_saturated_pool_is_held_only_with_its_part_of_the_parked_tasks(others, allowed):
+    queue = filled(waiting := task("waiting"))
+    for number in range(others):
+        park(queue, 40, str(number))
+    park(queue, allowed - 1)
+    assert (queue.unheld, queue.head(True), queue.holds(waiting)) == (1, waiting, False)
+    park(queue, 1)
+    assert (queue.unheld, queue.head(True), queue.holds(waiting)) == (0, None, True)
