@@ -310,7 +310,7 @@ MACHINE_MUTANTS = (
         ("byzantine-underbidder",),
     ),
     Mutant("a key makes a new task each time", _keys_do_not_attach, ("calm", "crash-storm")),
-    Mutant("attempts at a dead peer are not retried", _again("peer_lost"), ("crash-storm",)),
+    Mutant("attempts at a dead peer are not retried", _again("peer_lost"), ("quick-restarts",)),
     Mutant("attempts are not asked after", _unswept, _LOSS),
     Mutant("a repeated assignment runs again", _runs_twice, ("one-way", "partition-heal")),
     Mutant("a parked handler keeps its slot", _parked_keep_their_slot, ("nested",)),

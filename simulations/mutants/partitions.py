@@ -192,7 +192,7 @@ PARTITION_MUTANTS = (
     Mutant(
         "a partition's leader confirms reads alone",
         lambda: _wrap(Commits, "report", _confirms_reads_alone),
-        ("partitions-sixteen",),
+        _THREE,
     ),
     Mutant(
         "a partition reports one copy too many",

@@ -18,7 +18,7 @@ from protocols.tasks.routing.result_watches import ResultWatches
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.state import commit_outbox
 from protocols.tasks.state.task import Task
-from simulations.mutants.patches import Mutant, Patch, nothing
+from simulations.mutants.patches import Mutant, Patch, Patches, nothing
 
 
 def _loads_without(**missing: Any) -> Patch:
@@ -44,7 +44,11 @@ def _anybody_denies() -> Patch:
 
 
 def _awaited_keys_stay_local() -> Patch:
-    return patch.object(submissions, "drawn_hint", lambda key: "aaa")
+    return Patches(
+        patch.object(submissions, "drawn_hint", lambda key: "aaa"),
+        # Its id names no peer, which would keep it out of the local stores too.
+        patch.object(Leaders, "may_keep_here", lambda *_: True),
+    )
 
 
 def _takes_loss_for_commit() -> Patch:

@@ -111,7 +111,7 @@ def _kept_letter(letter: StepSnapshot, task: Task) -> StepSnapshot:
 _FLOWS = ("workflows",)
 
 RUN_MUTANTS = (
-    Mutant("any attempt may have steps kept", _any_attempt, ("workflows", "runs")),
+    Mutant("any attempt may have steps kept", _any_attempt, ("unclaimed",)),
     Mutant("steps are told before they are on disk", _told_before_the_disk, _FLOWS),
     Mutant(
         "a restart forgets steps",
