@@ -265,7 +265,8 @@ class ServiceOrder(Generic[Item]):
         if not self._levels:
             del self._alike[item]
             return
-        level, lane, rank = self._places.pop(item, None) or self._place_of(item)
+        level, lane, rank = self._place_of(item)
+        self._places.pop(item, None)
         line = lane.lines[rank]
         del line[item]
         level.count -= 1

@@ -29,7 +29,7 @@ NEVER = {
 }  # fmt: skip
 HANDLERS_FIELDS = {
     "parent": "t", "depth": 1, "space": "s", "attempt": 1, "places": ["1"], "fresh": True,
-    "fingerprints": ["f"], "is_one_way": True, "spans": [b"\xc3"],
+    "fingerprints": ["f"], "is_one_way": True, "spans": [b"\xc3"], "states_priority": True,
 }  # fmt: skip
 
 
@@ -70,7 +70,9 @@ def test_every_verb_field_and_message_has_been_classified():
     served = set(served_verbs()) - {"withdrawn", "replication.VERB"}
     assert served | {"outcome", "parts", "redrive", "replication"} == NEVER ^ set(verbs.RULES)
     assert set(submissions.CLOSED_FIELDS) == set(HANDLERS_FIELDS)
-    assert " ".join(messages.Terms.__struct_fields__) == "delay_ms at_ms budget ask repeats depth"
+    assert " ".join(messages.Terms.__struct_fields__) == (
+        "delay_ms at_ms budget ask repeats depth max_cost min_confidence"
+    )
     assert " ".join(messages.Cancel.__struct_fields__) == "request task reason force gives_up"
     assert len(get_args(messages.FromLocal)) == 23
 
@@ -85,7 +87,7 @@ def test_what_is_not_allowed_is_forbidden(connect, alice, talk):
     assert kind(alice.ask, "certificates") == "Forbidden"
     assert kind(alice.ask, "questions", {"audience": None}) == "Forbidden"
     said = [submit(**{name: value}) for name, value in HANDLERS_FIELDS.items()]
-    assert kinds(talk(*said, Watch(request=2))) == ["Forbidden"] * 10
+    assert kinds(talk(*said, Watch(request=2))) == ["Forbidden"] * 11
     for message in (Hello(role="client"), messages.Register(agent="a", skills=[])):
         assert kinds(talk(message, Ping(request=1))) == ["Forbidden"]
     for keys in ([], ["k"]):
