@@ -3,8 +3,12 @@
 from abc import ABC, abstractmethod
 from typing import Any
 
+from mesh.local.errors import Refused
 from mesh.local.ipc.codec import encode_arguments
 from mesh.local.messages import Ask, LocalMessage
+
+TRIES = 64
+"""How often a change is tried while other changes overtake it."""
 
 
 class AsyncQueueCalls(ABC):
@@ -49,7 +53,7 @@ class AsyncQueueCalls(ABC):
             Refused: The name is unknown, or the run has ``Ended``. After ``Unavailable`` or
                 ``OutcomeUnknown``, trying again is safe.
         """
-        answer = await self._ask_queue(
+        answer = await self._change_queue(
             "pause", task=task, skill=skill, actor=actor, key=key, topic=topic,
             subscription=subscription, reason=reason, force=force,
         )  # fmt: skip
@@ -66,7 +70,7 @@ class AsyncQueueCalls(ABC):
         subscription: str | None = None,
     ) -> dict[str, Any]:
         """Ends the pause that `pause` made with the same arguments, and returns as that does."""
-        answer = await self._ask_queue(
+        answer = await self._change_queue(
             "resume", task=task, skill=skill, actor=actor, key=key, topic=topic,
             subscription=subscription,
         )  # fmt: skip
@@ -83,12 +87,24 @@ class AsyncQueueCalls(ABC):
             A dict with the ``task``, its ``priority`` and its ``previous`` one.
 
         Raises:
-            Refused: ``UnknownTask``, ``Ended``, or ``Conflict`` if somebody else changed it at the
-                same time. After ``Unavailable`` or ``OutcomeUnknown``, trying again is safe.
+            Refused: ``UnknownTask`` or ``Ended``. After ``Unavailable`` or ``OutcomeUnknown``,
+                trying again is safe.
         """
-        return dict(await self._ask_queue("priority", task=task, priority=priority))
+        return dict(await self._change_queue("priority", task=task, priority=priority))
+
+    async def _change_queue(self, verb: str, **arguments: Any) -> Any:
+        """Read a revision first, which makes the change safe to send again after a failover."""
+        for _ in range(TRIES):
+            seen = await self._ask_queue(verb, **arguments, dry_run=True)
+            revision = seen.pop("revision")
+            try:
+                return await self._ask_queue(verb, **arguments, revision=revision) | seen
+            except Refused as error:
+                if error.kind != "Conflict":
+                    raise
+        raise Refused("Busy", "too many others are changing the queue: try again")
 
     async def _ask_queue(self, verb: str, **arguments: Any) -> Any:
         given = {name: value for name, value in arguments.items() if value is not None}
         ask = Ask(request=0, verb=f"queue.{verb}", arguments=encode_arguments(given))
-        return await self._request(ask, is_repeatable=verb == "paused")
+        return await self._request(ask)

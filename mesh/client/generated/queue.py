@@ -4,8 +4,12 @@
 from abc import ABC, abstractmethod
 from typing import Any
 
+from mesh.local.errors import Refused
 from mesh.local.ipc.codec import encode_arguments
 from mesh.local.messages import Ask, LocalMessage
+
+TRIES = 64
+"""How often a change is tried while other changes overtake it."""
 
 
 class QueueCalls(ABC):
@@ -50,7 +54,7 @@ class QueueCalls(ABC):
             Refused: The name is unknown, or the run has ``Ended``. After ``Unavailable`` or
                 ``OutcomeUnknown``, trying again is safe.
         """
-        answer = self._ask_queue(
+        answer = self._change_queue(
             "pause", task=task, skill=skill, actor=actor, key=key, topic=topic,
             subscription=subscription, reason=reason, force=force,
         )  # fmt: skip
@@ -67,7 +71,7 @@ class QueueCalls(ABC):
         subscription: str | None = None,
     ) -> dict[str, Any]:
         """Ends the pause that `pause` made with the same arguments, and returns as that does."""
-        answer = self._ask_queue(
+        answer = self._change_queue(
             "resume", task=task, skill=skill, actor=actor, key=key, topic=topic,
             subscription=subscription,
         )  # fmt: skip
@@ -84,12 +88,24 @@ class QueueCalls(ABC):
             A dict with the ``task``, its ``priority`` and its ``previous`` one.
 
         Raises:
-            Refused: ``UnknownTask``, ``Ended``, or ``Conflict`` if somebody else changed it at the
-                same time. After ``Unavailable`` or ``OutcomeUnknown``, trying again is safe.
+            Refused: ``UnknownTask`` or ``Ended``. After ``Unavailable`` or ``OutcomeUnknown``,
+                trying again is safe.
         """
-        return dict(self._ask_queue("priority", task=task, priority=priority))
+        return dict(self._change_queue("priority", task=task, priority=priority))
+
+    def _change_queue(self, verb: str, **arguments: Any) -> Any:
+        """Read a revision first, which makes the change safe to send again after a failover."""
+        for _ in range(TRIES):
+            seen = self._ask_queue(verb, **arguments, dry_run=True)
+            revision = seen.pop("revision")
+            try:
+                return self._ask_queue(verb, **arguments, revision=revision) | seen
+            except Refused as error:
+                if error.kind != "Conflict":
+                    raise
+        raise Refused("Busy", "too many others are changing the queue: try again")
 
     def _ask_queue(self, verb: str, **arguments: Any) -> Any:
         given = {name: value for name, value in arguments.items() if value is not None}
         ask = Ask(request=0, verb=f"queue.{verb}", arguments=encode_arguments(given))
-        return self._request(ask, is_repeatable=verb == "paused")
+        return self._request(ask)

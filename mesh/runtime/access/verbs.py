@@ -168,7 +168,9 @@ RULES = {
     "queue.paused": Rule(_unchanged, "", needs_all_runs=True),
     "queue.pause": Rule(_unchanged, None, writes=True, needs_all_runs=True),
     "queue.resume": Rule(_unchanged, None, writes=True, needs_all_runs=True),
-    "queue.priority": Rule(_unchanged, "task priority", writes=True, needs_all_runs=True),
+    "queue.priority": Rule(
+        _unchanged, "task priority dry_run revision", writes=True, needs_all_runs=True
+    ),
     "export": Rule(runs.export, "task after sensitive version", needs_all_runs=True),
     "certificates": Rule(masking.certificates, None, needs_all_runs=True),
     **dict.fromkeys(OPERATORS_VIEWS, Rule(_unchanged, None, needs_all_runs=True)),

@@ -1,4 +1,8 @@
-"""The requests with which an operator pauses and resumes work, and changes a run's priority."""
+"""The requests with which an operator pauses and resumes work, and changes a run's priority.
+
+A dry run of a change returns a `revision`. A change that names it is safe to send to several peers,
+because a copy that a frozen peer carries out later cannot undo a newer change.
+"""
 
 from collections.abc import Callable
 from functools import partial
@@ -37,7 +41,7 @@ from protocols.tasks.pause_table import (
     PauseTable,
     require_queue_control,
 )
-from protocols.wire import NAME_LIMIT
+from protocols.wire import NAME_LIMIT, CountField
 
 FIRST_REQUEST = 1 << 42
 """No other service numbers its requests about runs from here on."""
@@ -65,10 +69,12 @@ class _Target(msgspec.Struct, forbid_unknown_fields=True):
     key: Annotated[str, msgspec.Meta(min_length=1, max_length=DETAIL_LIMIT)] | int | None = None
     topic: _Name | None = None
     subscription: _Name | None = None
+    dry_run: bool = False
+    revision: CountField | None = None
 
     def pause(self) -> Pause:
         """Return a pause of this target."""
-        values = {name: getattr(self, name) for name in _Target.__struct_fields__}
+        values = {name: getattr(self, name) for names in FIELDS.values() for name in names}
         given = {name: str(value) for name, value in values.items() if value is not None}
         for kind, names in FIELDS.items():
             if tuple(given) == names or (kind, *given) == (ACTOR, "actor"):
@@ -93,6 +99,8 @@ class _Priority(msgspec.Struct, forbid_unknown_fields=True):
 
     task: TaskId
     priority: Annotated[int, msgspec.Meta(ge=-NUMBER_LIMIT, le=NUMBER_LIMIT)]
+    dry_run: bool = False
+    revision: CountField | None = None
 
 
 class QueueService:
@@ -139,11 +147,13 @@ class QueueService:
         if pause.kind == SKILL and "@" in pause.name:
             raise Refused("InvalidInput", "a pause holds all versions of a skill: leave out the @")
         table = await self._read()
+        if asked.dry_run:
+            return {"revision": table.revision, "changed": table.find(pause.target) is None}
         if not asked.force and table.find(pause.target) is None:
             await self._check_known(pause)
         if len(table.pauses) >= PAUSES_LIMIT and table.find(pause.target) is None:
             table = await self._make_room(table)
-        return await self._change(table, pause, is_paused=True)
+        return await self._change(table, pause, is_paused=True, revision=asked.revision)
 
     async def _make_room(self, table: PauseTable) -> PauseTable:
         """Remove the oldest pause of a run that has ended, if there is one."""
@@ -159,12 +169,18 @@ class QueueService:
         return table
 
     async def _resume(self, arguments: Any, user: str) -> dict[str, Any]:
-        pause = checked(arguments, _Target).pause()
-        return await self._change(await self._read(), pause, is_paused=False)
+        asked = checked(arguments, _Target)
+        pause, table = asked.pause(), await self._read()
+        if asked.dry_run:
+            return {"revision": table.revision, "changed": table.find(pause.target) is not None}
+        return await self._change(table, pause, is_paused=False, revision=asked.revision)
 
     async def _priority(self, arguments: Any, user: str) -> dict[str, Any]:
         asked = checked(arguments, _Priority)
         before, changes = await self._priority_of(asked.task)
+        if asked.dry_run:
+            return {"revision": changes, "previous": before}
+        changes = changes if asked.revision is None else asked.revision
         await ask_about_run(self._requests, PriorityWanted(0, asked.task, asked.priority, changes))
         return {"task": asked.task, "priority": asked.priority, "previous": before}
 
@@ -200,15 +216,20 @@ class QueueService:
         require_queue_control(self._core.version)
         return await self._leaders.ask(HOME, ReadPauses(), PauseTable, is_write=False)
 
-    async def _change(self, table: PauseTable, pause: Pause, is_paused: bool) -> dict[str, Any]:
+    async def _change(
+        self, table: PauseTable, pause: Pause, is_paused: bool, revision: int | None = None
+    ) -> dict[str, Any]:
         write = partial(self._leaders.ask, HOME, is_write=True)
         for _ in range(TRIES):
             before = table.find(pause.target)
-            table = await write(ChangePause(table.revision, pause, is_paused), PauseTable)
+            expected = table.revision if revision is None else revision
+            table = await write(ChangePause(expected, pause, is_paused), PauseTable)
             after = table.find(pause.target)
             if (after is not None) == is_paused:
                 state = {"paused": is_paused, "changed": (before is not None) != is_paused}
                 return _row(after or before or pause) | state | await self._spread(table.revision)
+            if revision is not None:
+                raise Refused("Conflict", "somebody else has just changed the pauses: try again")
         raise Refused("Busy", "too many others are pausing or resuming work: try again")
 
     async def _spread(self, revision: int) -> dict[str, Any]:
