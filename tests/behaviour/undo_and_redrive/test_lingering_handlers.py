@@ -90,8 +90,7 @@ def test_undo_steps_run_with_a_warning_if_the_child_never_stops():
 
 @pytest.mark.parametrize("limit", [2, 999], ids=["timeout", "cancel"])
 def test_the_next_turn_waits_for_one_that_does_not_stop(limit, monkeypatch):
-    def stop_late(self, key, reason):
-        job = self.handlings[key]
+    def stop_late(self, job, reason):
         job.stopped = reason
         self.later(40 * SECOND_NS, job, lambda: self._kill(job))
 

@@ -18,6 +18,8 @@ OF_NOBODY = {
     "task": "a" * 20, "question": "a" * 12, "blob": "a" * 64,
     "name": "go", "skill": "charge", "topic": "orders",
 }  # fmt: skip
+FOR_OPERATORS = "/v1/queue/"
+"""These routes need a token for all runs."""
 
 
 @pytest.fixture(scope="module")
@@ -78,7 +80,7 @@ def test_what_is_another_callers_looks_as_if_it_did_not_exist(http, connect, min
         if re.search(r"\{(task|question|blob)\}", operation.path):
             absent = request(other, operation, OF_NOBODY)
             assert refusal(response) == (404, refusal(absent)[1]), operation.path
-        elif "{" in operation.path:
+        elif "{" in operation.path or operation.path.startswith(FOR_OPERATORS):
             assert refusal(response) == (403, "Forbidden"), operation.path
         else:
             text = response.raise_for_status().text
@@ -98,7 +100,7 @@ def test_a_read_only_token_reads_and_changes_nothing(connect, mint):
     names = belongings(connect(mint("writer")))
     reader = connect(mint(principal="writer", read_only=True))
     for operation in OPERATIONS:
-        if operation.method == "POST":
+        if operation.method == "POST" or operation.path.startswith(FOR_OPERATORS):
             assert refusal(request(reader, operation, names)) == (403, "Forbidden"), operation.path
         elif not operation.path.endswith("/stream"):
             request(reader, operation, names).raise_for_status()

@@ -97,7 +97,7 @@ def test_it_is_read_at_once_if_too_many_are_being_read(monkeypatch):
 
 
 def test_a_lookup_reads_only_the_steps_that_it_shows(monkeypatch):
-    for module in ("state.waiting", "lifecycle.queries"):
+    for module in ("state.waiting", "operations.queries"):
         monkeypatch.setattr(f"protocols.tasks.{module}.STEPS_SHOWN", 5)
     made = mesh()
     flow = long_run(made)
