@@ -25,6 +25,7 @@ COSTS = (
     ("submitted", "a submit until it is acknowledged", "ms"),
     ("step", "a step of a workflow, one after the other", "ms"),
     ("steps", "steps of ten workflows at once", "/s"),
+    ("turn", "a call of an actor", "ms"),
     ("idle", "an idle peer's processor time", "% of a core"),
 )
 """A turn, what it measures, and its unit."""
@@ -52,6 +53,12 @@ async def count(ctx: Context, steps: int) -> int:
     while number < steps:
         number = await ctx.step(next_number, number)
     return number
+
+
+@agent.actor("counter", key="name").handler
+async def add(ctx: Context, name: str) -> None:
+    """Reads a value, and writes it back."""
+    await ctx.memory.set("n", await ctx.memory.get("n", 0) + 1)
 '''
 TASKS = 120
 APART_S = 0.02
@@ -82,7 +89,7 @@ def run(beside: Path | None = None, rounds: int = 5, takeovers: int = 5) -> list
     """Costs of this version, in turns with the one in another checkout; then leaders are lost.
 
     Args:
-        beside: that checkout, which has a .venv; None measures this version alone.
+        beside: that checkout, of cc0032d2 or later, with a .venv; None measures this version alone.
         rounds: turns of each version.
         takeovers: how many leaders are killed, and how many stopped.
     """

@@ -54,6 +54,11 @@ def steps(client: Client) -> float:
     return STEPS * WORKFLOWS / (time.perf_counter() - begin)
 
 
+def turn(client: Client) -> float:
+    """Milliseconds of an actor's call."""
+    return _median_ms(lambda: client.call("add", name="a"), SUBMITS, lambda _: None)
+
+
 def copied(client: Client) -> float:
     """On how many disks a task is that is submitted now; waits until there are three."""
     ends = time.monotonic() + COPIED_S
@@ -78,7 +83,7 @@ def _median_ms(timed: Callable[[], Any], times: int, then: Callable[[Any], objec
 
 
 if __name__ == "__main__":
-    turns = {turn.__name__: turn for turn in (mapped, called, submitted, step, steps, copied)}
+    turns = {each.__name__: each for each in (mapped, called, submitted, step, steps, turn, copied)}
     with Client(dir=sys.argv[1]) as client:
         for line in sys.stdin:
             print(turns[line.strip()](client), flush=True)
