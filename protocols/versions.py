@@ -76,6 +76,8 @@ INTRODUCED: dict[str, int] = {
     "auction.recall:is_turn": 9,
     "mailbox.close": 9,
     "limits by concurrency or value": 9,
+    "priorities between leaders at a rate limit": 9,
+    "protocols.tasks.limits.rates._Claimed": 9,
     "tasks.permits-wanted": 9,
     "protocols.tasks.bounds.Account:permit": 9,
     "protocols.tasks.bounds.Permit": 9,

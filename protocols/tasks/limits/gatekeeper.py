@@ -90,7 +90,7 @@ class Gatekeeper(Part):
         self._deliveries = deliveries
         self._permits = permits
         self._catalogue = catalogue
-        self._rates = Rates(gate, registers)
+        self._rates = Rates(gate, registers, store.version)
         self._counts: OrderedDict[tuple[str, bytes], int] = OrderedDict()
         """The number of equal calls, by run and digest."""
         self._later: list[tuple[int, int, Task]] = []

@@ -3,7 +3,8 @@
 A turn is the permission to use an amount at a certain time. It is booked at the earliest time at
 which it fits, after all turns that were booked before it. A leader books only a small share of a
 window at a time and serves its submitters round-robin, so one backlog does not block everyone else.
-It applies priorities as the queue does.
+It applies priorities as the queue does, and books nothing while another leader has a `Claim` for
+more urgent tasks.
 A turn that is not used in time is given back and booked again.
 
 Invariants:
@@ -13,7 +14,7 @@ Invariants:
 import heapq
 from collections import deque
 from collections.abc import Hashable
-from typing import Annotated
+from typing import Annotated, NamedTuple
 
 import msgspec
 
@@ -28,6 +29,7 @@ from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.routing.registers import Register, Registers, decoded
 from protocols.tasks.state.steps import busy
 from protocols.tasks.state.task import Task
+from protocols.versions import ActiveVersion
 from protocols.wire import encode
 
 FRESH_MS = 250
@@ -49,21 +51,41 @@ Entries = Annotated[list[tuple[Amount, Amount]], msgspec.Meta(max_length=ENTRIES
 """Pairs of the partition's time and an amount, earliest first."""
 
 
+CLAIMS = "priorities between leaders at a rate limit"
+CLAIM_POLL_MS = 50
+"""How soon a leader looks again at a claim that is about to be renewed or withdrawn."""
+
+
+class Claim(NamedTuple):
+    """Says that a writer has more tasks of this priority, and will book again at about `at_ms`."""
+
+    writer: int
+    priority: int
+    at_ms: Amount
+
+
+class _Claimed(msgspec.Struct):
+    """The value of a register that has a claim. Any other has only its entries."""
+
+    entries: Entries
+    claim: Claim
+
+
 def span_of(rate: Rate) -> int:
     """Return how long a turn counts: slightly longer than its window, because work starts late."""
     return rate.window_ms + min(FRESH_MS, rate.window_ms // 20)
 
 
-def entries_of(value: bytes | None) -> Entries:
-    """Decode the turns in the register of a rate limit."""
-    return decoded(value, Entries, [])
+def _decode(value: bytes | None) -> tuple[Entries, Claim | None]:
+    found: Entries | _Claimed = decoded(value, Entries | _Claimed, [])
+    return (found.entries, found.claim) if isinstance(found, _Claimed) else (found, None)
 
 
 def has_passed(key: str, value: bytes, time_ms: int) -> bool:
     """Return whether all turns in a register have expired. The key ends with the window in ms."""
     window = key.rpartition("/")[2]
     span_ms = FRESH_MS + (int(window) if window.isascii() and window.isdigit() else 0)
-    return all(at_ms + span_ms <= time_ms for at_ms, _ in entries_of(value))
+    return all(at_ms + span_ms <= time_ms for at_ms, _ in _decode(value)[0])
 
 
 def book(entries: Entries, rate: Rate, amount: int, time_ms: int) -> int:
@@ -154,25 +176,37 @@ class _Line(Register):
         self._proposed = self._returned = self._moved = self._proposed_ms = 0
         self._passed = 0
         """How many turns have been chosen while lower priorities were waiting."""
+        self._yields_since_ms = 0
+        """Since when the claims of others have kept it from booking, or 0."""
+        self._yields_to: Claim | None = None
         self._took_ms = self._lead_ms = 0
         """`_lead_ms` is how far ahead turns are booked when swaps are slow."""
 
     def propose(self, time_ms: int) -> bytes | None:
         oldest = time_ms - self._span_ms
-        entries = [each for each in entries_of(self.value) if each[0] > oldest]
+        entries, claim = _decode(self.value)
+        entries = [each for each in entries if each[0] > oldest]
+        if claim and (claim.writer == self.writer or claim.at_ms + 2 * FRESH_MS < time_ms):
+            claim = None
         for at_ms, amount in self.unused:
             if at_ms > oldest:
                 unbook(entries, at_ms, amount)
         entries, self._moved = sorted([*entries, *self.late]), len(self.late)
         _merge(entries)
-        self._choose()
+        left = self._choose(claim, time_ms)
         for turn in self.chosen:
             turn.at_ms = book(entries, turn.rate, turn.amount, time_ms + self._lead_ms)
         self._proposed_ms = time_ms
         self._proposed, self._returned = len(self.chosen), len(self.unused)
-        return encode(entries) if entries else None
+        is_ahead = left is not None and (claim is None or claim.priority <= left.queued_with)
+        if left and is_ahead and left.request is None and self._rates.version.allows(CLAIMS):
+            at_ms = max([turn.at_ms for turn in (*self.chosen, *self.booked)])
+            claim = Claim(self.writer, left.queued_with, at_ms)
+        return encode(_Claimed(entries, claim) if claim else entries) if entries else None
 
-    def _choose(self) -> None:
+    def _choose(self, claim: Claim | None, time_ms: int) -> _Turn | None:
+        """Choose the turns to book. If enough are booked, return the most urgent that is left."""
+        self._yields_to = None
         self.chosen = [turn for turn in self.chosen if self._rates.is_wanted(turn)]
         ahead = sum([turn.amount for turn in (*self.chosen, *self.booked)])
         blocked = {turn.lane for turn in self.slotless if not self._rates.lacks_bid(turn)}
@@ -180,14 +214,20 @@ class _Line(Register):
         for whose, lane in self.lanes.items():
             if whose not in blocked:
                 ready.setdefault(lane[0].queued_with, deque()).append(whose)
-        while ready and len(self.chosen) + len(self.booked) < BOOKED_LIMIT:
+        while ready:
             priority, *lower = sorted(ready, reverse=True)
+            first = self.lanes[ready[priority][0]][0]
+            if len(self.chosen) + len(self.booked) >= BOOKED_LIMIT:
+                return first
+            if claim and claim.priority > priority and not self._has_aged(first.rate, time_ms):
+                self._yields_to = claim
+                return None
             if lower and self._passed % AGEING == AGEING - 1:
                 priority = lower[self._passed // AGEING % len(lower)]
             whose = ready[priority].popleft()
             lane = self.lanes[whose]
             if ahead * SHARES >= lane[0].rate.most:
-                return
+                return first
             turn = self.lanes.pop(whose).popleft()
             if lane:
                 self.lanes[whose] = lane
@@ -198,6 +238,12 @@ class _Line(Register):
                 self.chosen.append(turn)
                 ahead += turn.amount
                 self._passed += bool(lower)
+        return None
+
+    def _has_aged(self, rate: Rate, time_ms: int) -> bool:
+        """Return whether it has yielded for as long as others need to book `AGEING` times."""
+        patience_ms = AGEING * self._span_ms // min(rate.most, SHARES)
+        return 0 < self._yields_since_ms <= time_ms - patience_ms
 
     def agreed(self, now: int) -> None:
         turns, self.chosen = self.chosen[: self._proposed], self.chosen[self._proposed :]
@@ -209,6 +255,14 @@ class _Line(Register):
         for turn in turns:
             self.booked[turn] = None
             self._rates.booked(turn, turn.at_ms - self.time_ms, now)
+        if turns or self._yields_to is None:
+            self._yields_since_ms = 0
+        if self._yields_to is not None:
+            self._yields_since_ms = self._yields_since_ms or self.time_ms
+            in_ms = min(max(0, self._yields_to.at_ms - self.time_ms), SLOWEST_MS) + CLAIM_POLL_MS
+            self.due = min(self.due, now + in_ms * MILLISECOND_NS)
+            for lane in self.lanes.values():
+                self._rates.make_way(lane[0])
         if (self.value is not None and self.is_named) or self.booked or self.slotless:
             # Swap again when all turns have expired, which deletes the register.
             self.due = min(self.due, now + (self._span_ms + FRESH_MS) * MILLISECOND_NS)
@@ -225,7 +279,8 @@ class _Line(Register):
 class Rates:
     """The turns that the tasks of one leader wait for."""
 
-    def __init__(self, gate: Gate, registers: Registers) -> None:
+    def __init__(self, gate: Gate, registers: Registers, version: ActiveVersion) -> None:
+        self.version = version
         self._gate = gate
         self._registers = registers
         self._turns: dict[object, _Turn] = {}

@@ -122,6 +122,19 @@ def test_waiters_of_all_leaders_go_by_priority_then_share_then_age(mesh):
     assert begun(mesh) == [0, 10, 20, 1, 2, 3, 4, 5, 6]
 
 
+def test_urgent_tasks_pass_other_leaders_at_a_rate_limit_but_do_not_starve_them():
+    rated = Agent("rated")
+    rated.skill(rate="2/s")(copy_of(fetch))
+    with LocalMesh(peers=3, agents=rated, seed=3) as mesh:
+        mesh.run(10)
+        handles = spread(mesh, "fetch", [{"n": n} for n in range(1, 25)])
+        handles += [mesh.client.options(priority=9).submit("fetch") for _ in range(26)]
+        results(handles)
+        order = "".join("-" if n else "!" for n in begun(mesh)).strip("-")
+        assert "!" * 10 in order
+        assert 0 < order.count("-") <= 6
+
+
 def test_a_lower_priority_is_not_starved(mesh):
     handles = spread(mesh, run, [{"n": 0, "takes": 3}, {"n": -1}])
     results(handles + spread(mesh, run, [{"n": n} for n in range(1, 20)], priority=5))
