@@ -31,6 +31,8 @@ def gateway(mesh):
 def request(http, operation, names):
     path = re.sub(r"\{(\w+)(:path)?\}", lambda found: names[found[1]], operation.path)
     body = {"value": "yes"} if path.endswith(("/answer", "/go")) else None
+    if path.startswith(FOR_OPERATORS) and operation.method == "POST":
+        body = {"task": names["task"]} | ({"priority": 1} if path.endswith("priority") else {})
     return http.request(operation.method, path, json=body, headers=ASYNC)
 
 
