@@ -365,6 +365,8 @@ class Worker:
                 self._loop.post(self._tell_children, message)
             case Welcome() if unknown := self._unknown_to(message):
                 print(f"mesh worker: {OLDER_PEER.format(unknown)}", file=sys.stderr)
+                self._outbox.send(Goodbye(reason=OLDER_PEER.format(unknown)))
+                self._outbox.drain()
                 lifetime.leave(EXIT_REFUSED)
             case Welcome():
                 self._welcomed(message)

@@ -70,6 +70,7 @@ class HandlerProcess:
         self.is_registered = self.is_asked_to_retire = False
         self.unsent = bytearray()
         self.pong = 0
+        self._has_declined = False
         self._from_peer, self._from_handlers = bytearray(), bytearray()
         self._offer: dict[tuple[str, str | int], bytes] = {}
         self._memory: list[int] = []
@@ -92,7 +93,7 @@ class HandlerProcess:
         """Take bytes from the peer."""
         self._from_peer += data
         for header, frame in _cut(self._from_peer):
-            if header.type == "run":
+            if header.type == "run" and not self._has_declined:
                 self._jobs.update([each.job for each in header.jobs if isinstance(each, _Job)])
             elif header.type == "replay":
                 self._replays.add(header.request)
@@ -121,6 +122,9 @@ class HandlerProcess:
         for header, frame in messages:
             if header.type == "ended":
                 self._jobs.difference_update([each.job for each in header.ends])
+            elif header.type == "goodbye":  # Its peer is too old, so it starts none of its jobs.
+                self._has_declined = True
+                self._jobs.clear()
             elif header.type == "replayed":
                 self._replays.discard(header.request)
             elif header.type in ("hello", "price", "health"):

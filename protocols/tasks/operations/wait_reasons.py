@@ -6,6 +6,7 @@ continues the words "waits for".
 """
 
 from protocols.machine import SECOND_NS, Now
+from protocols.quotes import QUOTES_FORMAT
 from protocols.tasks.messages import CALL, OUTDATED
 from protocols.tasks.parameters import CALLS_CHECKED
 from protocols.tasks.placement import exclusive
@@ -133,7 +134,10 @@ class WaitReasons:
             labels = f" and has the label {' and '.join(envelope.requires)}"
             return f"a peer that hosts {name}{labels if envelope.requires else ''}"
         if not (healthy := catalogue.able(*wanted)):
-            return f"a healthy host: the health check of {envelope.skill} fails at every host"
+            text = f"a healthy host: the health check of {envelope.skill} fails at every host"
+            if not self._store.version.allows(QUOTES_FORMAT):  # Gossip cannot tell these apart yet.
+                text += ", or its agents use @agent.quote, which needs `mesh upgrade finalize`"
+            return text
         states = [self._breakers.state_of((*wanted[:2], host)) for host in healthy]
         if CLOSED not in states:
             return f"a circuit breaker to close: {envelope.skill} keeps failing at every host"

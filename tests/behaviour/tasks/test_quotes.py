@@ -335,6 +335,7 @@ def test_an_agent_that_quotes_gets_no_tasks_until_the_upgrade_is_finalised():
         mesh.kill("peer-3")
         handle = mesh.client.submit("diagnose")
         mesh.run(3)
+        assert "mesh upgrade finalize" in mesh.client.why(handle.id)["waits_for"]
         with pytest.raises(Refused, match="mesh upgrade finalize"):
             mesh.connect("peer-2").call("diagnose")
         for peer in mesh._world.peers[:2]:  # noqa: SLF001

@@ -2,8 +2,9 @@
 
 import os
 import time
+from typing import Annotated
 
-from mesh import Agent, Bid, Context
+from mesh import Agent, Bid, Context, Sensitive
 
 
 def doctor(name):
@@ -28,6 +29,18 @@ async def of_specialist(ctx: Context, topic):
     if topic == "raise":
         raise ValueError("a bad topic")
     return Bid(cost=await ctx.board.get("price") or 0) if topic == specialist.name else None
+
+
+@generalist.skill
+def pay(card: Annotated[str, Sensitive], scan: str) -> int:
+    return len(scan)
+
+
+@generalist.quote(pay)
+def of_payment(ctx: Context, card, scan):
+    if not scan:
+        raise ValueError(f"{ctx.principal} has sent no scan of {card}")
+    return Bid()
 
 
 @generalist.quote("diagnose", timeout=1)

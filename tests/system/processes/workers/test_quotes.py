@@ -4,7 +4,11 @@ import signal
 
 import pytest
 
-from mesh import TaskFailed
+from mesh import Client, TaskFailed
+from mesh.local.ipc.codec import pack
+from mesh.local.messages import Welcome
+from mesh.runtime.remote.handlers import HandlerProcess
+from tests.support.gateway.serving import served
 from tests.support.processes.fleet import first_line, invite, started
 from tests.support.processes.keepers import until_copying
 from tests.support.processes.rig import AGENTS, PATIENCE_S, local_mesh, until
@@ -34,6 +38,35 @@ def test_own_agents_and_remote_workers_quote_for_themselves_behind_one_peer(tmp_
             first_line(worker)
             assert client.call("diagnose", topic="net") == "net"
         assert client.call("diagnose", topic="net") == "any"
+
+
+def test_a_caller_with_a_token_gets_quotes_for_large_and_sensitive_inputs(tmp_path):
+    card = "4111-1111-1111"
+    with local_mesh(tmp_path, 2, [QUOTERS]) as mesh, served(mesh.path) as gateway:
+        with mesh.client() as operator:
+            token = operator.tokens.create("ann", skills=["pay"]).token
+        with Client(url=gateway.url, token=token) as client:
+            unwanted = client.submit("pay", card=card, scan="")
+            large = client.submit("pay", card=card, scan="x" * 7_000_000)
+            assert large.result(PATIENCE_S) == 7_000_000
+            assert client.why(large.id)["history"][-1]["award"] is None, "only operators see it"
+            with pytest.raises(TaskFailed, match=r"NoBidder.*ann has sent no scan") as failed:
+                unwanted.result(PATIENCE_S)
+            shown = [failed.value, client.why(unwanted.id), mesh.log("peer-1"), mesh.log("peer-2")]
+        assert card not in "".join(map(str, shown))
+
+
+def test_a_remote_worker_that_quotes_leaves_an_old_peer_without_crashing_its_tasks():
+    handlers = HandlerProcess([QUOTERS], [], may_fork=False)
+    try:
+        until(lambda: handlers.read() and handlers.is_registered, "the agents to register")
+        handlers.give(pack(Welcome(peer="", name="", mesh="", boot=0, version="")))
+        handlers.flush()
+        handlers.give(pack({"type": "run", "jobs": [{"job": 1}]}))
+        until(lambda: handlers.read() is None, "the handlers' process to end")
+        assert b"crashed" not in handlers.last_words("WorkerCrashed", "it has ended")
+    finally:
+        handlers.kill()
 
 
 def test_lots_go_on_while_a_peer_is_stopped_and_after_one_is_killed(tmp_path):
