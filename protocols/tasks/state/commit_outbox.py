@@ -36,6 +36,7 @@ from msgspec.structs import replace
 
 from protocols.effects import Broadcast, Effect, Emit, Persist, Send
 from protocols.machine import MILLISECOND_NS
+from protocols.quotes import QuotesWanted
 from protocols.signals import (
     CapacityChanged,
     CompletionObserved,
@@ -64,7 +65,7 @@ POSTPONED_NS = 10 * MILLISECOND_NS
 
 SIGNALS = frozenset(
     (
-        PricesWanted,
+        PricesWanted, QuotesWanted,
         SlotsWanted, SlotsReturned, SlotsRecalled, WorkObserved, PeerBarred, CapacityChanged,
         CompletionObserved, LoadChanged, events.LoadObserved, events.OfferPosted,
         events.PlacesClaimed, events.ClaimsDecided, events.LeaseAsked, events.BreakerChanged,

@@ -6,6 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from protocols.effects import Emit
+from protocols.quotes import QuotesWanted
 from protocols.tasks.events import CacheHit, TaskLimited, TasksResumed, TasksTimed, Timing
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.state.commit_outbox import CommitOutbox
@@ -38,6 +39,15 @@ def test_a_report_about_another_partition_leaves_once_it_is_committed(report):
     assert outbox.finish_input(0) == ()
     outbox.committed(1, 1, 3, 0)
     assert outbox.finish_input(0) == (Emit(report("kept")),)
+
+
+def test_a_lot_for_a_task_is_not_lost_with_a_partition_because_nobody_would_repeat_it():
+    outbox, wanted = CommitOutbox(1, {}), QuotesWanted(1, 2000, ())
+    outbox.commit(0, ())
+    outbox.emit(wanted)
+    left = outbox.finish_input(0)
+    outbox.lose(0)
+    assert Emit(wanted) in left + outbox.finish_input(0)
 
 
 def test_an_effect_keeps_the_partitions_that_were_named_first():
