@@ -12,6 +12,7 @@ from contextvars import Context as Variables
 from contextvars import ContextVar
 from typing import Any
 
+from mesh.agent.workflow.asyncio_tasks import BranchTask
 from simulations.executor.coroutines import DrivenCoroutine, unwind
 
 Action = Callable[[], None]
@@ -55,6 +56,8 @@ class Callbacks:
             task, variables = self._tasks.popitem()
             if not task.done():
                 unwind(task.get_coro(), variables)
+            if isinstance(task, BranchTask):
+                task.close_unstarted()  # Its done callbacks may never run.
 
     def _run_round(self) -> None:
         ready, self._ready = self._ready, []

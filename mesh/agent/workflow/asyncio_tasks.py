@@ -57,10 +57,10 @@ class BranchTask(asyncio.Task[Any]):
         ordered = tasks.run(branch, coroutine)
         watched: Any = scheduler.watch(branch, ordered)
         watched.__qualname__ = coroutine.__qualname__
+        self._wrapped = (coroutine, ordered)
 
         def ended(_: object) -> None:
-            coroutine.close()  # It may have been cancelled before it began.
-            ordered.close()
+            self.close_unstarted()
             scheduler.task_ended(branch)
 
         scheduler.task_began(branch, self.cancel)
@@ -71,6 +71,12 @@ class BranchTask(asyncio.Task[Any]):
 
     def __hash__(self) -> int:
         return self._hash
+
+    def close_unstarted(self) -> None:
+        """Close the coroutines of a task that was stopped before it began, or Python would warn."""
+        for each in self._wrapped:
+            if inspect.getcoroutinestate(each) == inspect.CORO_CREATED:
+                each.close()
 
     def cancel(self, msg: Any = None) -> bool:
         """As `asyncio.Task.cancel`."""
