@@ -257,7 +257,7 @@ _LOCAL = ("cut-off-restarts", "cut-off", "pair")
 _LOSS = ("lossy", "partition-heal", "everything-at-once", "nested-crashes")
 
 MACHINE_MUTANTS = (
-    Mutant("effects leave before their record is on disk", _gate_forgets, (*_LOCAL, *_CRASHES)),
+    Mutant("effects leave before their record is on disk", _gate_forgets, ("unwritten",)),
     Mutant("a custodian acknowledges before its record", _ack_at_once, _CRASHES),
     Mutant(
         "signatures are not checked",
