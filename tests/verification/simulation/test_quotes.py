@@ -1,6 +1,7 @@
 """The checker of quotes notices a broken market, and quotes come close to a perfect dispatcher."""
 
 import pytest
+from msgspec.structs import replace
 
 from protocols.auction import task_lots
 from protocols.tasks.bounds import BidLimits
@@ -26,7 +27,6 @@ from simulations.world.world import Violation
         (BidLimits, "objection", lambda *_: "", "quoted-first"),
         (quoting, "KEPT_LIMIT", 1, "quotes-are-kept"),
         (quoted_tasks, "named_inputs", lambda inputs, _: bytes(inputs), "quotes-see-named-inputs"),
-        pytest.param(AbsentHosts, "of", lambda *_: [], "no-bidder-is-true", marks=pytest.mark.slow),
     ],
 )
 def test_the_checker_notices(monkeypatch, owner, name, broken, invariant):
@@ -37,6 +37,17 @@ def test_the_checker_notices(monkeypatch, owner, name, broken, invariant):
     monkeypatch.setattr(owner, name, broken)
     with pytest.raises(Violation, match=invariant):
         sweep()
+
+
+@pytest.mark.slow
+def test_tasks_wait_for_their_only_specialist_and_the_checker_notices_if_not(monkeypatch):
+    scenario = SCENARIOS["quotes"]
+    absence = replace(scenario.faults[0], peer="peer-2", during="", down_ms=9000)
+    plan = draw(replace(scenario, peers=3, faults=(absence,), liars=()), 0)
+    Run(plan).execute()
+    monkeypatch.setattr(AbsentHosts, "of", lambda *_: [])
+    with pytest.raises(Violation, match="no-bidder-is-true"):
+        Run(plan).execute()
 
 
 @pytest.mark.slow
