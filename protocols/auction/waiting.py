@@ -79,6 +79,9 @@ class Waiting:
         urgent = min(invite.urgent, invite.units)
         for hosted in groups:
             self.urgency.lacks(hosted, ask[0], invite, urgent, now)
+            if (claim := self._claims.get(hosted)) is not None and claim.issuer == ask[0]:
+                # With an outdated priority, it would keep slots from those that now outrank it.
+                claim.priority = invite.priority
         if self.waited(ask, now) >= TENURE_NS or self._is_shut_out(groups, invite, now):
             self._recall(groups, ask[0], invite, now)
         self._recall_shortlisted(groups, ask[0], invite, invite.units)

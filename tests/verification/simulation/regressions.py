@@ -232,6 +232,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("sixteen-partitions", 1029000986649),
     # A child that was not asked for in time is asked for while it runs its undo steps.
     ("unclaimed", 143806945952),
+    # A slot is recalled for a leader whose urgent work ends before the slot falls free.
+    ("mixed-durations", 446419899051),
     # A refusal stops a strict run in one branch, while another branch waits for a child.
     ("backlog", 6506203),
 )

@@ -136,3 +136,14 @@ def test_urgent_work_recalls_and_keeps_only_the_slots_that_it_would_take():
     assert peer.auction(1, sellers=cheap)["Decline"].reason == "busy"
     peer.now = Now(1 + CLAIM_NS, 1)  # The urgent issuer has not come for it.
     assert peer.auction(1, sellers=cheap)["SlotsGranted"].slots == 1
+
+
+def test_a_recalled_slot_is_not_kept_for_work_that_is_no_longer_urgent():
+    peer = Peer({("gpu",): [PricedSlots(1)]})
+    lot = peer.auction(1, priority=5, urgent=1)["SlotsGranted"].lot
+    peer.now = Now(1 + TENURE_NS, 1)
+    assert "Recall" in peer.auction(1, ("gpu",), priority=5, urgent=1)
+    assert "Decline" in peer.auction(1, ("gpu",), priority=1, urgent=1)
+    peer.bidder.on_release(ISSUER, messages.Release(lot, 1), peer.now)
+    peer.said()
+    assert "Reveal" in peer.auction(1, priority=5, urgent=1)
