@@ -225,7 +225,7 @@ class Recall(Message, frozen=True, array_like=True, tag="auction.recall"):
     priority: PriorityField = 0
     """The priority of the one that waits."""
     is_turn: bool = False
-    """It is the turn of the lower priorities, so the holder's own priority does not count."""
+    """It is the turn of the lower priorities, so the issuer's own priority is ignored."""
 
 
 class AskPrices(Message, frozen=True, array_like=True, tag="auction.ask-prices"):

@@ -267,7 +267,7 @@ class QuoteHandler(Skill):
 
     @cached_property
     def terms(self) -> QuoteDeclaration:
-        """What its peer is told of it."""
+        """The description that the worker sends to its peer."""
         inputs = inputs_named_by(
             self.function, self._skill.name, self._skill.signature.input_schema
         )

@@ -352,7 +352,7 @@ def checked_spec(skill: SkillDeclaration, known: SkillSpec | None = None) -> Ski
 
 
 def quote_terms(skill: SkillDeclaration) -> QuoteTerms | None:
-    """Return what the core is told of a skill's quote handler.
+    """Describe a skill's quote handler for the core.
 
     Raises:
         SkillConflict: It exceeds a limit.

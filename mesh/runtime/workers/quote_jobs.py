@@ -45,7 +45,7 @@ def quote_job(run: RunQuote) -> LocalJob:
 
 
 def answer_in(end: JobEnd) -> QuoteGiven:
-    """Return the end of a quote's job as the core is told of it."""
+    """Convert the result of a quote's job into a command for the core."""
     number, why = -end.job, end.error_message.partition("\n")[0]
     if end.status in ("timeout", "cancelled"):
         return QuoteGiven(number, "silent", spent=end.spent)
