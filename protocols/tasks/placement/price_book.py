@@ -37,6 +37,8 @@ MARKETS_LIMIT = 1024
 ASK_EVERY_NS = SECOND_NS
 ANSWER_NS = 250 * MILLISECOND_NS
 """How long tasks wait for the first list of a host."""
+REPEAT_NS = 60 * MILLISECOND_NS
+"""How often the host is asked meanwhile, so that one lost message does not hide its prices."""
 VANISHED_LIMIT = 256
 """How many sellers of a skill that have vanished from live peers are expected back."""
 UNKNOWN_US = 1_000
@@ -52,7 +54,7 @@ class Market:
         self.lists: dict[bytes, tuple[int, PricesListed]] = {}
         self.is_priced = False
         self.revision = 0
-        self.ask_at = 0
+        self.ask_at = self.repeat_at = 0
         self.awaited: dict[bytes, int] = {}
         """Until when tasks wait for each host whose prices are not known."""
         self.vanished: deque[tuple[int, Seller]] = deque(maxlen=VANISHED_LIMIT)
@@ -111,18 +113,21 @@ class PriceBook(Part):
         market.revise()
 
     def ask(self, market: Market, pool: Pool, now: int) -> int:
-        """Ask the hosts for their prices if that is due. Return until when to wait for answers."""
+        """Ask the hosts for their prices if that is due. Return until when tasks wait, at least."""
         if now >= market.ask_at + PRICES_VALID_NS:
             market.awaited.clear()
         hosts = self._catalogue.able(pool.skill, pool.version)
         unknown = [peer for peer in hosts if not market.knows(peer, now - PRICES_VALID_NS)]
         asked = [peer for peer in unknown if peer not in market.awaited]
         market.awaited.update(dict.fromkeys(asked, now + ANSWER_NS))
+        if now >= market.repeat_at:
+            asked = [peer for peer in unknown if now < market.awaited[peer]]
         if now >= market.ask_at:
             asked, market.ask_at = hosts, now + ASK_EVERY_NS
         if asked:
             self._outbox.emit(PricesWanted(pool.skill, pool.version, tuple(asked)))
-        return max((market.awaited[peer] for peer in unknown), default=0)
+            market.repeat_at = now + REPEAT_NS
+        return min(market.repeat_at, max((market.awaited[peer] for peer in unknown), default=0))
 
     def rank(self, market: Market, pool: Pool, needs: Needs, now: int) -> Ranking:
         """Score all sellers that have a pool's skill and labels."""
