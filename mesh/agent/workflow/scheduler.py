@@ -197,6 +197,8 @@ class Scheduler:
         """What cancels each branch that is no task and may be waiting for one."""
         self._splits: dict[Event, list[Branch]] = {}
         """The branches of each open `split`, by the event that cancels them; outer ones first."""
+        self._stopped: set[Branch] = set()
+        """The branches that are being cancelled because the attempt has failed."""
         self._late = ""
         """The place of the step that a late task was last waited for at."""
         self._waits_for_late = True
@@ -643,7 +645,7 @@ class Scheduler:
             BRANCH.set(branch)
             if begin is not None:
                 await begin.wait()  # Not every loop begins tasks in their order.
-            if not branch.is_cancelled:
+            if not (branch.is_cancelled or branch in self._stopped):
                 await _Watched(self, branch, decide(functions[index], branch))
 
         for branch, follower in zip(branches, [*begins[1:], None], strict=True):
@@ -658,6 +660,11 @@ class Scheduler:
             branches[-1].follower, parent.follower = parent.follower, None
         try:
             await self._host.run_all([partial(run, index) for index in range(len(branches))], stop)
+            if owner in self._stopped and self._host.after is not None:
+                # The owner's cancellation is on its way, and the error must not overtake it.
+                is_shielded = make_event()
+                self._host.after(SHIELDED_S, is_shielded.set)
+                await is_shielded.wait()
             if not all(branch.is_cancelled for branch in left):
                 raise self.error or Cancelled(
                     "a branch was cancelled from outside, so the others were stopped too: catch "
@@ -905,14 +912,13 @@ class Scheduler:
         self._end_turns_at_locks()
         if self.live is not None:
             self.live.stop(error if wakes else None)
-        cancelled: set[Branch] = set()
         for stop, branches in self._splits.items() if wakes else ():
             stop.set()
-            cancelled.update(branches)
+            self._stopped.update(branches)
         for wait in tuple(self.waits):
             if wait.cancel is not None:
                 wait.cancel()
-            elif wait.owner in cancelled and self._host.after is not None:
+            elif wait.owner in self._stopped and self._host.after is not None:
                 self._host.after(SHIELDED_S, partial(_wake, wait))
             elif wakes:
                 _wake(wait)

@@ -236,6 +236,10 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("mixed-durations", 446419899051),
     # A refusal stops a strict run in one branch, while another branch waits for a child.
     ("backlog", 6506203),
+    # The same in a nested `ctx.gather`, which ends before its own branch has been cancelled.
+    ("operators", 269603403952),
+    # The first price list of the cheapest host is lost.
+    ("prices", 269603403959),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
