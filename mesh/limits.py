@@ -56,6 +56,11 @@ DEFERRED_STEPS, DEFERRED_BYTES = 16, 64 * 1024
 """The memory steps that a turn of an actor can send together with its result."""
 ACTOR_KEY_BYTES = 256
 """The longest key of an actor, in UTF-8."""
+CAUSE_BYTES = 2048
+"""The most bytes in the cause that a task, a blackboard write or an event carries."""
+DEFAULT_HOPS, HOPS_LIMIT = 32, 10**9
+WRITTEN_LIMIT = 32
+"""How many of the entries and topics that a task of a chain has written to are recorded."""
 TAGS_LIMIT, TAG_NAME_LIMIT, TAG_VALUE_LIMIT = 16, 64, 256
 """The most tags that one task can have, and the most characters in a tag's name and value."""
 Tags = tuple[tuple[str, str], ...]

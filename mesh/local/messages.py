@@ -458,6 +458,8 @@ class LocalJob(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The spans of its run's sensitive values in the input; see `mesh.sensitive_spans`."""
     agent: str = ""
     """The agent that is meant, if it has a quote handler for the skill."""
+    cause: bytes = b""
+    """In a chain, what the handler passes as ``cause`` to ``board.write`` and ``publish``."""
 
 
 class Run(LocalMessage, frozen=True, tag="run"):
@@ -487,6 +489,8 @@ class JobEnd(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     spent: Amounts | None = None
     """All that the attempt has spent, where its handler said anything of that."""
     workflow: WorkflowReport | None = None
+    written: tuple[tuple[str, str], ...] = ()
+    """If it has a cause, what it wrote to, as ``("entry", key)`` and ``("topic", name)``."""
 
 
 class Ended(LocalMessage, frozen=True, tag="ended"):

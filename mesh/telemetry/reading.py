@@ -25,7 +25,7 @@ Needles = tuple[bytes, ...]
 WARNINGS = frozenset(
     {
         "core.blamed", "core.command-refused", "gossip.member-down", "gossip.member-suspected",
-        "log.lost", "recording.stopped", "tasks.attempts-failed",
+        "log.lost", "recording.stopped", "tasks.attempts-failed", "tasks.long-chain",
     }
 )  # fmt: skip
 DETAILS = frozenset(

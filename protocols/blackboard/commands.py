@@ -61,3 +61,5 @@ class WriteBoard(msgspec.Struct, frozen=True, gc=False):
     durability: str = "process"
     """process: survives a kill; disk: survives a power cut of this machine too."""
     once: Once | None = None
+    cause: bytes = b""
+    """The cause of the task that writes, if that is part of a chain."""

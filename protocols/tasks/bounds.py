@@ -6,7 +6,16 @@ from typing import Annotated, Literal, NamedTuple
 
 import msgspec
 
-from mesh.limits import AMOUNT_LIMIT, CONCURRENCY_LIMIT, DURATION_LIMIT_MS, LATEST_MS, UNITS
+from mesh.limits import (
+    AMOUNT_LIMIT,
+    CAUSE_BYTES,
+    CONCURRENCY_LIMIT,
+    DURATION_LIMIT_MS,
+    HOPS_LIMIT,
+    LATEST_MS,
+    UNITS,
+    WRITTEN_LIMIT,
+)
 from mesh.topic_format import Name, TopicEvent
 from protocols.scores import MILLION
 from protocols.tasks.fingerprints import canonical_input
@@ -162,6 +171,31 @@ class ActorTerms(msgspec.Struct, frozen=True):
     expire_ms: Duration = 0
 
 
+CauseField = Annotated[bytes, msgspec.Meta(max_length=CAUSE_BYTES)]
+"""An encoded `causes.Cause`, or empty outside a chain."""
+Written = Annotated[
+    tuple[tuple[Literal["entry", "topic"], Annotated[str, msgspec.Meta(max_length=256)]], ...],
+    msgspec.Meta(max_length=WRITTEN_LIMIT),
+]
+"""The first keys and topics that a task of a chain has written to."""
+CHAIN_ACCOUNTS = "mesh.chain/"
+"""The budget of a chain is that of a principal whose name begins with this."""
+
+
+class ChainTerms(msgspec.Struct, frozen=True):
+    """The limits that a reaction or a subscription sets on chains (`causes.py`).
+
+    Attributes:
+        hops: The last hop at which it runs, or 0 for no limit.
+        budget: The most that one of its runs, and all that follows from it, may spend.
+        ask: Whether people are asked for more when that budget is used up.
+    """
+
+    hops: Annotated[int, msgspec.Meta(ge=0, le=HOPS_LIMIT)] = 0
+    budget: Amounts | None = None
+    ask: bool = False
+
+
 class SubscriptionTerms(msgspec.Struct, frozen=True):
     """A subscription that a skill declares.
 
@@ -175,6 +209,7 @@ class SubscriptionTerms(msgspec.Struct, frozen=True):
     start_ms: Annotated[int, msgspec.Meta(ge=0, le=LATEST_MS)] | None = 0
     terms: Terms | None = None
     principal: NameField = ""
+    chain: ChainTerms = ChainTerms()
 
 
 ActorPrefixes = tuple[tuple[str, str], ...]
@@ -268,6 +303,11 @@ class Budget(msgspec.Struct, frozen=True, array_like=True):
     is_undoing: bool = False
     """The task does the work of an undo step, and so may use the allowance too."""
 
+    @property
+    def is_of_chain(self) -> bool:
+        """Whether it covers a chain of reactions and deliveries."""
+        return self.principal.startswith(CHAIN_ACCOUNTS)
+
     def limit(self, unit: int, raised: int) -> int:
         """Return a limit after answers or redrives have added its amount `raised` times."""
         amount = self.limits[unit] + (self.allowance(unit) if self.is_undoing else 0)
@@ -300,6 +340,7 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
         chain: The actors whose keys are held by the tasks that wait for it, outermost first.
         event: The event of a topic that it delivers.
         inside: The actor of the nearest turn above it. Only a principal's tasks record that.
+        chain_fault: Why this hop of a chain does not run unless it is redriven (`causes.py`).
     """
 
     skill: SkillTerms = NO_SKILL_TERMS
@@ -312,6 +353,7 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
     chain: tuple[Address, ...] = ()
     event: TopicEvent | None = None
     inside: Address | None = None
+    chain_fault: str = ""
 
     def below(self, task: str) -> "Bounds":
         """What the children of a task with these bounds inherit."""
@@ -461,6 +503,7 @@ class Account(msgspec.Struct, frozen=True, array_like=True):
     priority_before: int = 0
     quoted: Amounts = NOTHING
     permit: Permit | None = None
+    written: Written = ()
 
     @property
     def spent(self) -> Amounts:

@@ -5,7 +5,7 @@ import msgspec
 from mesh.limits import Tags
 from mesh.topic_format import TopicEvent
 from protocols.quotes import QuoteRequest
-from protocols.tasks.bounds import NOTHING, Amounts, BidLimits
+from protocols.tasks.bounds import NOTHING, Amounts, BidLimits, Written
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import (
     NIL,
@@ -425,6 +425,16 @@ class TaskView(msgspec.Struct, frozen=True):
     bid_limits: BidLimits | None = None
     priority: int = 0
     is_paused: bool = False
+    cause: bytes = b""
+    written: Written = ()
+
+
+class LongChain(msgspec.Struct, frozen=True, tag="tasks.long-chain"):
+    """A subscription without a hop limit may be part of an endless loop."""
+
+    topic: str
+    subscription: str
+    message: str
 
 
 class TaskLookedUp(msgspec.Struct, frozen=True, tag="tasks.looked-up"):
@@ -719,6 +729,7 @@ class RunJob(msgspec.Struct, frozen=True):
     sensitive: bytes = b""
     seller: str = ""
     """The remote worker whose price was accepted, or "" if any of the group may run it."""
+    cause: bytes = b""
 
 
 class RunQuote(msgspec.Struct, frozen=True, tag="tasks.run-quote"):

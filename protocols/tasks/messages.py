@@ -13,7 +13,7 @@ from mesh.limits import DEFERRED_BYTES, TAG_NAME_LIMIT, TAG_VALUE_LIMIT, TAGS_LI
 from mesh.sensitive_spans import SPANS_BYTES
 from mesh.topic_format import TopicEvent
 from protocols.signals import LabelsField, PriorityField
-from protocols.tasks.bounds import Amount, Amounts, Duration
+from protocols.tasks.bounds import Amount, Amounts, CauseField, Duration, Written
 from protocols.tasks.pause_table import PauseTable
 from protocols.tasks.rosters import ListWorkers, WorkersListed
 from protocols.trace_context import TRACESTATE_LIMIT
@@ -161,6 +161,7 @@ class Job(msgspec.Struct, frozen=True, array_like=True):
     priority: PriorityField = 0
     share: CountField = 0
     """A hash of its principal or submitter. With `priority`, it orders the worker's queue."""
+    cause: CauseField = b""
 
 
 class Assign(Message, frozen=True, array_like=True, tag="tasks.assign"):
@@ -252,11 +253,14 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     spent: Amounts | None = None
     """The handler's total spending, if it reported any and ended by itself."""
     workflow: WorkflowReport | None = None
+    written: Written = ()
 
     @property
     def size(self) -> int:
         """About how many bytes its variable parts take."""
         size, report = len(self.value) + len(self.error_message), self.workflow
+        for _, name in self.written:
+            size += len(name)
         if report is not None:
             texts = (*report.warnings, *report.causes, report.objection)
             size += len(report.parts) + len(report.deferred) + sum(map(len, texts))
@@ -798,6 +802,8 @@ class Selection(msgspec.Struct, frozen=True, omit_defaults=True):
     """Only tasks that were accepted before this time."""
     actor: tuple[NameField, KeyField] | None = None
     """Only the turns and queries of the actor with this type and key."""
+    chain: NameField = ""
+    """Only the hops of this chain, and its tasks that have written something."""
 
 
 class TasksWanted(Message, frozen=True, array_like=True, tag="tasks.list"):

@@ -17,7 +17,7 @@ import msgspec
 
 from mesh.limits import DURATION_LIMIT_MS, Tags, fault_of_tags
 from mesh.sensitive_spans import SPANS_BYTES
-from protocols.tasks.bounds import BidLimits, Bounds, Budget, Terms
+from protocols.tasks.bounds import BidLimits, Bounds, Budget, CauseField, Terms
 from protocols.tasks.messages import KeyField, SpansField, TagsField, VersionField
 from protocols.tasks.parameters import EXCLUSIVE_LIMIT
 from protocols.tasks.skill_specs import LABEL_LIMIT, REQUIRES_LIMIT, fault_of_backoff
@@ -168,6 +168,7 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     bid_limits: BidLimits | None = None
     queue_age_ms: int = 0
     """It expires if it has not started after waiting for this long."""
+    cause: CauseField = b""
 
 
 def version_of_new_history(version: ActiveVersion) -> int:

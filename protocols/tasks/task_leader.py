@@ -213,7 +213,6 @@ class TaskLeader:
             parameters, store, partitions, outcomes, open_steps, self.stopping, withdrawals,
             local, fork_groups, outbox,
         )  # fmt: skip
-        self.register_rows = RegisterRows(leaders, partitions, outbox)
         self.settlements = UncommittedSettlements(outbox)
         registers = Registers(leaders, rng, outbox)
         firing = ScheduleFiring(
@@ -228,6 +227,7 @@ class TaskLeader:
             self.submissions, self.topics, outbox,
         )  # fmt: skip
         self.retention = Retention(partitions, self.topics, outbox)
+        self.register_rows = RegisterRows(leaders, partitions, self.retention, outbox)
         self.token_expiry = TokenExpiry(partitions, self.outbox)
         self.budgets = Budgets(
             store, gate, registers, self.settlements, self.attempts, self.submissions,

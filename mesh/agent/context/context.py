@@ -166,6 +166,7 @@ class Context(Publishing):
         self._fraction = 0.0
         self._sensitive = SENSITIVE.get()  # A handler may pass its context to any thread.
         self._published = {}
+        self.written_to = {}
         self.meter = Meter()
         self.missing: list[str] = []
         self.task = job.task

@@ -58,7 +58,7 @@ class Publishing(Spending):
                 "topic": topic, "events": events, "traceparent": self.traceparent,
                 "from_handler": True, "may_differ": not given,
             }  # fmt: skip
-            told = await self._port.children.ask(BoardAsked("publish", wanted, dict))
+            told = await self._ask_peer(BoardAsked("publish", wanted, dict))
             return receipts_of(topic, events, told)[0]
 
         if self._step_runner is not None:

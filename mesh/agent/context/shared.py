@@ -3,6 +3,9 @@
 from collections.abc import Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
+import msgspec
+
+from mesh.limits import WRITTEN_LIMIT
 from mesh.local.api.async_blobs import AsyncBlobs
 from mesh.local.api.async_board import AsyncBoard
 from mesh.local.generated.blobs import Blobs
@@ -43,6 +46,8 @@ class Shared:
 
     _job: LocalJob
     _port: Asking
+    written_to: dict[tuple[str, str], None]
+    """The first keys and topics that this task of a chain has written to. Internal."""
 
     @property
     def board(self) -> AsyncBoard:
@@ -69,10 +74,27 @@ class Shared:
 
     async def _asked(self, asked: BoardAsked) -> Any:
         if asked.verb != "decide":
-            return await self._port.children.ask(asked)
+            return await self._ask_peer(asked)
         # Its voters run skills, perhaps in the very slot that this handler has.
         async with self._port.parking(self._job.job).waiting():
             return await self._port.children.ask(asked)
 
     def _ask_on_loop(self, asked: BoardAsked) -> Any:
-        return self._port.run_on_loop(self._job.job, lambda: self._port.children.ask(asked))
+        return self._port.run_on_loop(self._job.job, lambda: self._ask_peer(asked))
+
+    async def _ask_peer(self, asked: BoardAsked) -> Any:
+        """Send a request. A write gets its cause only here, so no step's fingerprint has it."""
+        if not self._job.cause or asked.verb not in ("board.write", "publish"):
+            return await self._port.children.ask(asked)
+        arguments = {**asked.arguments, "cause": self._job.cause}
+        answer = await self._port.children.ask(msgspec.structs.replace(asked, arguments=arguments))
+        self._note_written(asked)
+        return answer
+
+    def _note_written(self, asked: BoardAsked) -> None:
+        targets = [("topic", asked.arguments["topic"])] if asked.verb == "publish" else []
+        if asked.verb == "board.write":
+            targets = [("entry", edit["key"]) for edit in asked.arguments["edits"]]
+        for target in targets:
+            if len(self.written_to) < WRITTEN_LIMIT:
+                self.written_to[target] = None

@@ -22,7 +22,7 @@ from mesh.agent.declaration.quotes import (
     inputs_named_by,
     quote_signature,
 )
-from mesh.agent.declaration.subscriptions import subscription_of
+from mesh.agent.declaration.subscriptions import chain_of, subscription_of
 from mesh.agent.signatures.signature import Signature, compile_signature
 from mesh.limits import CONCURRENCY_LIMIT, QUOTE_TIMEOUT_LIMIT_MS
 from mesh.local.amounts import REQUESTS, amounts_of, rate_of
@@ -209,7 +209,10 @@ class Skill:
     def queue_limits(self) -> list[str]:
         """The options in use that only a peer with `Welcome.limits` enforces. Internal."""
         options = {"concurrency": "concurrency=", "per": "per=", "queue_age_ms": "max_queue_age="}
-        return [option for term, option in options.items() if term in self._terms]
+        used = [option for term, option in options.items() if term in self._terms]
+        if any("chain" in terms for terms in self.subscriptions.values()):
+            used.append("hops= or chain_budget=")
+        return used
 
     def declaration(self) -> SkillDeclaration:
         """Returns the message that declares this skill to a peer."""
@@ -508,6 +511,8 @@ class Agent:
         start: datetime | str | float = "beginning",
         budget: Mapping[str, Any] | None = None,
         principal: str = "",
+        hops: int | None = None,
+        chain_budget: Mapping[str, Any] | None = None,
         **options: Any,
     ) -> Callable[[F], F]:
         """Registers a function that is called once for each event of a topic.
@@ -524,12 +529,18 @@ class Agent:
                 since 1970. It has no effect on a subscription that exists.
             budget: The budget of each delivery, as for `Client.options`.
             principal: The name that deliveries are charged to. They then share the budget.
+            hops: A delivery becomes a dead letter if this many deliveries and reactions in a row
+                have led to its event. Without it, a chain of more than 32 only causes a warning.
+            chain_budget: One budget for a delivery and for all the deliveries and reactions that
+                follow from it.
             **options: The options of `workflow` or `skill`. A plain function has 16 slots.
 
         Raises:
             ValueError: An argument is invalid, or another skill has this subscription.
         """
         terms = subscription_of(topic, name, start, budget, principal)
+        if chain := chain_of(hops, chain_budget):
+            terms["chain"] = chain
 
         def declare(handler: F) -> F:
             if getattr(handler, "__mesh_skill__", None) not in self.skills.values():

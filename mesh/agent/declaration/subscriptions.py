@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
+from mesh.limits import HOPS_LIMIT
 from mesh.local.amounts import budget_of
 from mesh.local.options import Options, moment_of
 from mesh.local.requests.topics import checked_name
@@ -39,4 +40,22 @@ def subscription_of(
         terms["terms"] = {"budget": limits, "ask": asks}
     if principal:
         terms["principal"] = Options().changed({"principal": principal}).principal
+    return terms
+
+
+def chain_of(hops: int | None, budget: Mapping[str, Any] | None) -> dict[str, Any]:
+    """Returns the limits that a subscription or a reaction sets on chains, for the schema.
+
+    Raises:
+        TypeError, ValueError: An argument is not valid.
+    """
+    terms: dict[str, Any] = {}
+    if hops is not None:
+        if type(hops) is not int:
+            raise TypeError(f"hops must be a whole number, or None for no limit, not {hops!r}")
+        if not 1 <= hops <= HOPS_LIMIT:
+            raise ValueError(f"hops must be from 1 to {HOPS_LIMIT}, or None for no limit")
+        terms["hops"] = hops
+    if budget is not None:
+        terms["budget"], terms["ask"] = budget_of(budget)
     return terms

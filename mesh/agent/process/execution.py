@@ -212,6 +212,8 @@ def metered(end: JobEnd, context: Context | None) -> JobEnd:
     # The leader settles for a stopped attempt by itself, but knows nothing of a quote.
     if context is None or (end.status in ("cancelled", "timeout", "crashed") and end.job >= 0):
         return end
+    if context.written_to:
+        end = msgspec.structs.replace(end, written=tuple(context.written_to))
     spent = context.meter.total()
     return end if spent is None else msgspec.structs.replace(end, spent=spent)
 

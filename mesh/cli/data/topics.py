@@ -89,6 +89,8 @@ def ls(
 def _remarks(row: dict[str, Any]) -> Iterator[str]:
     if row["stalled"]:
         yield f"is stalled: {row['stalled']}"
+    if warning := row.get("warning"):
+        yield f"has a warning: {warning}"
     if missed := row["missed_range"]:
         since, until = (
             datetime.fromtimestamp(missed[each] // 1000, UTC).isoformat()

@@ -32,6 +32,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.connection import LocalConnection
 from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols.quotes import agent_of
+from protocols.tasks.bounds import Written
 from protocols.tasks.commands import JobParked, JobProgress, JobsEnded, JobsWaiting, WorkerOutdated
 from protocols.tasks.events import RunJob
 from protocols.tasks.messages import (
@@ -175,6 +176,7 @@ def local_job(number: int, run: RunJob) -> LocalJob:
         keyed_ms=run.keyed_ms,
         event=run.event,
         sensitive=run.sensitive,
+        cause=run.cause,
         agent=agent_of(run.group) if run.group else "",
     )
 
@@ -212,7 +214,17 @@ def outcome_of(job: RunningJob, end: JobEnd) -> Outcome:
         min(max(0, end.retry_after_ms), DURATION_LIMIT_MS),
         end.spent,
         _report_of(end),
+        written=_written_of(end) if end.written else (),
     )
+
+
+def _written_of(end: JobEnd) -> Written:
+    """Return what a handler says it has written to, unless the wire would refuse that."""
+    try:
+        written: Written = msgspec.convert(end.written, Written)
+    except msgspec.ValidationError:
+        return ()
+    return written
 
 
 def _report_of(end: JobEnd) -> WorkflowReport | None:

@@ -11,11 +11,12 @@ writer saw and of all that those superseded. Live ops are those that no other su
 import math
 import struct
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from typing import Annotated
 
 import msgspec
 
-from mesh.limits import NotAValue, check_value, is_whole
+from mesh.limits import CAUSE_BYTES, NotAValue, check_value, is_whole
 from protocols.blackboard.keys import (
     EMBEDDING_BYTES_LIMIT,
     FIELD_BYTES_LIMIT,
@@ -102,10 +103,27 @@ class Op(msgspec.Struct, frozen=True, array_like=True, gc=False):
         )  # fmt: skip
 
 
+class CausedOp(Op, frozen=True, array_like=True, gc=False):
+    """An op that a reaction or a delivery has led to. The blackboard does not read its cause.
+
+    It is a type of its own so that every other op is encoded without the field.
+    """
+
+    cause: Annotated[bytes, msgspec.Meta(max_length=CAUSE_BYTES)] = b""
+
+
+def cause_of(op: Op) -> bytes:
+    """Return the cause of an op (`protocols/tasks/causes.py`), or b"" if it has none."""
+    return op.cause if isinstance(op, CausedOp) else b""
+
+
 EncodedOp = tuple[Op, bytes]
 """An op, and the bytes that were signed."""
 
 _decoder = msgspec.msgpack.Decoder(Op)
+_caused_decoder = msgspec.msgpack.Decoder(CausedOp)
+_CAUSED_HEADER = 0x90 + len(CausedOp.__struct_fields__)
+"""The first byte of a MessagePack array that has the length of a `CausedOp`."""
 
 
 def decode_op(encoded: bytes | msgspec.Raw) -> Op:
@@ -117,6 +135,9 @@ def decode_op(encoded: bytes | msgspec.Raw) -> Op:
     if len(encoded) > OP_BYTES_LIMIT:
         raise Malformed("a blackboard operation is too long")
     op = decode_as(_decoder, encoded, "an op")
+    if memoryview(encoded)[0] == _CAUSED_HEADER:
+        with suppress(Malformed):  # Older releases accept an op whatever follows its fields.
+            op = decode_as(_caused_decoder, encoded, "an op")
     if not is_key(op.key):
         raise Malformed("a blackboard operation has an invalid key")
     if op.action == PUT and not (is_value(op.value) and (op.type != SET or is_value(op.field))):

@@ -31,7 +31,7 @@ from typing import Any
 import msgspec
 
 from protocols.blackboard.keys import COUNTER, LOG, PHEROMONE
-from protocols.blackboard.log.ops import PUT, EncodedOp, Op, names
+from protocols.blackboard.log.ops import PUT, EncodedOp, Op, cause_of, names
 from protocols.blackboard.values.crdts import Entry, Reading, is_there, read
 from protocols.blackboard.values.pheromones import deposit_of
 from protocols.blackboard.values.receipts import Receipt, Receipts, is_receipt
@@ -453,6 +453,7 @@ class Replica:
             deposit_of(msgspec.msgpack.decode(newest.value)).half_life_ms
             if type_ == PHEROMONE
             else 0,
+            cause_of(newest),
         )
 
     def scan(

@@ -27,6 +27,7 @@ from protocols.blackboard.log.ops import (
     DELETE,
     NAMED_LIMIT,
     PUT,
+    CausedOp,
     EncodedOp,
     Op,
     context_of,
@@ -96,8 +97,10 @@ class OpBuilder:
         wall_ms: int,
         policies: Policies | None = None,
         has_identity: bool = False,
+        cause: bytes = b"",
     ) -> None:
         self._has_identity = has_identity
+        self._cause = cause
         self._tallies: dict[tuple[str, str], bytes] = {}  # their fields, by key and type
         self._replica = replica
         self._emptied: dict[str, None] = {}  # keys of which this request left nothing
@@ -452,6 +455,8 @@ class OpBuilder:
             self._writer, self._generation, self._next, key, type_, field, action, value, context,
             self._stamp(key), ends_ms, embedding,
         )  # fmt: skip
+        if self._cause:
+            op = CausedOp(**msgspec.structs.asdict(op), cause=self._cause)
         encoded = encode(op)
         _check_readable(encoded)
         if self._rule is not None and self._rule.policy.quota_bytes:
@@ -573,13 +578,16 @@ def make_ops(
     wall_ms: int,
     policies: Policies | None = None,
     once: Once | None = None,
+    cause: bytes = b"",
 ) -> list[EncodedOp]:
     """The ops of a local request, numbered from `first`.
 
     Raises:
         Refused: nothing has changed.
     """
-    builder = OpBuilder(replica, writer, generation, first, wall_ms, policies, once is not None)
+    builder = OpBuilder(
+        replica, writer, generation, first, wall_ms, policies, once is not None, cause
+    )
     added = []
     for index, edit in enumerate(edits):
         before = len(builder.ops)

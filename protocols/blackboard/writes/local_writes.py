@@ -219,8 +219,9 @@ class LocalWrites:
                 )
         generation = self._generation_at(wall_ms)
         ops = make_ops(
-            store.replica, command.edits, me, generation, self._next, wall_ms, self._policies, once
-        )
+            store.replica, command.edits, me, generation, self._next, wall_ms, self._policies, once,
+            cause=command.cause if self._version.allows("causes") else b"",
+        )  # fmt: skip
         size = sum(len(encoded) for _, encoded in ops)
         if size > SEGMENT_BYTES_LIMIT:
             raise Refused(

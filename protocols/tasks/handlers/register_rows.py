@@ -14,9 +14,9 @@ Invariants:
 
 from hashlib import blake2b
 
-from mesh.limits import PERMITS_PREFIX, RATES_PREFIX, REGISTER_PREFIXES
-from protocols.machine import MILLISECOND_NS, Now
-from protocols.tasks.bounds import Amount
+from mesh.limits import BUDGETS_PREFIX, PERMITS_PREFIX, RATES_PREFIX, REGISTER_PREFIXES
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.bounds import CHAIN_ACCOUNTS, Amount
 from protocols.tasks.limits.rates import has_passed
 from protocols.tasks.messages import SwapAnswer, SwapWanted
 from protocols.tasks.parameters import NEVER
@@ -25,11 +25,14 @@ from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.registers import RECEIPT_NS, decoded, partition_of_register
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.topics.retention import Retention
 from protocols.wire import encode
 
 CLOCK, RECEIPTS = "clock", "receipts/"
 NAME_BYTES = 1000
 """A longer key does not fit into a row's key, and is shortened with its digest."""
+CHAINS, CHAIN_NS = BUDGETS_PREFIX + CHAIN_ACCOUNTS, 90 * 86_400 * SECOND_NS
+"""Every entry may get an account for its chain, so these registers stay on disk, and expire."""
 SWEEP_ROWS = 1024
 """How many rows of a partition one wake looks at."""
 
@@ -41,7 +44,14 @@ class RegisterRows(TimedPart):
         due: When `wake` should be called next.
     """
 
-    def __init__(self, leaders: Leaders, partitions: LedPartitions, outbox: CommitOutbox) -> None:
+    def __init__(
+        self,
+        leaders: Leaders,
+        partitions: LedPartitions,
+        retention: Retention,
+        outbox: CommitOutbox,
+    ) -> None:
+        self._retention = retention
         self._leaders = leaders
         self._partitions = partitions
         self._outbox = outbox
@@ -65,17 +75,21 @@ class RegisterRows(TimedPart):
         number, is_made = decoded(rows.get(receipt), tuple[int, bool], (0, False))
         if message.number < number:
             return
+        is_of_chain = name.startswith(CHAINS)
+        stored = self._retention.remembered(partition, name) if is_of_chain else rows.get(name)
         if message.number > number:
-            is_made = rows.get(name) == message.expected
+            is_made = stored == message.expected
             if message.wanted != message.expected:
-                if is_made:
+                if is_made and is_of_chain:
+                    self._retention.remember(partition, name, message.wanted, CHAIN_NS, now)
+                elif is_made:
                     self._set(partition, name, message.wanted)
                 self._set(partition, receipt, encode((message.number, is_made)))
                 self._fresh.add(receipt)
                 self.due = min(self.due, now.monotonic_ns + RECEIPT_NS)
         time_ms = self._time_ms(partition, rows, now)
         self._set(partition, CLOCK, encode(time_ms))
-        value = message.wanted if is_made else rows.get(name)
+        value = message.wanted if is_made else stored
         self._outbox.send_for(
             partition, link, SwapAnswer(message.writer, message.number, is_made, value, time_ms)
         )

@@ -11,6 +11,7 @@ from zlib import crc32
 
 import msgspec
 
+from mesh.limits import WRITTEN_LIMIT
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import QUOTED
@@ -403,6 +404,9 @@ class Attempts:
                 self._stopped(task, attempt if has_stopped else None)
                 continue
             if attempt is task.current:
+                if outcome.written and task.envelope.cause:
+                    written = tuple(dict.fromkeys(task.account.written + outcome.written))
+                    self._gate.note(task, written=written[:WRITTEN_LIMIT])
                 if outcome.spent is not None:
                     attempt.spent = outcome.spent
                     self._gate.touched[task] = None
@@ -861,6 +865,7 @@ def job_of(
         envelope.sensitive,
         priority=envelope.priority if is_ordered else 0,
         share=crc32(envelope.submitter.encode()) if is_ordered else 0,
+        cause=envelope.cause,
     )  # fmt: skip
 
 

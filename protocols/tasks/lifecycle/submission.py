@@ -674,8 +674,10 @@ class Checks:
                 tags=spec.tags, sensitive=spans_of(spec, self._version),
             )  # fmt: skip
         deadline = now.wall_ns + spec.deadline_ms * MILLISECOND_NS if spec.deadline_ms else 0
+        parent = self._store.tasks.get(spec.parent)
         return envelope_of(
             spec,
+            cause=b"" if parent is None else parent.envelope.cause,
             version=version,
             to=to,
             timeout_ms=spec.timeout_ms or known.spec.timeout_ms,

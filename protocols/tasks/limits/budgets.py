@@ -4,7 +4,8 @@ A run lives in one partition, so its budget is an account that is stored with it
 principal's budget is a register, and is drawn from before a reservation is recorded
 (`principals.py`). A reservation that does not fit waits as long as others may still settle for less
 than they reserved. After that it is refused, or people are asked to raise the budget. See
-docs/protocols/bounds.md.
+docs/protocols/bounds.md. A chain's budget (`causes.py`) works as a principal's does, so a task may
+draw from several registers, one after the other.
 
 Undo steps may go beyond each budget by its *allowance* (`Budget.allowance`). All undo steps under
 one budget share it, and what they spend is charged like anything else.
@@ -83,7 +84,7 @@ REJOINING_NS = 5 * SECOND_NS
 class _Want(msgspec.Struct, eq=False):
     """A reservation that a task needs to start an attempt, or that a running attempt requests.
 
-    `drawn` is what the principal's budget has granted, or None before that budget was asked.
+    `drawn` is what the budget of each principal has granted, once that budget was asked.
     `used_ms` is the time that an actor's turn had used when it first asked its caller.
     """
 
@@ -92,7 +93,7 @@ class _Want(msgspec.Struct, eq=False):
     number: int
     most: Amounts
     since: int
-    drawn: Amounts | None = None
+    drawn: dict[str, Amounts] = {}
     used_ms: int = AMOUNT_LIMIT
     has_asked_people: bool = False
 
@@ -103,13 +104,13 @@ class _Spender(msgspec.Struct):
     Attributes:
         open: The reservations that it holds or is waiting for, according to its latest report.
         is_overdrawn: Whether it has already overspent a budget once.
-        principal: The principal's register as of its last spending. It is kept here because
+        principals: Their registers as of its last spending. They are kept here because
             `Registers` forgets an idle register.
     """
 
     open: frozenset[int] = frozenset()
     is_overdrawn: bool = False
-    principal: Principal | None = None
+    principals: dict[str, Principal] = {}
 
 
 class Budgets:
@@ -254,13 +255,13 @@ class Budgets:
             if budget.principal:
                 if task.envelope.stands_for:
                     continue  # The turn draws from the principal's budget itself.
-                more = minus(need, want.drawn or NOTHING)
-                if want.drawn is None or more != NOTHING:
+                more = minus(need, want.drawn.get(budget.principal, NOTHING))
+                if budget.principal not in want.drawn or more != NOTHING:
                     self._draw(want, Draw(task, budget, more, is_new))
                     return ""
             elif (obstacle := self._check(want, budget, need, is_new, now)) is not None:
                 return obstacle
-        drawn, want.drawn = want.drawn or NOTHING, None
+        drawn, want.drawn = want.drawn, {}
         self._drop(want)
         self._put(task, tab, call, drawn)
         if want.request is None:
@@ -328,6 +329,8 @@ class Budgets:
         task, unit = want.task, short.unit
         name = self._name(budget, task, short)
         advice = ADVICE if budget.principal else f"{ADVICE}, or `mesh redrive --raise-budget`"
+        if budget.is_of_chain:
+            advice = f"run `mesh budget {budget.principal} --reset`, and redrive this task"
         if budget.asks and budget.limits[unit]:
             more = [in_words(*it) for it in enumerate(budget.limits) if 0 < it[1] < AMOUNT_LIMIT]
             text = f"The{name[3:]} is at its end. Allow {' and '.join(more)} more?"
@@ -379,7 +382,7 @@ class Budgets:
             self._submissions.call(task, (spec,), now)
 
     def _name(self, budget: Budget, task: Task, short: Shortage) -> str:
-        whose = f"principal {budget.principal!r}"
+        whose = f"{'the chain' if budget.is_of_chain else 'principal'} {budget.principal!r}"
         if not budget.principal:
             payer = self._store.tasks[budget.payer or task.id]
             whose = f"{payer.envelope.skill} (task {payer.id})"
@@ -407,9 +410,10 @@ class Budgets:
 
     def _drop(self, want: _Want) -> None:
         del self._wants[want.task if want.request is None else want.request.key]
-        if want.drawn is not None and want.drawn != NOTHING:
-            # No account records this amount, so no other leader could give it back.
-            self._give_back(Settlement(want.task, NOTHING, want.drawn))
+        for principal, drawn in want.drawn.items():
+            if drawn != NOTHING:
+                # No account records this amount, so no other leader could give it back.
+                self._give_back(Settlement(principal, want.task, NOTHING, drawn))
 
     # Calls of actors.
 
@@ -543,9 +547,9 @@ class Budgets:
         """Return the latest balance that is known here, and have the register read again."""
         known = principal = self._principal(name)
         if spender is not None:
-            if not principal.time_ms and spender.principal is not None:
-                known = spender.principal
-            spender.principal = principal
+            if not principal.time_ms:
+                known = spender.principals.get(name, principal)
+            spender.principals[name] = principal
         return known.balance
 
     def _draw(self, want: _Want, draw: Draw) -> None:
@@ -556,7 +560,8 @@ class Budgets:
     def _drawn(self, draw: Draw, now: Now) -> None:
         want = self._drawing.pop(draw)
         if draw.shortage is None:
-            want.drawn = plus(want.drawn or NOTHING, draw.need)
+            name = draw.budget.principal
+            want.drawn[name] = plus(want.drawn.get(name, NOTHING), draw.need)
         elif self._is_live(want):
             principal = self._principal(draw.budget.principal)
             since = principal.balance.since_ms
@@ -567,24 +572,25 @@ class Budgets:
             principal.raised = draw.shortage.raised + 1
         self._try(want, now)
 
-    def _settle(self, task: Task, spent: Amounts, released: Amounts, is_undo: bool) -> None:
-        budgets = task.bounds.budgets
-        if not (budgets and budgets[0].principal) or (spent, released) == (NOTHING, NOTHING):
+    def _settle(self, settlement: Settlement) -> None:
+        task = settlement.task
+        if settlement.spent == settlement.released == NOTHING:
             return
         if task.envelope.stands_for:
             return  # Its turn has settled with the principal.
         if task.state == LEFT:
             return  # The task's next leader may settle the same amount.
-        settlement = Settlement(task, spent, released, is_undo)
         if not self._uncommitted.hold(settlement):
             self._give_back(settlement)
 
     def _give_back(self, settlement: Settlement) -> None:
-        self._principal(settlement.task.bounds.budgets[0].principal).settlements.append(settlement)
+        self._principal(settlement.principal).settlements.append(settlement)
 
     # Accounts.
 
-    def _put(self, task: Task, tab: Tab, more: Amounts = NOTHING, drawn: Amounts = NOTHING) -> None:
+    def _put(
+        self, task: Task, tab: Tab, more: Amounts = NOTHING, drawn: dict[str, Amounts] | None = None
+    ) -> None:
         """Replace an attempt's tab. `more` is spent in addition, and `drawn` covers both."""
         before = _tab_of(task)
         spent = plus(minus(tab.spent, before.spent), more)
@@ -597,10 +603,13 @@ class Budgets:
         spent: Amounts,
         released: Amounts = NOTHING,
         held: Amounts = NOTHING,
-        drawn: Amounts = NOTHING,
+        drawn: dict[str, Amounts] | None = None,
     ) -> None:
         is_undo = any(budget.is_undoing for budget in self._budgets_of(task))
-        self._settle(task, spent, minus(plus(released, drawn), held), is_undo)
+        for budget in task.bounds.budgets:
+            if name := budget.principal:
+                freed = minus(plus(released, (drawn or {}).get(name, NOTHING)), held)
+                self._settle(Settlement(name, task, spent, freed, is_undo))
         if spent == NOTHING and released == held:
             return
         for each in self._charged(task):

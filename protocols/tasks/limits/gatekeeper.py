@@ -15,6 +15,7 @@ from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors.calls import ActorCalls
 from protocols.tasks.actors.mailboxes import Mailboxes
 from protocols.tasks.bounds import Report, call_digest
+from protocols.tasks.causes import TOO_MANY_HOPS
 from protocols.tasks.commands import SwapRegister
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.limits.budgets import Budgets
@@ -39,7 +40,7 @@ from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.schedule import SCHEDULE
 from protocols.tasks.state.steps import request_of
-from protocols.tasks.state.task import ACCEPTED, FAILED, WAITING, Task
+from protocols.tasks.state.task import ACCEPTED, DEAD, FAILED, WAITING, Task
 from protocols.tasks.state.timers import STALE_LIMIT
 from protocols.tasks.topics.deliveries import Deliveries
 
@@ -239,6 +240,10 @@ class Gatekeeper(Part):
             self._put_off(task, bounds.not_before_wall_ns)
             return False
         if bounds.event is not None and not self._deliveries.admits(task, bounds.event, now):
+            return False
+        if bounds.chain_fault and not task.redriven_wall:
+            self._outcomes.end(task, DEAD, TOO_MANY_HOPS, bounds.chain_fault, now, None)
+            self._pools.touch(task.pool)
             return False
         if bounds.turn is not None and not self._mailboxes.admits(task, now):
             return False

@@ -12,6 +12,7 @@ import msgspec
 from mesh.limits import BUDGETS_PREFIX
 from protocols.machine import MILLISECOND_NS
 from protocols.tasks.bounds import (
+    CHAIN_ACCOUNTS,
     NOTHING,
     Amount,
     Amounts,
@@ -62,6 +63,7 @@ class Draw(msgspec.Struct, eq=False):
 class Settlement(NamedTuple):
     """A task has spent the additional amount `spent`, and no longer holds `released`."""
 
+    principal: str
     task: Task
     spent: Amounts
     released: Amounts
@@ -77,7 +79,7 @@ class Principal(Register):
 
     def __init__(self, name: str, answered: list[Draw]) -> None:
         """Create the register. Draws that are granted or refused are appended to `answered`."""
-        super().__init__(BUDGETS_PREFIX + name)
+        super().__init__(BUDGETS_PREFIX + name, is_named=not name.startswith(CHAIN_ACCOUNTS))
         self._answered = answered
         self.draws: dict[Draw, None] = {}
         self.settlements: list[Settlement] = []
@@ -138,17 +140,17 @@ class Principal(Register):
     def doubted(self) -> None:
         """Keep only the unreserved spending of the settlements that may have been applied."""
         self.settlements[: self._settled] = [
-            Settlement(each.task, minus(each.spent, each.released), NOTHING, each.is_undo)
+            each._replace(spent=minus(each.spent, each.released), released=NOTHING)
             for each in self.settlements[: self._settled]
         ]
 
     def stalled(self, why: str) -> None:
         """Merge each task's settlements, so that their number stays bounded during an outage."""
         merged: dict[tuple[Task, bool], Settlement] = {}
-        for task, spent, released, is_undo in self.settlements[self._settled :]:
-            _, more, freed, _ = merged.get((task, is_undo), Settlement(task, NOTHING, NOTHING))
+        for name, task, spent, released, is_undo in self.settlements[self._settled :]:
+            before = merged.get((task, is_undo), Settlement(name, task, NOTHING, NOTHING))
             merged[task, is_undo] = Settlement(
-                task, plus(spent, more), plus(released, freed), is_undo
+                name, task, plus(spent, before.spent), plus(released, before.released), is_undo
             )
         self.settlements[self._settled :] = merged.values()
         for draw in islice(self.draws, DRAWS_LIMIT):

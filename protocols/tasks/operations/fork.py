@@ -224,6 +224,7 @@ def _spec(original: Task, envelope: Envelope, user: str) -> TaskSpec:
         began = original.redriven_wall or original.accepted_wall
         deadline_ms = max(1, (envelope.deadline_wall_ns - began) // MILLISECOND_NS)
     user, shared = user or (envelope.submitted_by and LOCAL_USER), None
+    bounds = replace(bounds, budgets=tuple([it for it in bounds.budgets if not it.is_of_chain]))
     if user and bounds.budgets and bounds.budgets[0].principal:
         shared = replace(bounds.budgets[0], payer="", is_undoing=False)
         bounds = replace(bounds, budgets=bounds.budgets[1:])
@@ -245,15 +246,21 @@ def _spec(original: Task, envelope: Envelope, user: str) -> TaskSpec:
 
 
 def _as_fork(group: Group, original: Task) -> Group:
-    """Give a fork its original's event, and no cache, which would end it before its first step."""
+    """Give a fork its original's event and chain, and no cache, which would end it at once."""
     bounds = group.envelope.bounds
     if original.bounds.event is not None:
         bounds = replace(bounds or UNBOUND, event=original.bounds.event)
+    if shared := [
+        replace(it, payer="", is_undoing=False) for it in original.bounds.budgets if it.is_of_chain
+    ]:
+        bounds = bounds or UNBOUND
+        bounds = replace(bounds, budgets=(*shared, *bounds.budgets))
     if bounds is not None:
         bounds = replace(bounds, skill=replace(bounds.skill, cache_ms=0))
     # The inherited steps have to be replayed by the rules under which they were recorded.
     began_in = original.envelope.mesh_version
-    return replace(group, envelope=replace(group.envelope, bounds=bounds, mesh_version=began_in))
+    envelope = replace(group.envelope, bounds=bounds, mesh_version=began_in)
+    return replace(group, envelope=replace(envelope, cause=original.envelope.cause))
 
 
 def _history(original: Task, inherited: list[StepSnapshot], now: Now) -> Steps:

@@ -1,5 +1,6 @@
 """Which of a leader's tasks fit a `Selection`, but for its text (`search/text_search.py`)."""
 
+from protocols.tasks.causes import ENTRY, decode_cause
 from protocols.tasks.messages import Selection
 from protocols.tasks.state.task import Task
 
@@ -14,6 +15,15 @@ def actor_around(task: Task) -> tuple[str, str] | None:
     """Return the same for a task that is a call of an actor, or a descendant of one."""
     actor = task.bounds.actor
     return None if actor is None else actor[:2]
+
+
+def listed_chain(task: Task) -> str:
+    """Return the `Selection.chain` that finds a task, or ""."""
+    if (cause := decode_cause(task.envelope.cause)) is None:
+        return ""
+    # Most events lead to nothing further, and their deliveries need no entry in the index.
+    is_hop = task.bounds.event is not None and (cause.after or cause.path[-1].kind == ENTRY)
+    return cause.chain.hex() if is_hop or task.account.written else ""
 
 
 def selected(tasks: list[Task], only: Selection) -> list[Task]:
@@ -36,6 +46,9 @@ def selected(tasks: list[Task], only: Selection) -> list[Task]:
         tasks = [task for task in tasks if actor_of(task) == actor]
     for tag in only.tags:
         tasks = [task for task in tasks if tag in task.envelope.tags]
+    if chain := only.chain:
+        tasks = [task for task in tasks if chain in task.envelope.cause.hex()]
+        tasks = [task for task in tasks if listed_chain(task) == chain]
     if before := only.before:
         tasks = [task for task in tasks if (task.accepted_wall, task.id) < before]
     return tasks

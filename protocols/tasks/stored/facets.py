@@ -9,7 +9,7 @@ from protocols.wire import encode
 
 
 def facet(*words: str) -> bytes:
-    """Return the range of the tasks with an actor, a key, a tag, a principal or warnings."""
+    """Return the range of the tasks with an actor, key, tag, chain or principal, or warnings."""
     digest = blake2b(encode(words), digest_size=8, person=b"mesh facet").hexdigest()
     return index.LISTED + words[0][0].encode() + digest.encode()
 
@@ -20,6 +20,8 @@ def narrowest_facet(only: Selection) -> bytes:
         return facet("actor", *only.actor)
     if only.key and not drawn_hint(only.key):
         return facet("key", only.key)
+    if only.chain:
+        return facet("chain", only.chain)
     if only.tags:
         return facet("tag", *only.tags[0])
     if only.warned:

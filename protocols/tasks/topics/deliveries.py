@@ -15,11 +15,14 @@ from contextlib import suppress
 import msgspec
 from msgspec.structs import replace
 
+from mesh.limits import DEFAULT_HOPS
 from mesh.topic_format import TopicEvent
 from protocols.errors import Refused
 from protocols.machine import SECOND_NS, Now
-from protocols.tasks.bounds import UNBOUND, SubscriptionTerms, Turn
+from protocols.tasks.bounds import UNBOUND, ChainTerms, SubscriptionTerms, Turn
+from protocols.tasks.causes import CAUSES, TOPIC, Link, caused, decode_cause
 from protocols.tasks.commands import SubmitTasks
+from protocols.tasks.events import LongChain
 from protocols.tasks.ids import hint_for
 from protocols.tasks.lifecycle.addressing import address_of, hint_of
 from protocols.tasks.lifecycle.attempts import Attempts
@@ -196,7 +199,7 @@ class Deliveries(Part):
             return
         self._partitions.change(partition)
         taken = self._take(subscription, min(room, self._events))
-        if groups := [self._group(subscription, template, *each) for each in taken]:
+        if groups := [self._group(subscription, template, terms.chain, *each) for each in taken]:
             accept = self._submissions.accept
             for task in accept(SubmitTasks(0, ()), groups, partition, self._me, now):
                 number = subscription.progress.number
@@ -209,6 +212,13 @@ class Deliveries(Part):
         self, subscription: Subscription, skill: str, terms: SubscriptionTerms, now: Now
     ) -> Group | None:
         """Return the options that deliveries have now, or None until the hosts have changed."""
+        if terms.chain != ChainTerms() and not self._store.version.allows(CAUSES):
+            subscription.refusal = (
+                "hops= and chain_budget= need a newer mesh version: upgrade all hosts, and run "
+                "`mesh upgrade finalize`"
+            )
+            self._full.setdefault(subscription, now.monotonic_ns + WINDOW_NS)
+            return None
         spec = TaskSpec(skill, msgspec.Raw(), principal=terms.principal, terms=terms.terms)
         if self._store.version.allows(ONE_ORDER):
             spec = replace(spec, submitter=skill)  # The calls of each subscriber have their share.
@@ -236,7 +246,12 @@ class Deliveries(Part):
         return taken
 
     def _group(
-        self, subscription: Subscription, template: Group, offset: int, event: Event
+        self,
+        subscription: Subscription,
+        template: Group,
+        chain: ChainTerms,
+        offset: int,
+        event: Event,
     ) -> Group:
         """Return the delivery of one event, ready to be accepted."""
         ids, progress = self._submissions.ids, subscription.progress
@@ -259,7 +274,22 @@ class Deliveries(Part):
             stands_for=stands_for, is_version_open=True, traceparent=event.traceparent,
             tags=(("event", event.id), ("topic", topic)),
         )  # fmt: skip
+        if self._store.version.allows(CAUSES):
+            link, version = Link(TOPIC, topic, subscription.name), encode((event.id, event.time_ms))
+            envelope = caused(envelope, task, link, version, event.cause, chain)
+            if chain.hops:
+                subscription.warning = ""
+            elif event.cause and not subscription.warning:
+                self._warn_if_long(subscription, envelope.cause)
         return Group(envelope, template.known, [Planned(task, spec)])
+
+    def _warn_if_long(self, subscription: Subscription, encoded: bytes) -> None:
+        if (cause := decode_cause(encoded)) is not None and cause.hops > DEFAULT_HOPS:
+            text = subscription.warning = (
+                f"it has run as hop {cause.hops} of a chain, which may be an endless loop; set "
+                f"hops= to end such chains. The chain: {cause.in_words}"
+            )
+            self._outbox.emit(LongChain(subscription.log.topic, subscription.name, text))
 
     # At the gate.
 

@@ -2,7 +2,7 @@ r"""The log of one topic; see docs/reference/formats.md.
 
     T/TOPIC            a `LogHead`
     L/TOPIC\0OFFSET    an `Event`
-    K/HASH             the offset and the digest of the event that has an id
+    K/HASH             the offset and the digest of the event that has an id, or a chain's account
     X/TIME HASH        the hashes of the ids that are forgotten at that time
 
 Ids are kept apart from events, so a short retention does not let a retry publish again.
@@ -62,6 +62,7 @@ class Event(msgspec.Struct, frozen=True, array_like=True):
     traceparent: str = ""
     latest_ms: int = 0
     actors: ActorPrefixes | None = None
+    cause: bytes = b""
 
 
 _event = msgspec.msgpack.Decoder(Event)

@@ -8,7 +8,7 @@ from mesh.topic_format import BATCH_BYTES, BATCH_EVENTS, EVENT_BYTES, Count, Eve
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors.cleaning import Cleaning
-from protocols.tasks.bounds import ActorPrefixes, Duration
+from protocols.tasks.bounds import ActorPrefixes, CauseField, Duration
 from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.options import TRACE_LIMIT
 from protocols.tasks.routing.leaders import Leaders
@@ -50,6 +50,7 @@ class Publish(msgspec.Struct, frozen=True, array_like=True, tag="topics.publish"
     is_from_handler: bool = False
     may_differ: bool = False
     actors: ActorPrefixes | None = None
+    cause: CauseField = b""
 
 
 class Published(msgspec.Struct, frozen=True, array_like=True):
@@ -94,6 +95,7 @@ class SubscriptionView(msgspec.Struct, frozen=True, array_like=True):
     name: str
     progress: Progress
     stalled: str
+    warning: str = ""
 
 
 class TopicView(msgspec.Struct, frozen=True, array_like=True):
@@ -148,8 +150,9 @@ class TopicRequests:
                     request.topic, event.id, time_ms
                 )
                 stored = Event(
-                    event.id, event.key, time_ms, event.data, trace, actors=request.actors
-                )
+                    event.id, event.key, time_ms, event.data, trace, actors=request.actors,
+                    cause=request.cause,
+                )  # fmt: skip
                 new.append((stored, digest))
             elif found[1] != digest and not request.may_differ:
                 raise Refused(
@@ -235,7 +238,7 @@ class TopicRequests:
 
     def _view(self, topic: Topic) -> TopicView:
         views = [
-            SubscriptionView(name, each.progress, self._deliveries.why_stalled(each))
+            SubscriptionView(name, each.progress, self._deliveries.why_stalled(each), each.warning)
             for name, each in topic.subscriptions.items()
         ]
         return TopicView(topic.log.topic, topic.log.head, tuple(views))

@@ -3,12 +3,12 @@
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.parts import TimedPart
-from protocols.tasks.rows.index import NUMBER_LENGTH
+from protocols.tasks.rows.index import NUMBER_LENGTH, number_key
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.rows import PartitionRows
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.topics.led_topics import LedTopics, Topic
-from protocols.tasks.topics.log import HASH_LENGTH, ID_EXPIRIES, IDS, LogHead
+from protocols.tasks.topics.log import HASH_LENGTH, ID_EXPIRIES, IDS, LogHead, hash_of
 
 ROWS_PER_STEP, BYTES_PER_STEP = 1024, 4 * 1024 * 1024
 BATCHES_PER_STEP = 128
@@ -49,6 +49,20 @@ class Retention(TimedPart):
             self._walls[partition] = min(wall, self._walls.get(partition, NEVER))
             left = min(max(PAUSE_NS, wall - now.wall_ns), CLOCK_LOOK_NS)
             self.due = min(self.due, now.monotonic_ns + left)
+
+    def remembered(self, partition: int, name: str) -> bytes | None:
+        """Return what `remember` has stored under a name."""
+        return self._partitions.by_number[partition].rows.get(IDS + hash_of(f"\0{name}"))
+
+    def remember(
+        self, partition: int, name: str, value: bytes | None, for_ns: int, now: Now
+    ) -> None:
+        """Store a value that is forgotten like an event's id, `for_ns` after its first write."""
+        rows, hashed = self._partitions.change(partition).rows, hash_of(f"\0{name}")
+        if rows.get(IDS + hashed) is None:
+            rows.changes[ID_EXPIRIES + number_key(now.wall_ns + for_ns) + hashed] = hashed
+            self.watch(partition, now.wall_ns + for_ns, now)
+        rows.changes[IDS + hashed] = value
 
     def wake(self, now: Now) -> None:
         """Do one portion in the partition that has waited longest."""

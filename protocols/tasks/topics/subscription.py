@@ -63,6 +63,7 @@ class Subscription:
         prefix: What the keys of its busy keys and waiting events begin with.
         recent: How many of its unfinished deliveries count against its window.
         refusal: Why its skill, although hosted, cannot be given a task, or "".
+        warning: The first long chain that this leader has seen it continue without a limit, or "".
     """
 
     def __init__(self, partition: int, log: Log, name: str, progress: Progress) -> None:
@@ -73,6 +74,7 @@ class Subscription:
         self.prefix = WAITING + number_key(progress.number)
         self.recent = 0
         self.refusal = ""
+        self.warning = ""
         self._rows = log.rows
         self._key = SUBSCRIPTIONS + f"{log.topic}\0{name}".encode()
 

@@ -733,7 +733,7 @@ def run_of(held: HeldJob, now: int) -> RunJob:
         job.timeout_ms, deadline_ms, job.depth, job.traceparent, job.parent, job.space,
         job.principal, job.fencing_token, job.tracestate, job.steps, job.state, job.budget,
         job.workflow, job.scheduled_ms, job.event, job.keyed_ms, held.hosted.group, job.sensitive,
-        seller=held.seller,
+        seller=held.seller, cause=job.cause,
     )  # fmt: skip
 
 

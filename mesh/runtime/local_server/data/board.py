@@ -13,6 +13,7 @@ from typing import Annotated, Any, Literal, Protocol
 
 import msgspec
 
+from mesh.limits import CAUSE_BYTES
 from mesh.local.requests.embedding import packed
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
@@ -111,6 +112,7 @@ class _Write(msgspec.Struct):
     edits: list[_Wanted]
     durability: Literal["process", "disk"] = "process"
     once: Once | None = None
+    cause: Annotated[bytes, msgspec.Meta(max_length=CAUSE_BYTES)] = b""
 
 
 class _Waiting:
@@ -203,7 +205,7 @@ class BoardService:
         number = self._number
         wall_ms = self._wall_ms()
         edits = tuple(_edit(each, self._spelled(each.key), wall_ms) for each in wanted.edits)
-        command = WriteBoard(number, edits, wanted.durability, wanted.once)
+        command = WriteBoard(number, edits, wanted.durability, wanted.once, cause=wanted.cause)
         waiting = self._waiting[number] = _Waiting(self._waits.event())
         try:
             self._driver.submit(command)

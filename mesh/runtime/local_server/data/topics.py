@@ -10,7 +10,8 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.topic_format import BATCH_EVENTS, Count, EventId, EventKey, Name
 from protocols.errors import Refused
-from protocols.tasks.bounds import ActorPrefixes, Duration
+from protocols.tasks.bounds import ActorPrefixes, CauseField, Duration
+from protocols.tasks.causes import CAUSES
 from protocols.tasks.topics import requests
 from protocols.tasks.topics.log import partition_of_topic
 from protocols.tasks.topics.requests import SubscriptionView, TopicList, TopicView
@@ -36,6 +37,7 @@ class Publish(msgspec.Struct, forbid_unknown_fields=True):
     from_handler: bool = False
     may_differ: bool = False
     actors: ActorPrefixes | None = None
+    cause: CauseField = b""
 
 
 class _List(msgspec.Struct, forbid_unknown_fields=True):
@@ -78,6 +80,7 @@ class TopicService:
         request = requests.Publish(
             asked.topic, tuple(events), continued(asked.traceparent), asked.from_handler,
             asked.may_differ, asked.actors,
+            asked.cause if self._core.version.allows(CAUSES) else b"",
         )  # fmt: skip
         try:
             return {"offsets": (await self._ask(asked.topic, request, requests.Published)).offsets}
@@ -169,5 +172,6 @@ def _row(view: TopicView, subscription: SubscriptionView | None) -> dict[str, An
         "missed": 0 if progress.missed is None else progress.missed.count,
         "missed_range": msgspec.to_builtins(progress.missed),
         "stalled": subscription.stalled or None,
+        **({"warning": subscription.warning} if subscription.warning else {}),
         **_topic_row(view),
     }

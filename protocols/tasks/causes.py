@@ -1,0 +1,142 @@
+"""Chains: the reactions and deliveries that follow from one blackboard entry or event.
+
+Each reaction and each delivery is a *hop*, and gets a `Cause` when it is created. Its children and
+the turns of the actors that it calls inherit that cause, and all their writes and events carry it
+unchanged. The next hop extends it. Everywhere but here a cause is opaque bytes, and one that cannot
+be read counts as none. See docs/decisions/0057-causes-travel-with-the-data.md.
+"""
+
+from hashlib import blake2b
+from typing import Annotated, Final, Literal, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.limits import CAUSE_BYTES, HOPS_LIMIT
+from protocols.tasks.bounds import CHAIN_ACCOUNTS, UNBOUND, Amounts, Budget, ChainTerms
+from protocols.tasks.options import Envelope
+from protocols.wire import encode
+
+CAUSES = "causes"
+"""The entry in `protocols/versions.py`."""
+ENTRY: Final = "entry"
+TOPIC: Final = "topic"
+TOO_MANY_HOPS = "TooManyHops"
+PATH_LIMIT = 8
+BUDGETS_LIMIT = 8
+
+Digest = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
+RunId = Annotated[str, msgspec.Meta(max_length=64)]
+
+
+class Link(NamedTuple):
+    """One hop: the key or topic, and the name of the reaction or subscription that it started."""
+
+    kind: Literal["entry", "topic"]
+    source: str
+    name: str
+
+
+class ChainBudget(NamedTuple):
+    """A budget for the rest of a chain. `opener` identifies the declaration that it comes from."""
+
+    opener: Digest
+    account: Digest
+    limits: Amounts
+    asks: bool
+
+    @property
+    def budget(self) -> Budget:
+        """The budget as tasks draw from it, which is the way they draw from a principal's."""
+        return Budget(self.limits, self.asks, CHAIN_ACCOUNTS + self.account.hex())
+
+
+class Cause(msgspec.Struct, frozen=True, array_like=True):
+    """A hop's place in its chain.
+
+    Attributes:
+        chain: Identifies the version of an entry, or the event, with which the chain began.
+        hops: The number of this hop, counted from 1.
+        run: The task of this hop.
+        after: The task of the hop before it, or "".
+        path: The first hop and the latest ones, as far as they fit. This one is the last.
+    """
+
+    chain: Digest
+    hops: Annotated[int, msgspec.Meta(ge=1, le=HOPS_LIMIT + 1)]
+    run: RunId
+    after: RunId
+    path: Annotated[tuple[Link, ...], msgspec.Meta(min_length=1, max_length=PATH_LIMIT)]
+    budgets: Annotated[tuple[ChainBudget, ...], msgspec.Meta(max_length=BUDGETS_LIMIT)] = ()
+
+    @property
+    def in_words(self) -> str:
+        """The path, such as ``entry 'a/1' → triage → topic 'alerts' → page``."""
+        hops = [f"{link.kind} {link.source[:100]!r} → {link.name}" for link in self.path]
+        if self.hops > len(hops):
+            hops.insert(min(1, len(hops) - 1), f"({self.hops - len(hops)} more)")
+        return " → ".join(hops)
+
+
+_decoder = msgspec.msgpack.Decoder(Cause)
+
+
+def decode_cause(encoded: bytes) -> Cause | None:
+    """Return a cause, or None if there is none. Any writer may have made these bytes."""
+    try:
+        return _decoder.decode(encoded) if encoded else None
+    except (msgspec.MsgspecError, RecursionError, UnicodeDecodeError):
+        return None
+
+
+def caused(
+    envelope: Envelope, task: str, link: Link, version: bytes, carried: bytes, terms: ChainTerms
+) -> Envelope:
+    """Return the envelope of a new hop, with its cause and the limits of its chain.
+
+    Args:
+        envelope: The options of the reaction or delivery.
+        task: Its id.
+        link: What has started it.
+        version: Identifies the entry's version or the event, alike for all that it starts.
+        carried: The cause of that write or event.
+        terms: What the reaction or subscription declares.
+    """
+    trigger, fault = _digest(link.kind, link.source, version), ""
+    if (before := decode_cause(carried)) is None:
+        cause = Cause(trigger, 1, task, "", (link,))
+    else:
+        hops, path = min(before.hops, HOPS_LIMIT) + 1, (*before.path, link)
+        cause = Cause(before.chain, hops, task, before.run, path, before.budgets)
+    if terms.budget is not None:
+        opener = _digest(link.source if link.kind == TOPIC else "", link.name)
+        # A loop comes back to the same declaration, and must not get a new budget there.
+        if all(each.opener != opener and each.account != trigger for each in cause.budgets):
+            own = ChainBudget(opener, trigger, terms.budget, terms.ask)
+            if len(cause.budgets) < BUDGETS_LIMIT:
+                cause = replace(cause, budgets=(*cause.budgets, own))
+            else:
+                fault = (
+                    f"its chain has {BUDGETS_LIMIT} budgets already, which is the limit; remove "
+                    "chain_budget= from some of its hops"
+                )
+    while len(cause.path) > PATH_LIMIT or len(encoded := encode(cause)) > CAUSE_BYTES:
+        first, _, *latest = cause.path
+        cause = replace(cause, path=(first, *latest) if latest else (link,))
+    if 0 < terms.hops < cause.hops:
+        fault = (
+            f"it would be hop {cause.hops} of a chain, and its limit is {terms.hops} hops; if this "
+            "is not an endless loop, raise hops=, or redrive this task to allow one more hop"
+        )
+    bounds = envelope.bounds
+    if fault or cause.budgets:
+        bounds = bounds or UNBOUND
+        shared = {each.account: each.budget for each in cause.budgets}
+        fault = fault and f"{link.name} was not run, because {fault}. The chain: {cause.in_words}"
+        bounds = replace(bounds, budgets=(*shared.values(), *bounds.budgets), chain_fault=fault)
+    trace = envelope.traceparent or f"00-{cause.chain.hex()}-{trigger[:8].hex()}-01"
+    return replace(envelope, cause=encoded, bounds=bounds, traceparent=trace)
+
+
+def _digest(*parts: str | bytes) -> bytes:
+    return blake2b(encode(parts), digest_size=16, person=b"mesh chain").digest()

@@ -1,0 +1,102 @@
+"""Subscribers that answer each other are ended by a hop limit, or by their chain's budget."""
+
+import re
+
+import pytest
+
+from mesh import Agent, Context
+from mesh.testing import LocalMesh
+
+
+def debate(**limits):
+    """Return two subscribers in a loop, which passes through a child task and an actor."""
+    agent, turns = Agent("debate"), []
+    desk = agent.actor("desk", key="name")
+
+    @agent.subscribe("draft", name="critic", **limits)
+    async def critic(ctx: Context, n: int) -> None:
+        await ctx.call("pay", n=n)
+
+    @agent.skill(reserve={"tokens": 10})
+    async def pay(ctx: Context, n: int) -> None:
+        turns.append(n)
+        ctx.spend(tokens=10)
+        await ctx.publish("review", {"n": n + 1})
+
+    @agent.subscribe("review", name="writer")
+    async def writer(ctx: Context, n: int) -> None:
+        await ctx.call("rewrite", name="a", n=n)
+
+    @desk.handler
+    async def rewrite(ctx: Context, name: str, n: int) -> None:
+        if n < 36:
+            await ctx.publish("draft", {"n": n + 1})
+
+    return agent, turns
+
+
+def dead_letters(mesh, count=1):
+    for _ in range(120):
+        mesh.run(1)
+        if len(found := mesh.client.tasks("dead")) >= count:
+            return found
+    raise AssertionError(mesh.client.tasks())
+
+
+def test_a_loop_ends_at_its_hop_limit_and_a_redrive_allows_one_more_hop():
+    agent, turns = debate(hops=3)
+    with LocalMesh(agents=agent) as mesh:
+        mesh.client.publish("draft", {"n": 1})
+        (dead,) = dead_letters(mesh)
+        assert (turns, dead["error"]["kind"]) == ([1, 3], "TooManyHops")
+        assert "topic 'draft' → critic → topic 'review' → writer" in dead["error"]["message"]
+        mesh.client.redrive(dead["task"])
+        assert "hop 7" in dead_letters(mesh)[0]["error"]["message"]
+        assert turns == [1, 3, 5]
+
+
+def test_an_actor_that_subscribes_to_its_own_events_is_stopped_and_can_be_redriven():
+    agent, turns = Agent("echo"), set()
+
+    @agent.subscribe("calls", name="echo", hops=2)
+    @agent.actor("cave", key="name").handler
+    async def echo(ctx: Context, name: str, n: int) -> None:
+        turns.add(n)
+        await ctx.publish("calls", {"name": name, "n": n + 1})
+
+    with LocalMesh(agents=agent) as mesh:
+        mesh.client.publish("calls", {"name": "a", "n": 1})
+        mesh.client.redrive(dead_letters(mesh)[0]["task"])
+        assert "hop 4" in dead_letters(mesh)[0]["error"]["message"]
+        assert turns == {1, 2, 3}
+
+
+def test_a_loop_without_a_limit_goes_on_with_a_warning():
+    agent, turns = debate()
+    with LocalMesh(agents=agent) as mesh:
+        mesh.client.publish("draft", {"n": 1})
+        mesh.run_until(lambda: 35 in turns)
+        assert "hop 33" in mesh.client.topics("draft")[0]["warning"]
+
+
+def test_each_chain_has_its_own_budget_beside_that_of_the_principal():
+    agent, turns = debate(chain_budget={"tokens": 35}, budget={"tokens": 1000}, principal="acme")
+    with LocalMesh(agents=agent) as mesh:
+        mesh.client.publish_many("draft", [{"n": 1}, {"n": 11}])
+        dead = dead_letters(mesh, 2)[0]
+        mesh.run(2)
+        assert sorted(turns) == [1, 3, 5, 11, 13, 15]
+        (account,) = re.findall(r"mesh budget (\S+) --reset", dead["error"]["message"])
+        for name, tokens in (("acme", 60), (account, 30)):
+            balance = mesh.client.budget(name)
+            assert (balance["spent"]["tokens"], balance["reserved"]["tokens"]) == (tokens, 0)
+        mesh.client.budget(account, reset=True)
+        mesh.client.redrive(dead["task"])
+        dead_letters(mesh, 2)
+        assert len(turns) == 9
+
+
+@pytest.mark.parametrize("limits", [{"hops": 0}, {"hops": True}, {"chain_budget": {"gold": 1}}])
+def test_invalid_limits_are_refused(limits):
+    with pytest.raises((TypeError, ValueError), match=r"hops|gold"):
+        debate(**limits)
