@@ -4,7 +4,7 @@
 """
 
 from collections.abc import Iterable
-from typing import Annotated, Literal
+from typing import Annotated, Literal, Protocol
 
 import msgspec
 
@@ -21,6 +21,9 @@ TENANT_MARK = "#"
 """In the name of a lease's holder, this comes before the task for which the lease is held."""
 
 DigestField = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
+VECTOR_BYTES_LIMIT = 2048
+VectorField = Annotated[bytes, msgspec.Meta(max_length=VECTOR_BYTES_LIMIT)]
+"""A version vector of the blackboard, which other machines pass on unread. It may be empty."""
 
 LABELS_LIMIT, LABEL_LIMIT = 64, 64
 """The most labels of a peer or a worker, and the most characters of one."""
@@ -469,3 +472,26 @@ class RowsCommitted(msgspec.Struct, frozen=True):
     partition: int
     number: int
     copies: int
+
+
+class AwaitVector(msgspec.Struct, frozen=True):
+    """To the blackboard: fetch what this copy lacks of a vector. `VectorAwaited` answers."""
+
+    vector: bytes
+
+
+class VectorAwaited(msgspec.Struct, frozen=True):
+    """From the blackboard: this copy includes a vector now, or has not reached it in time."""
+
+    vector: bytes
+    is_reached: bool
+
+
+class BoardCopy(Protocol):
+    """How far this peer's copy of the blackboard is."""
+
+    def seen(self) -> bytes:
+        """Return a version vector of what it has."""
+
+    def includes(self, vector: bytes) -> bool:
+        """Return whether it has all that a vector names."""

@@ -33,6 +33,7 @@ from protocols.blackboard.log.version_vectors import Chain, prefixes_of
 from protocols.blackboard.records import FloorKept, SegmentKept, WriterKnown
 from protocols.blackboard.values.receipts import is_receipt
 from protocols.blackboard.values.replica import Replica, Rights
+from protocols.blackboard.values.resets import is_reset
 from protocols.credentials import ROLE_PEER, CredentialRefused, decode_chain
 from protocols.errors import Malformed
 from protocols.identity import Ed25519Keyring, Keyring, peer_of_text
@@ -90,8 +91,8 @@ class OldBoard:
             is_quorum = len(witnesses) > tolerated(len(boards) + len(manifest.absent))
             return is_quorum or not witnesses.issubset(manifest.untrusted)
 
-        puts = [op for op, _ in replica.live() if not (op.is_tombstone or is_deleted(op))]
-        self._ops = sorted(puts, key=attrgetter("dot"))
+        read = (op for op, _ in replica.live() if not op.is_tombstone or is_reset(op))
+        self._ops = sorted((op for op in read if not is_deleted(op)), key=attrgetter("dot"))
 
     def _merge(self, records: Iterable[msgspec.Struct], replica: Replica) -> _PeerBoard:
         board = _PeerBoard()
@@ -124,7 +125,7 @@ class OldBoard:
 
     def count_keys(self) -> int:
         """Return how many keys have a value."""
-        return len({op.key for op in self._ops if not is_receipt(op)})
+        return len({op.key for op in self._ops if not (is_receipt(op) or is_reset(op))})
 
     def records_for(self, folder: MeshFolder, mesh: bytes) -> Iterator[msgspec.Struct]:
         """Yield the journal records that give a peer of a new mesh this blackboard."""

@@ -91,11 +91,23 @@ def make_machines(
         keyring.peer, settings.partitions, store, five, trust.outcasts, gossip.may_hold_replicas
     )
     rows, standby = partitions.rows, partitions.standby_has
+    board = Blackboard(keyring, credential, settings.board, four, trust, compile_schema, version)
     return Machines(
         gossip,
         Auction(keyring.peer, settings.auction, two, entropy, boot, version),
-        Tasks(keyring, boot, settings.tasks, three, compile_schema, trust, rows, version, standby),
-        Blackboard(keyring, credential, settings.board, four, trust, compile_schema, version),
+        Tasks(
+            keyring,
+            boot,
+            settings.tasks,
+            three,
+            compile_schema,
+            trust,
+            rows,
+            version,
+            standby,
+            board.catch_up,
+        ),
+        board,
         Ballots(keyring, root, boot),
         Log(keyring, credential, root, boot),
         Invitations(root, keyring),

@@ -37,6 +37,7 @@ from protocols.quotes import QuotesAsked, QuotesMade, QuotesOpened, QuotesWanted
 from protocols.reloads import KINDS as RELOAD_KINDS
 from protocols.reloads import SendReload
 from protocols.signals import (
+    AwaitVector,
     CapacityChanged,
     CompletionObserved,
     CredentialRenewed,
@@ -63,6 +64,7 @@ from protocols.signals import (
     SlotsWanted,
     SlotsWon,
     SpaceReported,
+    VectorAwaited,
     WorkObserved,
 )
 from protocols.tasks import commands as task_commands
@@ -71,7 +73,7 @@ from protocols.tasks.messages import KINDS as TASK_KINDS
 from protocols.tasks.records import RECORDS as TASK_RECORDS
 from protocols.voting import commands as voting_commands
 from protocols.voting import events as voting_events
-from protocols.voting.ledger import Acquire, Release, Renew
+from protocols.voting.ledger import Acquire, Release, Renew, with_vector
 from protocols.voting.messages import BALLOT_KINDS, LOG_KINDS
 from protocols.voting.records import BALLOT_RECORDS, LOG_RECORDS
 
@@ -133,14 +135,13 @@ def _lease_asked(event: task_events.LeaseAsked) -> list[Routed]:
         action = Renew(event.name, event.token, event.ttl_ms)
     else:
         action = Release(event.name, event.token)
-    return [(LOG, voting_commands.AskLease(event.request, action))]
+    return [(LOG, voting_commands.AskLease(event.request, with_vector(action, event.vector)))]
 
 
 def _lease_answered(event: voting_events.LeaseAnswered) -> list[Routed]:
-    verb = type(event.action).__name__.lower()
     told = task_commands.LeaseTold(
-        event.request, verb, event.action.name, event.is_done, event.reason, event.text,
-        event.token, event.ends_ms, event.since,
+        event.request, event.action.verb, event.action.name, event.is_done, event.reason,
+        event.text, event.token, event.ends_ms, event.since, event.vector,
     )  # fmt: skip
     return [(TASKS, told)]
 
@@ -201,6 +202,8 @@ TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
     SlotsRecalled: (TASKS,),
     SlotsGranted: (TASKS,),
     SpaceReported: (TASKS,),
+    AwaitVector: (BOARD,),
+    VectorAwaited: (TASKS,),
     voting_events.LotWanted: (LOG,),
     voting_events.LotDrawn: (VOTING,),
     voting_events.ElectorateHeard: (LOG,),
@@ -253,6 +256,7 @@ def route(event: msgspec.Struct) -> list[Routed]:
 INTERNAL = frozenset(
     (
         AnsweredIndirectly,
+        AwaitVector,
         DepartureLearned,
         DrainsKnown,
         LoadChanged,
@@ -319,6 +323,7 @@ COMMANDS: dict[type[msgspec.Struct], str] = {
     SendReload: RELOADS,
     **dict.fromkeys(BACKUP_COMMANDS, BACKUPS),
     board_commands.WriteBoard: BOARD,
+    AwaitVector: BOARD,
     CredentialRenewed: BOARD,
     voting_commands.AdoptElectorate: VOTING,
     voting_commands.ProposeElectorate: VOTING,

@@ -460,6 +460,8 @@ class LocalJob(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The agent that is meant, if it has a quote handler for the skill."""
     cause: bytes = b""
     """In a chain, what the handler passes as ``cause`` to ``board.write`` and ``publish``."""
+    is_board_stale: bool = False
+    """The peer's blackboard lacks something that the last holder of its exclusive key had seen."""
 
 
 class Run(LocalMessage, frozen=True, tag="run"):

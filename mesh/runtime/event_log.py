@@ -41,7 +41,7 @@ from protocols.partitions.events import (
 from protocols.partitions.routes import peer_of
 from protocols.partitions.storage.checksum import DAMAGED
 from protocols.reloads import ReloadReceived
-from protocols.signals import CredentialRenewed, SlotsWon
+from protocols.signals import CredentialRenewed, SlotsWon, VectorAwaited
 from protocols.tasks.events import (
     AttemptsFailed,
     AttemptsRan,
@@ -88,6 +88,7 @@ TASKS_NAMED_LIMIT = 256
 ANSWERS = frozenset(
     {
         CancelAnswered, ChildrenAccepted, ChildrenSettled, GivenAnswered, PutInOrderDone,
+        VectorAwaited,
         QuestionsListed, StepAnswered, StepsRecalled, TaskLookedUp, TasksAttached, TasksListed,
         PartsRead, RegisterSwapped, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
         EndsRead, LeaderAnswered, ReloadReceived, RosterReceived, BackupReceived,

@@ -7,7 +7,8 @@
 
 `anti_entropy` finds what a peer lacks, `repair` what version vectors cannot tell,
 `garbage_collection` drops what every member has, `change_feed` tells readers what changed.
-`receipts` make a write count once although it was tried at several peers.
+`receipts` make a write count once although it was tried at several peers, `resets` keep a
+deleted sum deleted, and `catch_up` lets a reader wait for what another peer had seen.
 """
 
 import random
@@ -42,6 +43,7 @@ from protocols.blackboard.messages import (
 from protocols.blackboard.parameters import EVENT_KEYS_LIMIT, MEMBERS_LIMIT, BoardParameters
 from protocols.blackboard.store import Store
 from protocols.blackboard.sync.anti_entropy import AntiEntropy
+from protocols.blackboard.sync.catch_up import CatchUp
 from protocols.blackboard.sync.garbage_collection import GarbageCollector
 from protocols.blackboard.sync.repair import Repair
 from protocols.blackboard.sync.shared_clock import SharedClock
@@ -58,6 +60,7 @@ from protocols.machine import MILLISECOND_NS, Instant, Now
 from protocols.outbox import Outbox
 from protocols.signals import (
     LEFT,
+    AwaitVector,
     CredentialRenewed,
     DepartureLearned,
     MemberDown,
@@ -107,6 +110,8 @@ class Blackboard:
         self._repair = Repair(
             self._me, parameters, rng, store, remote_writes, anti_entropy, collector, outbox
         )
+        self.catch_up = CatchUp(self._me, store, anti_entropy, outbox, version)
+        self.removed = store.removed
         self._feed = ChangeFeed(store, rng.randbytes(8))
         self._position = 0
         self.unread: list[tuple[msgspec.Struct, str]] = []
@@ -132,6 +137,8 @@ class Blackboard:
                 self._clock.step(now)
                 self._local_writes.write(command, self._clock.shared(now))
                 self._anti_entropy.compare_soon(now.monotonic_ns)
+            case AwaitVector():
+                self.catch_up.wait_for(command.vector, now.monotonic_ns)
             case CredentialRenewed():
                 self._writers.renewed(command.credential, now.wall_ns)
             case MemberUp():
@@ -238,6 +245,7 @@ class Blackboard:
         if (due := self._collector.deadline()) is not None and due <= now.monotonic_ns:
             self._local_writes.correct_surplus(self._clock.shared(now))
         self._collector.wake(now)
+        self._local_writes.restate_resets(self._collector.take_resets(), self._clock.shared(now))
         self._repair.wake(now.monotonic_ns)
         return self._end(now)
 
@@ -248,6 +256,7 @@ class Blackboard:
             self._anti_entropy.deadline(),
             self._collector.deadline(),
             self._repair.deadline(),
+            self.catch_up.deadline(),
             self._ends_at,
         )
         return min((due for due in dues if due is not None), default=None)
@@ -275,6 +284,7 @@ class Blackboard:
             self._position = position
             shown = tuple(keys[:EVENT_KEYS_LIMIT])
             self._outbox.emit(EntriesChanged(shown, first, count, len(keys) > len(shown)))
+        self.catch_up.finish_input(now)
         return self._outbox.take()
 
     # Questions.

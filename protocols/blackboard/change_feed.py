@@ -3,16 +3,21 @@
 A cursor holds the vector that its holder has seen, and where in this peer's own order it
 stopped. This peer goes on exactly from there; another peer, or this one after a restart,
 goes by the vector, and may tell again what came between, and what has ended. A key that
-changed several times is told once, as it is now; one that was deleted is told while its
-tombstone lives. A cursor that is older than what was collected gets the whole state.
+changed several times is told once, as it is now. If a key may have been deleted or have expired
+without a trace that this peer could tell, the reader gets the whole state instead.
 """
+
+from collections.abc import Iterable
+from heapq import merge
+from operator import itemgetter
 
 import msgspec
 
 from protocols.blackboard.log.version_vectors import Chain, Vector, covers, prefixes_of, vector_of
 from protocols.blackboard.store import Store
+from protocols.blackboard.sync.garbage_collection import EXPIRED_FOR_MS
 from protocols.blackboard.values.crdts import Entry
-from protocols.wire import decode_as
+from protocols.wire import CountField, decode_as
 
 CHANGES_LIMIT = 10_000
 CHANGES_BYTES = 8 * 1024 * 1024
@@ -36,6 +41,10 @@ class Cursor(msgspec.Struct, frozen=True, array_like=True):
     vector: Vector
     place: bytes
     """Whose order the cursor's position is of: a peer in one boot."""
+    began: CountField = 0
+    """This peer's position when the reader came here. Earlier removals do not concern it."""
+    ends_ms: CountField = 0
+    """The soonest end among the ops of `vector` that the reader has not heard of, or 0."""
 
 
 POSITION_BYTES = 8
@@ -54,7 +63,9 @@ class ChangeFeed:
 
     def cursor(self) -> bytes:
         """A cursor for a reader that has seen all that is here now."""
-        return self._encoded(self._store.chains.prefixes(), self._store.replica.position)
+        store = self._store
+        seen = Cursor(vector_of(store.chains.prefixes()), self._place, 0, store.next_end_ms)
+        return _encoded(seen, store.replica.position)
 
     def changes(
         self, prefix: Prefix, cursor: bytes, limit: int, wall_ms: int
@@ -68,17 +79,15 @@ class ChangeFeed:
         """
         store = self._store
         seen, stopped = self._decoded(cursor)
-        vector = prefixes_of(seen.vector)
-        is_here = seen.place == self._place
-        is_reset = not is_here and not covers(vector, store.floor)
+        here, is_reset = self._resumed(seen, stopped)
         limit = min(limit, CHANGES_LIMIT)
         found: list[Change] = []
-        after = stopped if is_here else 0
-        is_new = vector if not is_here and not is_reset else None
+        after = stopped if here is seen else 0
+        is_new = None if here is seen or is_reset else prefixes_of(seen.vector)
         last, size = after, 0
-        for key, position in store.replica.changed_after(after):
+        for key, position in self._changed_after(after, here.began, prefix):
             if len(found) >= limit or size >= CHANGES_BYTES:
-                return found, self._encoded(vector, last), is_reset
+                return found, _encoded(here, last), is_reset
             last = position
             if key.startswith(prefix) and (is_new is None or self._is_beyond(key, is_new, wall_ms)):
                 entry = store.replica.read(key, wall_ms)
@@ -94,8 +103,35 @@ class ChangeFeed:
         Raises:
             Malformed: it is no cursor.
         """
-        seen, _ = self._decoded(cursor)
-        return self._encoded(prefixes_of(seen.vector), 0)
+        return _encoded(self._resumed(*self._decoded(cursor))[0], 0)
+
+    def _resumed(self, seen: Cursor, stopped: int) -> tuple[Cursor, bool]:
+        """What a reader goes on from at this peer, and whether it has to start afresh."""
+        store = self._store
+        if seen.place == self._place:
+            forgotten = store.removed.forgotten
+            if forgotten.position <= seen.began or forgotten.absent_from <= stopped:
+                return seen, False
+        else:
+            # Half of the time until an ended op is collected is left for clocks that differ.
+            may_miss_end = store.floor and 0 < seen.ends_ms <= store.wall_ms - EXPIRED_FOR_MS // 2
+            if covers(prefixes_of(seen.vector), store.floor) and not may_miss_end:
+                return Cursor(seen.vector, self._place, store.replica.position, seen.ends_ms), False
+        return Cursor((), self._place, store.replica.position), True
+
+    def _changed_after(self, after: int, began: int, prefix: Prefix) -> Iterable[tuple[str, int]]:
+        """The keys that changed after a position, with those of which nothing is left."""
+        replica, position = self._store.replica, itemgetter(1)
+        removed = [
+            (key, removal.absent_from)
+            for key, removal in self._store.removed.after(max(after, began))
+            if removal.absent_from > after and key.startswith(prefix)
+        ]
+        changed = replica.changed_after(after)
+        if not removed:
+            return changed
+        gone = (each for each in sorted(removed, key=position) if replica.state(each[0]) is None)
+        return merge(changed, gone, key=position)
 
     def _is_beyond(self, key: str, vector: dict[Chain, int], wall_ms: int) -> bool:
         state = self._store.replica.state(key)
@@ -107,11 +143,12 @@ class ChangeFeed:
                     return True
         return False
 
-    def _encoded(self, vector: dict[Chain, int], position: int) -> bytes:
-        return _encode(Cursor(vector_of(vector), self._place)) + position.to_bytes(POSITION_BYTES)
-
     def _decoded(self, cursor: bytes) -> tuple[Cursor, int]:
         if not cursor:
             return Cursor((), b""), 0
         seen = decode_as(_decoder, cursor[:-POSITION_BYTES], "a cursor")
         return seen, int.from_bytes(cursor[-POSITION_BYTES:])
+
+
+def _encoded(seen: Cursor, position: int) -> bytes:
+    return _encode(seen) + position.to_bytes(POSITION_BYTES)

@@ -41,6 +41,7 @@ from protocols.blackboard.records import (
     SegmentKept,
     SpanPassed,
 )
+from protocols.blackboard.removed_keys import Removal, RemovedKeys
 from protocols.blackboard.values.replica import Replica, give_back_room
 from protocols.errors import Malformed
 
@@ -140,6 +141,9 @@ class Store:
         self.collectable: dict[bytes, Op] = {}
         """Live ops that are dropped some day without another: tombstones, and those with an end."""
         self._expiries = Expiries(replica)
+        self.removed = RemovedKeys()
+        self.wall_ms = 0
+        """The latest time at which ends were looked for."""
         self.set_aside: dict[bytes, None] = {}
         """Ops that are kept and not live, for a cell has too many of their writer."""
         self.applied = 0
@@ -285,9 +289,15 @@ class Store:
 
     def expire(self, wall_ms: int) -> int | None:
         """Counts keys of which something has ended as changed; returns when the next op ends."""
+        self.wall_ms = max(wall_ms, self.wall_ms)
         for key in self._expiries.take(wall_ms):
             self.replica.touch(key)
         return self._expiries.next_ms
+
+    @property
+    def next_end_ms(self) -> int:
+        """The soonest end that readers have not been told of, or 0 if there is none."""
+        return self._expiries.next_ms or 0
 
     @property
     def live(self) -> int:
@@ -405,6 +415,7 @@ class Store:
 
     def drop(self, ops: tuple[tuple[bytes, int, int, bytes], ...]) -> None:
         """Drops ops that nothing here supersedes: they were collected, or fell to a reset."""
+        last_read: dict[str, int] = {}
         for writer, generation, sequence, identity in ops:
             state = self.chains.get((writer, generation))
             if state is None:
@@ -413,7 +424,7 @@ class Store:
                 encoded = segment.ops[sequence - segment.header.first]
                 if op_hash(encoded) == identity:
                     op = decode_op(encoded)
-                    if self.replica.remove(op, encoded):
+                    if self._remove(op, encoded, last_read):
                         self._count(op, encoded, -1)
                     elif encoded in self.set_aside:
                         del self.set_aside[encoded]
@@ -421,6 +432,19 @@ class Store:
                     else:
                         continue  # What it waits for was accounted for, which no disk knows.
                     self.chains.drop((writer, generation), sequence, encoded)
+
+    def _remove(self, op: Op, encoded: bytes, last_read: dict[str, int]) -> bool:
+        """Removes a live op. `last_read` has the position of each key's last visible change."""
+        replica = self.replica
+        if (state := replica.state(op.key)) is not None:
+            last_read.setdefault(op.key, state.position)
+        if not replica.remove(op, encoded):
+            return False
+        if not (op.is_tombstone or 0 < op.expires_ms < (self.next_end_ms or self.wall_ms + 1)):
+            last_read[op.key] = replica.position
+        if state is not None and replica.state(op.key) is None:
+            self.removed.add(op.key, Removal(replica.position, last_read[op.key]))
+        return True
 
     def give_back_room(self) -> None:
         """Frees the memory of tables that once had many more entries than now."""

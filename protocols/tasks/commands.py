@@ -302,6 +302,8 @@ class LeaseTold(msgspec.Struct, frozen=True):
     token: int = 0
     ends_ms: int = 0
     since: int = 0
+    vector: bytes = b""
+    """What the last holder had seen of the blackboard."""
 
 
 class KeepStep(msgspec.Struct, frozen=True):

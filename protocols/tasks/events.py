@@ -681,6 +681,8 @@ class LeaseAsked(msgspec.Struct, frozen=True):
     ttl_ms: int
     follows_release: bool = False
     """It waits for the same commit as the release before it, so that it is not refused."""
+    vector: bytes = b""
+    """What the holder has seen of the blackboard, for the next one."""
 
 
 class WaitingDeclared(msgspec.Struct, frozen=True, tag="tasks.waiting-declared"):
@@ -730,6 +732,7 @@ class RunJob(msgspec.Struct, frozen=True):
     seller: str = ""
     """The remote worker whose price was accepted, or "" if any of the group may run it."""
     cause: bytes = b""
+    is_board_stale: bool = False
 
 
 class RunQuote(msgspec.Struct, frozen=True, tag="tasks.run-quote"):

@@ -12,7 +12,7 @@ import msgspec
 from mesh.limits import DEFERRED_BYTES, TAG_NAME_LIMIT, TAG_VALUE_LIMIT, TAGS_LIMIT, VALUE_LIMIT
 from mesh.sensitive_spans import SPANS_BYTES
 from mesh.topic_format import TopicEvent
-from protocols.signals import LabelsField, PriorityField
+from protocols.signals import LabelsField, PriorityField, VectorField
 from protocols.tasks.bounds import Amount, Amounts, CauseField, Duration, Written
 from protocols.tasks.pause_table import PauseTable
 from protocols.tasks.rosters import ListWorkers, WorkersListed
@@ -162,6 +162,10 @@ class Job(msgspec.Struct, frozen=True, array_like=True):
     share: CountField = 0
     """A hash of its principal or submitter. With `priority`, it orders the worker's queue."""
     cause: CauseField = b""
+    needs: VectorField = b""
+    """What the worker's copy of the blackboard must include. If it does not, the job goes back."""
+    inherits: VectorField = b""
+    """What the last holder of its exclusive key had seen. Without that, the job runs as stale."""
 
 
 class Assign(Message, frozen=True, array_like=True, tag="tasks.assign"):
@@ -194,6 +198,7 @@ SUSPECT = "suspect"
 LEASE_OVER = "lease-over"
 TOO_LATE = "too-late"
 RETURNED = "returned"
+BEHIND = "board-behind"
 IN_CROWD = " (it had many runs)"
 """Ends the message of an attempt whose worker died with a crowd, which no single leader can see."""
 NOT_HELD = "not-held"
@@ -213,6 +218,7 @@ class Rejected(Message, frozen=True, array_like=True, tag="tasks.rejected"):
     - ``too-late``: the task's deadline passed before the attempt could start.
     - ``returned``: the attempt had not started when its leader reclaimed it, or another leader has
       an attempt of that task and number there, or a later generation has adopted one.
+    - ``board-behind``: its copy of the blackboard has not reached `Job.needs` in time.
     - ``not-held``: the answer to `Adopt`.
     - ``outdated-worker``: the leader has found that the worker would misread the history.
     """
@@ -224,7 +230,7 @@ class Rejected(Message, frozen=True, array_like=True, tag="tasks.rejected"):
     @property
     def keeps_slot(self) -> bool:
         """Whether another task may have the slot."""
-        return self.reason in (SUSPECT, LEASE_OVER, TOO_LATE, RETURNED)
+        return self.reason in (SUSPECT, LEASE_OVER, TOO_LATE, RETURNED, BEHIND)
 
 
 class Outcome(msgspec.Struct, frozen=True, array_like=True):
@@ -254,11 +260,13 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
     """The handler's total spending, if it reported any and ended by itself."""
     workflow: WorkflowReport | None = None
     written: Written = ()
+    seen: VectorField = b""
+    """How far the worker's copy of the blackboard was at the end of an exclusive attempt."""
 
     @property
     def size(self) -> int:
         """About how many bytes its variable parts take."""
-        size, report = len(self.value) + len(self.error_message), self.workflow
+        size, report = len(self.value) + len(self.error_message) + len(self.seen), self.workflow
         for _, name in self.written:
             size += len(name)
         if report is not None:

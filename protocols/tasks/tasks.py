@@ -18,6 +18,7 @@ from protocols.identity import Keyring
 from protocols.machine import Instant, Now
 from protocols.quotes import QuotesAsked, QuotesOpened
 from protocols.signals import (
+    BoardCopy,
     DepartureLearned,
     DrainsKnown,
     LoadChanged,
@@ -36,6 +37,7 @@ from protocols.signals import (
     SlotsRecalled,
     SlotsWon,
     SpaceReported,
+    VectorAwaited,
 )
 from protocols.tasks import commands, messages
 from protocols.tasks.bounds import ActorTerms
@@ -100,6 +102,7 @@ class Tasks:
         rows: RowsOf,
         version: ActiveVersion | None = None,
         standby_has: StandbyHas = lambda partition, keys: None,
+        copy: BoardCopy | None = None,
     ) -> None:
         """Create the machine of one peer.
 
@@ -114,6 +117,7 @@ class Tasks:
             rows: reads the partitions that this peer leads.
             version: the mesh version, by default the newest.
             standby_has: reads the replicas of partitions whose only voter is another peer.
+            copy: says how far this peer's copy of the blackboard is.
         """
         version = version or ActiveVersion(NEWEST_VERSION)
         self._me = me = keyring.peer
@@ -122,7 +126,7 @@ class Tasks:
         self._leaders = leaders = Leaders(me, boot, catalogue)
         self._watches = watches = ResultWatches(parameters, catalogue, leaders, outbox)
         self._step_client = StepClient(boot, parameters, outbox, watches, version)
-        self._worker = Worker(me, boot, parameters, outbox, self._step_client)
+        self._worker = Worker(me, boot, parameters, outbox, self._step_client, copy)
         self._quoting = Quoting(boot, self._worker, outbox)
         self._cache = Cache(me, boot, catalogue, outbox)
         self._leader = leader = TaskLeader(
@@ -607,6 +611,7 @@ class Tasks:
         commands.OfferSeen: lambda self, command, now: self._board_claims.offered(command, now),
         commands.OfferGone: lambda self, command, now: self._board_claims.gone(command),
         commands.ClaimSeen: _on_claim_seen,
+        VectorAwaited: lambda self, command, now: self._worker.caught_up(command),
         SlotsGranted: lambda self, command, now: self._worker.lent(command),
         commands.LeaseTold: lambda self, command, now: self._leader.attempts.lease_told(
             command, now

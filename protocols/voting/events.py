@@ -145,6 +145,7 @@ class LeaseAnswered(msgspec.Struct, frozen=True):
     token: int = 0
     ends_ms: int = 0
     since: int = 0
+    vector: bytes = b""
 
 
 class LotDrawn(msgspec.Struct, frozen=True, tag="voting.lot-drawn"):

@@ -73,6 +73,7 @@ class LeaseVerdict(msgspec.Struct, frozen=True):
     whose: bytes = b""
     text: str = ""
     since: int = 0
+    vector: bytes = b""
 
 
 class LeaseQuestion(msgspec.Struct):
@@ -155,7 +156,10 @@ class Leases:
         told = AskLease(message.request, asked.action)
         whose = message.whose if is_so else b""
         since = max(each.since or each.token for each in alike)
-        self._tell(told, LeaseVerdict(message.verdict, message.token, ends_ms, whose, since=since))
+        self._tell(
+            told,
+            LeaseVerdict(message.verdict, message.token, ends_ms, whose, "", since, message.vector),
+        )
 
     def _tell(self, asked: AskLease, said: LeaseVerdict) -> None:
         text = said.text or TEXTS.get(said.verdict, "").format(name=asked.action.name)
@@ -169,7 +173,15 @@ class Leases:
         reason, ends_ms = "" if is_done else said.verdict, said.ends_ms
         self._out.emit(
             LeaseAnswered(
-                asked.request, asked.action, is_done, reason, text, said.token, ends_ms, said.since
+                asked.request,
+                asked.action,
+                is_done,
+                reason,
+                text,
+                said.token,
+                ends_ms,
+                said.since,
+                said.vector,
             )
         )
 
@@ -199,7 +211,7 @@ class Leases:
         if not isinstance(action, Renew) or held is None or held.holder.startswith(_whose(link)):
             return action
         left_ms = min(held.ends_ms - now.wall_ns // MILLISECOND_NS, TTL_LIMIT_MS)
-        return Renew(action.name, action.token, max(action.ttl_ms, left_ms))
+        return msgspec.structs.replace(action, ttl_ms=max(action.ttl_ms, left_ms))
 
     def _verdict(self, action: LeaseAction, link: bytes) -> str:
         """What this elector can say by itself of another's lease; "" where the log has to."""
@@ -270,7 +282,7 @@ class Leases:
             self._tell(AskLease(request, action), said)
         else:
             answer = LeaseAnswer(
-                request, said.verdict, said.token, said.ends_ms, said.whose, said.since
+                request, said.verdict, said.token, said.ends_ms, said.whose, said.since, said.vector
             )
             self._out.send(peer, answer)
 
@@ -297,18 +309,19 @@ def _fault_of(action: LeaseAction, link: bytes) -> str:
     return ""
 
 
-def _likeness(answer: LeaseAnswer) -> tuple[str, int]:
+def _likeness(answer: LeaseAnswer) -> tuple[str, int, bytes]:
     """What answers must have in common to be alike."""
-    return answer.verdict, answer.token if answer.verdict == DONE else 0
+    return answer.verdict, answer.token if answer.verdict == DONE else 0, answer.vector
 
 
 def _read(action: LeaseAction, result: Result) -> LeaseVerdict:
     """What the log made of an action."""
     lease = result.lease
     if isinstance(action, Acquire) and lease is not None and lease.holder == action.holder:
-        return LeaseVerdict(DONE, lease.token, lease.ends_ms)
+        return LeaseVerdict(DONE, lease.token, lease.ends_ms, vector=result.vector)
     if result.is_done:
-        return LeaseVerdict(DONE, result.version, lease.ends_ms if lease is not None else 0)
+        ends_ms = lease.ends_ms if lease is not None else 0
+        return LeaseVerdict(DONE, result.version, ends_ms, vector=result.vector)
     if result.reason == HELD and lease is not None:
         return LeaseVerdict(HELD, 0, lease.ends_ms, _peer_of(lease.holder))
     return LeaseVerdict(result.reason if result.reason in FINAL else BUSY)

@@ -17,6 +17,9 @@ A holder's name may end with `#` and a *tenant*, such as a task, that takes a le
 The ledger remembers since when a lease has had no other tenant. That is no part of the agreed
 state: a ledger that was restored, or has forgotten, knows of a shorter time, never of a longer one.
 
+A renewal or a release may leave a version vector of the blackboard, which the ledger passes on to
+the lease's next holder. Where there is none, actions, results and the state keep their old bytes.
+
 Invariants:
     ledger-is-bounded: keys, leases and bytes have limits; an action beyond them is refused.
     tokens-grow: no version or token is given twice.
@@ -24,11 +27,11 @@ Invariants:
 
 import hashlib
 from collections.abc import Iterable, Sequence
-from typing import Annotated
+from typing import Annotated, ClassVar
 
 import msgspec
 
-from protocols.signals import TENANT_MARK
+from protocols.signals import TENANT_MARK, VectorField
 from protocols.voting.panels import Lots, LotsState, Pledge, Reveal
 from protocols.wire import CountField, encode
 
@@ -39,6 +42,8 @@ KEYS_LIMIT = 10_000
 LEASES_LIMIT = 10_000
 BYTES_LIMIT = 8 * 1024 * 1024
 """Bytes of all keys and values."""
+VECTORS_LIMIT, VECTORS_BYTES_LIMIT = 4096, 1024 * 1024
+"""The vectors that are kept, and their bytes. The one that was left first makes room."""
 PARTS_LIMIT = 64
 """Checks, writes or reads of one transaction."""
 TTL_MOST_MS = 24 * 3600 * 1000
@@ -72,6 +77,7 @@ class Transact(msgspec.Struct, frozen=True, array_like=True, tag="transact"):
 class Acquire(msgspec.Struct, frozen=True, array_like=True, tag="acquire"):
     """A lease, if nobody holds it."""
 
+    verb: ClassVar[str] = "acquire"
     name: LedgerKey
     holder: LedgerKey
     ttl_ms: Annotated[int, msgspec.Meta(ge=1, le=TTL_MOST_MS)]
@@ -80,6 +86,7 @@ class Acquire(msgspec.Struct, frozen=True, array_like=True, tag="acquire"):
 class Renew(msgspec.Struct, frozen=True, array_like=True, tag="renew"):
     """A lease that is still held lasts so long from now on."""
 
+    verb: ClassVar[str] = "renew"
     name: LedgerKey
     token: Token
     ttl_ms: Annotated[int, msgspec.Meta(ge=1, le=TTL_MOST_MS)]
@@ -88,11 +95,35 @@ class Renew(msgspec.Struct, frozen=True, array_like=True, tag="renew"):
 class Release(msgspec.Struct, frozen=True, array_like=True, tag="release"):
     """A lease is given back."""
 
+    verb: ClassVar[str] = "release"
     name: LedgerKey
     token: Token
 
 
-Action = Transact | Acquire | Renew | Release | Pledge | Reveal
+class RenewWithVector(Renew, frozen=True, array_like=True, tag="voting.renew-with-vector"):
+    """A renewal that says what the holder has seen of the blackboard."""
+
+    vector: VectorField
+
+
+class ReleaseWithVector(Release, frozen=True, array_like=True, tag="voting.release-with-vector"):
+    """A release that says what the holder has seen of the blackboard."""
+
+    vector: VectorField
+
+
+Action = (
+    Transact | Acquire | Renew | Release | RenewWithVector | ReleaseWithVector | Pledge | Reveal
+)
+
+
+def with_vector(action: Acquire | Renew | Release, vector: bytes) -> Acquire | Renew | Release:
+    """Return an action that also leaves a vector for the next holder, if it can."""
+    if not vector or isinstance(action, Acquire):
+        return action
+    if isinstance(action, Renew):
+        return RenewWithVector(action.name, action.token, action.ttl_ms, vector)
+    return ReleaseWithVector(action.name, action.token, vector)
 
 
 class HeldLease(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -111,7 +142,7 @@ class Result(msgspec.Struct, frozen=True, array_like=True):
         reason: why not: ``changed``, ``held``, ``ended``, ``late`` or ``full``.
         version: the version of what it wrote, or the lease's token.
         values: for each key that was read, or whose check failed: its value (None where it
-            does not exist) and version.
+            does not exist) and version. For a lease, its `vector` in the same form.
         lease: of an acquired or renewed lease, or the one that is in the way.
     """
 
@@ -120,6 +151,11 @@ class Result(msgspec.Struct, frozen=True, array_like=True):
     version: int = 0
     values: tuple[tuple[str, bytes | None, int], ...] = ()
     lease: HeldLease | None = None
+
+    @property
+    def vector(self) -> bytes:
+        """The vector that was last left with a lease that was acquired or renewed."""
+        return (self.values[0][1] or b"") if self.values and self.lease is not None else b""
 
 
 class State(msgspec.Struct, frozen=True, array_like=True):
@@ -135,6 +171,12 @@ class State(msgspec.Struct, frozen=True, array_like=True):
     lots: LotsState = LotsState()
 
 
+class StateWithVectors(State, frozen=True, array_like=True):
+    """The state of a ledger that has vectors. They are in the order in which they were left."""
+
+    vectors: tuple[tuple[str, bytes], ...] = ()
+
+
 class Ledger:
     """The state that the log leads to.
 
@@ -148,6 +190,8 @@ class Ledger:
         self._leases: dict[str, HeldLease] = {}
         self._applied: dict[bytes, int] = {}
         self._bytes = 0
+        self._vectors: dict[str, bytes] = {}
+        self._vector_bytes = 0
         self._tenancies: dict[str, tuple[str, int]] = {}
         """By lease: its last tenant, and the first of that tenant's unbroken run of tokens."""
 
@@ -208,7 +252,9 @@ class Ledger:
             case Acquire():
                 held = self._leases.get(action.name)
                 if held is not None:
-                    return Result(False, "held", lease=held)
+                    # Several electors ask for one holder, and must all give it the same answer.
+                    values = self._vector_of(action.name) if held.holder == action.holder else ()
+                    return Result(False, "held", values=values, lease=held)
                 # A name may be of so many characters, and take four times as many bytes.
                 is_long = _size(action.name, action.holder.encode()) > 2 * KEY_LIMIT
                 if is_long or len(self._leases) >= LEASES_LIMIT:
@@ -218,18 +264,35 @@ class Ledger:
                 held = self._leases.get(action.name)
                 if held is None or held.token != action.token:
                     return Result(False, "ended", lease=held)
+                if isinstance(action, RenewWithVector):
+                    self._leave_vector(action.name, action.vector)
                 return self._hold(action.name, held.holder, held.token, time_ms + action.ttl_ms)
             case Release():
                 held = self._leases.get(action.name)
                 if held is None or held.token != action.token:
                     return Result(False, "ended", lease=held)
+                if isinstance(action, ReleaseWithVector):
+                    self._leave_vector(action.name, action.vector)
                 del self._leases[action.name]
                 return Result(True, version=held.token)
 
     def _hold(self, name: str, holder: str, token: int, ends_ms: int) -> Result:
         held = self._leases[name] = HeldLease(holder, token, ends_ms)
         self._note_tenant(name, holder, token)
-        return Result(True, version=token, lease=held)
+        return Result(True, version=token, values=self._vector_of(name), lease=held)
+
+    def _vector_of(self, name: str) -> tuple[tuple[str, bytes, int], ...]:
+        return ((name, self._vectors[name], 0),) if name in self._vectors else ()
+
+    def _leave_vector(self, name: str, vector: bytes) -> None:
+        vectors = self._vectors
+        if name in vectors:
+            self._vector_bytes -= _size(name, vectors.pop(name))
+        vectors[name] = vector
+        self._vector_bytes += _size(name, vector)
+        while len(vectors) > VECTORS_LIMIT or self._vector_bytes > VECTORS_BYTES_LIMIT:
+            oldest = next(iter(vectors))
+            self._vector_bytes -= _size(oldest, vectors.pop(oldest))
 
     def _transact(self, action: Transact, token: int) -> Result:
         changed = tuple(
@@ -280,20 +343,22 @@ class Ledger:
 
     def state(self) -> bytes:
         """All of it, in the one encoding that it has."""
-        return encode(
-            State(
-                tuple((key, *self._entries[key]) for key in sorted(self._entries)),
-                tuple((name, self._leases[name]) for name in sorted(self._leases)),
-                tuple(sorted(self._applied.items())),
-                self.lots.state(),
-            )
+        parts = (
+            tuple((key, *self._entries[key]) for key in sorted(self._entries)),
+            tuple((name, self._leases[name]) for name in sorted(self._leases)),
+            tuple(sorted(self._applied.items())),
+            self.lots.state(),
         )
+        vectors = tuple(self._vectors.items())
+        return encode(StateWithVectors(*parts, vectors) if vectors else State(*parts))
 
     def restore(self, state: bytes) -> None:
         """Takes a state that was written down here, or whose digest a quorum has finalised."""
         found = _state_decoder.decode(state)
         self._entries = {key: (value, version) for key, value, version in found.entries}
         self._leases = dict(found.leases)
+        self._vectors = dict(found.vectors)
+        self._vector_bytes = sum(_size(*each) for each in found.vectors)
         self._tenancies = {}
         for name, held in found.leases:
             self._note_tenant(name, held.holder, held.token)
@@ -307,10 +372,12 @@ class Ledger:
         assert len(self._leases) <= LEASES_LIMIT, "ledger-is-bounded"
         held = sum(_size(key, value) for key, (value, _) in self._entries.items())
         assert self._bytes == held <= BYTES_LIMIT, "ledger-is-bounded"
+        left = sum(_size(*each) for each in self._vectors.items())
+        assert self._vector_bytes == left <= VECTORS_BYTES_LIMIT, "ledger-is-bounded"
         self.lots.check()
 
 
-_state_decoder = msgspec.msgpack.Decoder(State)
+_state_decoder = msgspec.msgpack.Decoder(StateWithVectors)
 
 
 def state_digest(state: bytes) -> bytes:

@@ -9,8 +9,9 @@ from typing import Annotated
 
 import msgspec
 
+from protocols.signals import VECTOR_BYTES_LIMIT, VectorField
 from protocols.voting.answers import SignedAnswer
-from protocols.voting.blocks import BLOCK_LIMIT, SignedOrder
+from protocols.voting.blocks import ACTIONS_LIMIT, BLOCK_LIMIT, SignedOrder
 from protocols.voting.electorate import BUNDLE_LIMIT
 from protocols.voting.ledger import (
     BYTES_LIMIT,
@@ -18,7 +19,9 @@ from protocols.voting.ledger import (
     VALUE_LIMIT,
     Acquire,
     Release,
+    ReleaseWithVector,
     Renew,
+    RenewWithVector,
 )
 from protocols.voting.normalising import ANSWER_LIMIT
 from protocols.voting.requests import OPTIONS_LIMIT, QUESTION_LIMIT, REQUEST_LIMIT, HashField
@@ -30,7 +33,7 @@ EVIDENCE_LIMIT = 2048
 FILE_LIMIT = 512 * 1024
 """Bytes of a certificate with its bundle and texts."""
 PAYLOAD_LIMIT = 6 * 1024
-RESULTS_LIMIT = PARTS_LIMIT * (VALUE_LIMIT + 1024)
+RESULTS_LIMIT = PARTS_LIMIT * (VALUE_LIMIT + 1024) + ACTIONS_LIMIT * (VECTOR_BYTES_LIMIT + 1024)
 """Bytes of the encoded results of an order that reads no more than `PARTS_LIMIT` values."""
 OPEN_SHOWN_LIMIT = 256
 OVER_SHOWN_LIMIT = 8
@@ -191,7 +194,7 @@ class LeaseAsk(Message, frozen=True, array_like=True, tag="voting.lease-ask"):
     """A peer that is no elector wants a lease for an exclusive task."""
 
     request: CountField
-    action: Acquire | Renew | Release
+    action: Acquire | Renew | Release | RenewWithVector | ReleaseWithVector
 
 
 class LeaseAnswer(Message, frozen=True, array_like=True, tag="voting.lease-answer"):
@@ -209,6 +212,7 @@ class LeaseAnswer(Message, frozen=True, array_like=True, tag="voting.lease-answe
     ends_ms: CountField = 0
     whose: Annotated[bytes, msgspec.Meta(max_length=32)] = b""
     since: CountField = 0
+    vector: VectorField = b""
 
 
 # Who the electors are, and which of them lied.

@@ -1,8 +1,20 @@
-"""The ledger of the ordered log, written down a second time, without limits or encodings."""
+"""The ledger of the ordered log, written down a second time, without encodings or most limits."""
 
 from collections.abc import Sequence
 
-from protocols.voting.ledger import Acquire, Action, HeldLease, Release, Renew, Result, Transact
+from protocols.voting.ledger import (
+    VECTORS_BYTES_LIMIT,
+    VECTORS_LIMIT,
+    Acquire,
+    Action,
+    HeldLease,
+    Release,
+    ReleaseWithVector,
+    Renew,
+    RenewWithVector,
+    Result,
+    Transact,
+)
 from protocols.voting.panels import Pledge, Reveal
 
 PLACES = 2048
@@ -14,6 +26,7 @@ class LedgerModel:
     def __init__(self) -> None:
         self._entries: dict[str, tuple[bytes, int]] = {}
         self._leases: dict[str, HeldLease] = {}
+        self._vectors: dict[str, bytes] = {}
         self._height = 0
         self._place = 0
 
@@ -37,9 +50,18 @@ class LedgerModel:
         if isinstance(action, Transact):
             return self._transact(action, token)
         held = self._leases.get(action.name)
+        is_holder = (
+            held is not None and not isinstance(action, Acquire) and held.token == action.token
+        )
+        if is_holder and isinstance(action, RenewWithVector | ReleaseWithVector):
+            self._leave(action.name, action.vector)
+        left = (
+            ((action.name, self._vectors[action.name], 0),) if action.name in self._vectors else ()
+        )
         if isinstance(action, Acquire):
             if held is not None:
-                return Result(False, "held", lease=held)
+                values = left if held.holder == action.holder else ()
+                return Result(False, "held", values=values, lease=held)
             lease = HeldLease(action.holder, token, time_ms + action.ttl_ms)
         elif held is None or held.token != action.token:
             return Result(False, "ended", lease=held)
@@ -50,7 +72,18 @@ class LedgerModel:
             assert isinstance(action, Renew)
             lease = HeldLease(held.holder, held.token, time_ms + action.ttl_ms)
         self._leases[action.name] = lease
-        return Result(True, version=lease.token, lease=lease)
+        return Result(True, version=lease.token, values=left, lease=lease)
+
+    def _leave(self, name: str, vector: bytes) -> None:
+        vectors = self._vectors
+        vectors.pop(name, None)
+        vectors[name] = vector
+        while (
+            len(vectors) > VECTORS_LIMIT
+            or len("".join(vectors).encode()) + sum(map(len, vectors.values()))
+            > VECTORS_BYTES_LIMIT
+        ):
+            del vectors[next(iter(vectors))]
 
     def _read(self, key: str) -> tuple[str, bytes | None, int]:
         return (key, *self._entries.get(key, (None, 0)))

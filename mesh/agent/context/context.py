@@ -211,6 +211,15 @@ class Context(Publishing):
         return self._job.fencing_token
 
     @property
+    def is_board_stale(self) -> bool:
+        """Whether the blackboard may lack what the last holder of the exclusive key wrote.
+
+        An exclusive attempt waits up to five seconds for those writes to reach its peer, and then
+        runs without them. This can differ between attempts, so a workflow reads it in a step.
+        """
+        return self._job.is_board_stale
+
+    @property
     def deadline(self) -> float | None:
         """The `time.monotonic()` value at which this attempt times out, or None for no limit."""
         return self._ends_at

@@ -259,8 +259,11 @@ def _tell_grant(
 ) -> None:
     if as_json:
         token, left = (None, 0.0) if grant is None else (grant.token, round(grant.left, 3))
-        print_json({"name": name, "token": token, "seconds": left, "held": _row(holding)})
+        stale = {"stale": True} if grant is not None and grant.is_stale else {}
+        print_json({"name": name, "token": token, "seconds": left, "held": _row(holding), **stale})
     elif grant is not None:
+        if grant.is_stale:
+            say("mesh: this peer's blackboard may still lack what the lease's last holder wrote")
         print(grant.token)
     else:
         say(f"mesh: {why_not}")

@@ -70,7 +70,8 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
         cursor: The position from which to resume watching after this change, at any peer:
             ``watch(since=change.cursor)``.
         is_reset: Whether this change is part of a full snapshot, which is sent if the watch's
-            cursor is too old. Keys that the snapshot does not include no longer exist.
+            cursor is too old. Keys that the snapshot does not include no longer exist. An empty
+            snapshot is one change without an entry, whose key is the watched prefix.
     """
 
     key: str

@@ -49,11 +49,14 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True):
         ends: The local `time.monotonic` value until which the holder may rely on the lease. It is
             counted from before the request was sent, so it is never later than the time at which
             somebody else can acquire the lease.
+        is_stale: Whether the peer's blackboard lacks something that the last holder had seen when
+            it released the lease. The peer waits for that for 5 s, or half of `ttl` if less.
     """
 
     name: str
     token: int
     ends: float
+    is_stale: bool = False
 
     @property
     def is_held(self) -> bool:
@@ -171,7 +174,9 @@ def holding_asked(name: str) -> BoardAsked:
 
 
 def _grant(name: str, told: Mapping[str, Any], ends: float) -> Grant | None:
-    return Grant(name=name, token=told["version"], ends=ends) if _has_room(told)["done"] else None
+    if not _has_room(told)["done"]:
+        return None
+    return Grant(name=name, token=told["version"], ends=ends, is_stale=told.get("stale", False))
 
 
 def _has_room(told: Mapping[str, Any]) -> Mapping[str, Any]:

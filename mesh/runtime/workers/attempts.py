@@ -164,6 +164,7 @@ def local_job(number: int, run: RunJob) -> LocalJob:
         space=run.space,
         principal=run.principal,
         fencing_token=run.fencing_token,
+        is_board_stale=run.is_board_stale,
         # Handlers pass it on as a header, and it may come from another peer.
         tracestate=carried(run.tracestate),
         steps=run.steps,

@@ -50,6 +50,7 @@ from protocols.machine import MILLISECOND_NS, Instant, Now
 from protocols.outbox import Outbox
 
 JITTER_PERCENT = 20
+REPEAT_NS = 400 * MILLISECOND_NS
 LEFT_OUT_LIMIT = 65_536
 """Spans that one reset counts as known; where more were left out, another follows."""
 HEADS_LIMIT = 64
@@ -102,6 +103,9 @@ class Session(msgspec.Struct):
     """Begun when that peer was first met in this boot."""
     left_out: list[tuple[Chain, int, int]] = []
     """What is taken on trust to be superseded, or collected."""
+    asked_at: Instant = 0
+    repeat_ns: int = REPEAT_NS
+    """While a reader waits, a question is repeated after this time, which then doubles."""
 
 
 class AntiEntropy:
@@ -181,6 +185,21 @@ class AntiEntropy:
             if self._next_at is not None and self._next_at > soon:
                 self._schedule(now)
 
+    def hurry(self, writer: bytes, now: Now) -> None:
+        """A reader waits for a writer's ops: compares now, or repeats an unanswered question."""
+        at, session = now.monotonic_ns, self._session
+        if session is not None and self.is_asking(at):
+            if at >= session.asked_at + session.repeat_ns:
+                # Under a new number, for a second answer would be taken for the last piece.
+                self._number = session.number = self._number + 1
+                session.repeat_ns *= 2
+                self._ask_next(session, at)
+        elif self.members:
+            digest = self.digest(is_reply_wanted=True, now=now)
+            for peer in dict.fromkeys((writer, self._rng.choice(list(self.members)))):
+                if peer in self.members:
+                    self._outbox.send(peer, digest)
+
     def is_asking(self, now: Instant) -> bool:
         """Whether some member is being asked for ops."""
         return self._session is not None and self._session.ends > now
@@ -231,9 +250,10 @@ class AntiEntropy:
             now + self._parameters.session_ns,
             link in self._unmet,
         )
-        self._ask_next(self._session)
+        self._ask_next(self._session, now)
 
-    def _ask_next(self, session: Session) -> None:
+    def _ask_next(self, session: Session, now: Instant) -> None:
+        session.asked_at = now
         have = tuple(
             Reach(*chain, spans.prefix, spans.told) for chain, spans in session.have.items()
         )
@@ -279,7 +299,7 @@ class AntiEntropy:
         if delta.is_more and moved:
             soon = now.monotonic_ns + self._parameters.want_timeout_ns
             session.ends = min(soon, session.latest)
-            self._ask_next(session)
+            self._ask_next(session, now.monotonic_ns)
             return None
         self._session = None
         self._turns.answered(link)

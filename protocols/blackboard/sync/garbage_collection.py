@@ -44,10 +44,18 @@ from protocols.blackboard.records import (
 )
 from protocols.blackboard.store import Store
 from protocols.blackboard.sync.shared_clock import SharedClock
+from protocols.blackboard.values.crdts import resets_to_restate
 from protocols.blackboard.values.receipts import is_receipt
+from protocols.blackboard.values.resets import (
+    RESET_SUFFIX,
+    SUMS,
+    WRITER_FIELD_BYTES,
+    is_reset,
+    sum_field,
+)
 from protocols.blackboard.writes.writers import Writers
 from protocols.errors import Malformed
-from protocols.identity import Keyring
+from protocols.identity import PEER_ID_BYTES, Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
 from protocols.quorum import tolerated
@@ -107,6 +115,7 @@ class GarbageCollector:
         self.mine: Statement | None = None
         """What this peer stated last, also before a restart."""
         self._next_at: Instant | None = None
+        self._resets: dict[Op, None] = {}
 
     # Stating.
 
@@ -285,6 +294,7 @@ class GarbageCollector:
             return 0
         frontier = least([store.chains.prefixes(), *(each.vector for each in heard)])
         gone, is_needed = [], self._needed_receipts(len(heard), now)
+        sums: list[Op] = []
         for identity, op in store.collectable.items():
             if not op.is_tombstone and not clock.has_passed(op.expires_ms + EXPIRED_FOR_MS, now):
                 continue
@@ -293,6 +303,10 @@ class GarbageCollector:
             dots = (*op.context, op.dot)
             if any(each > frontier.get((writer, number), 0) for writer, number, each in dots):
                 continue
+            if op.type in SUMS:
+                if is_reset(op) and self._may_be_needed(op, now):
+                    continue
+                sums.append(op)
             gone.append((*op.dot, identity))
             # What it superseded nobody can account for any more: that is below the floor, too.
             for writer, generation, sequence in dots:
@@ -304,7 +318,42 @@ class GarbageCollector:
             store.drop(tuple(gone))
             self._outbox.persist(OpsDropped(tuple(gone)))
             self._outbox.persist(FloorKept(vector_of(floor)))
+        for op in sums:
+            self._review_resets(op, now)
         return len(gone)
+
+    def _may_be_needed(self, reset: Op, now: Now) -> bool:
+        """Whether a reset's series has survived, or may have in an op that is still on its way."""
+        said = self.statements.get(reset.field[:PEER_ID_BYTES])
+        if said is not None:
+            chain = (said.author, int.from_bytes(reset.field[PEER_ID_BYTES:WRITER_FIELD_BYTES]))
+            state = self._store.chains.get(chain)
+            is_behind = state is not None and state.known.prefix < said.vector.get(chain, 0)
+            if (
+                is_behind
+                and said.heard_ms + self._parameters.horizon_ms > now.wall_ns // MILLISECOND_NS
+            ):
+                return True
+        return reset in self._review_resets(reset, now)
+
+    def _review_resets(self, op: Op, now: Now) -> list[Op]:
+        """Notes and returns those resets of an op's sum that have to be restated."""
+        replica, field = self._store.replica, sum_field(op)
+        is_shown = replica.mask(op.key, self._clock.shared(now).wall_ns // MILLISECOND_NS)
+
+        def shown_in(field: bytes) -> list[Op]:
+            live = replica.beside(msgspec.structs.replace(op, field=field))
+            return [each for each, _ in live if is_shown is None or is_shown(each.writer)]
+
+        found = resets_to_restate(shown_in(field), shown_in(field + RESET_SUFFIX))
+        if len(self._resets) < COLLECTED_LIMIT:
+            self._resets.update(dict.fromkeys(found))
+        return found
+
+    def take_resets(self) -> list[Op]:
+        """Returns the resets that collecting has found to be in the wrong form (`resets`)."""
+        found, self._resets = list(self._resets), {}
+        return found
 
     def _needed_receipts(self, heard: int, now: Now) -> Callable[[Op], bool]:
         """Returns a test for the expired receipts that have to stay.

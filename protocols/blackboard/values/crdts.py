@@ -25,7 +25,16 @@ from protocols.blackboard.keys import (
 from protocols.blackboard.log.ops import PUT, Op
 from protocols.blackboard.values.pheromones import Deposit, deposit_of, left_of
 from protocols.blackboard.values.receipts import TALLY_BYTES, Receipt, correction_in
+from protocols.blackboard.values.resets import (
+    RESET_SUFFIX,
+    WRITER_FIELD_BYTES,
+    Reset,
+    furthest,
+    is_reset,
+    reset_in,
+)
 from protocols.errors import Malformed
+from protocols.wire import CountField
 
 COUNT_LIMIT = 2**62
 ENTRY_BYTES = 100
@@ -33,11 +42,14 @@ ENTRY_BYTES = 100
 
 Cells = Mapping[bytes, Iterable[Op]]
 """The live ops of one type, by field."""
-Deductions = dict[bytes, list[tuple[int, int]]]
-"""The amounts that a tally holds in surplus, each with its time, by the tally's field."""
+Deductions = dict[bytes, list[tuple[int, int, int]]]
+"""What a tally holds in surplus, by its field: the number of each op, its amount and its time."""
 
 _order, _stamp = attrgetter("order"), attrgetter("stamp")
 _encoder = msgspec.msgpack.Encoder()
+_count_decoder: msgspec.msgpack.Decoder[int | tuple[int, CountField]] = msgspec.msgpack.Decoder(
+    int | tuple[int, CountField]
+)
 
 
 class Entry(msgspec.Struct, frozen=True, gc=False):
@@ -109,13 +121,45 @@ def _deductions(cells: Cells, wall_ms: int, surplus: Collection[Receipt]) -> Ded
         stated += [(field, each) for each in corrections if each is not None]
     found: Deductions = {}
     for effect, deduction in dict(sorted(stated)).items():
-        found.setdefault(effect[:TALLY_BYTES], []).append(deduction)
+        sequence = int.from_bytes(effect[TALLY_BYTES:])
+        found.setdefault(effect[:TALLY_BYTES], []).append((sequence, *deduction))
     return found
 
 
+def _taken_from(op: Op, series: int, cells: Cells, deductions: Deductions) -> list[tuple[int, int]]:
+    """The amounts in a sum's op that do not count, each with its time."""
+    resets = cells.get(op.field + RESET_SUFFIX)
+    reset = furthest(resets, series) if resets else None
+    taken = [] if reset is None else [(reset.amount, reset.at_ms)]
+    for sequence, amount, at_ms in deductions.get(op.field, ()):
+        if reset is None or sequence > reset.sequence:
+            taken.append((amount, at_ms))
+    return taken
+
+
+def reset_of(op: Op) -> Reset | None:
+    """The reset that takes all of a sum's op away; None if the op adds nothing."""
+    if op.action == PUT and op.type == COUNTER and (count := count_in(op)) is not None:
+        return Reset(op.sequence, count[1], count[0], 0)
+    if op.action == PUT and op.type == PHEROMONE and (deposit := deposit_in(op)) is not None:
+        return Reset(op.sequence, deposit.series, deposit.amount, deposit.at_ms)
+    return None
+
+
+def resets_to_restate(sums: Iterable[Op], resets: Collection[Op]) -> list[Op]:
+    """Of a cell's resets, the tombstones that have to last, or else the puts that need not."""
+    needed = {furthest(resets, each.series) for each in map(reset_of, sums) if each is not None}
+    needed.discard(None)
+    lasting = [op for op in resets if op.is_lasting]
+    if not needed:
+        return lasting
+    needed.difference_update(map(reset_in, lasting))
+    return [op for op in resets if reset_in(op) in needed]
+
+
 def is_correction(op: Op) -> bool:
-    """Whether an op only takes a surplus out of a sum."""
-    return op.type in _SUMS and correction_in(op) is not None
+    """Whether an op only takes something out of a sum: a surplus, or what was deleted."""
+    return op.type in _SUMS and (is_reset(op) or correction_in(op) is not None)
 
 
 def is_there(op: Op, wall_ms: int) -> bool:
@@ -123,18 +167,21 @@ def is_there(op: Op, wall_ms: int) -> bool:
     return op.action == PUT and not 0 < op.expires_ms <= wall_ms
 
 
-def count_in(op: Op) -> int | None:
-    """What an op counts; None where a liar wrote it."""
+def count_in(op: Op) -> tuple[int, int] | None:
+    """What an op counts, and its series; None for a correction, or where a liar wrote it."""
     try:
-        return msgspec.msgpack.decode(op.value, type=int)
+        count = _count_decoder.decode(op.value)
     except (msgspec.MsgspecError, RecursionError):
         return None
+    if isinstance(count, int):
+        return count, 0
+    return count if len(op.field) == WRITER_FIELD_BYTES else None
 
 
 def deposit_in(op: Op) -> Deposit | None:
     """What an op deposits; None where a liar wrote it."""
     try:
-        return deposit_of(msgspec.msgpack.decode(op.value))
+        return None if is_reset(op) else deposit_of(msgspec.msgpack.decode(op.value))
     except (Malformed, msgspec.MsgspecError, ValueError, RecursionError):
         return None
 
@@ -164,7 +211,8 @@ def _counter(cells: Cells, wall_ms: int, deductions: Deductions) -> Reading | No
         for op in ops:
             count = count_in(op) if is_there(op, wall_ms) else None
             if count is not None:
-                total += count - sum(amount for amount, _ in deductions.get(op.field, ()))
+                added, series = count
+                total += added - sum(each for each, _ in _taken_from(op, series, cells, deductions))
                 newest = op if newest is None or op.order > newest.order else newest
     if newest is None:
         return None
@@ -178,7 +226,7 @@ def _pheromone(cells: Cells, wall_ms: int, deductions: Deductions) -> Reading | 
             deposit = deposit_in(op) if is_there(op, wall_ms) else None
             if deposit is not None:
                 left = deposit.left(wall_ms)
-                for amount, at_ms in deductions.get(op.field, ()):
+                for amount, at_ms in _taken_from(op, deposit.series, cells, deductions):
                     left -= left_of(
                         amount, max(wall_ms, deposit.at_ms) - at_ms, deposit.half_life_ms
                     )

@@ -59,11 +59,13 @@ class Deposit(NamedTuple):
         amount: micro-units, as of `at_ms`.
         at_ms: wall clock, milliseconds.
         half_life_ms: of the key, as this writer knew it.
+        series: the number of the op with which the writer began at zero; see `resets`.
     """
 
     amount: int
     at_ms: int
     half_life_ms: int
+    series: int = 0
 
     def left(self, wall_ms: int) -> int:
         """Micro-units that are left at a time."""
@@ -84,6 +86,7 @@ class Deposit(NamedTuple):
             min(self.left(at_ms) + left_of(amount, at_ms - wall_ms, half_life_ms), AMOUNT_LIMIT),
             at_ms,
             half_life_ms,
+            self.series,
         )
 
 
@@ -95,10 +98,9 @@ def deposit_of(value: object) -> Deposit:
     """
     if (
         isinstance(value, list)
-        and len(value) == 3
-        and all(type(each) is int for each in value)
+        and len(value) in (3, 4)
+        and all(type(each) is int and 0 <= each < 2**62 for each in value)
         and 0 <= value[0] <= AMOUNT_LIMIT
-        and 0 <= value[1] < 2**62
         and 0 < value[2] <= HALF_LIFE_LIMIT_MS
     ):
         return Deposit(*value)

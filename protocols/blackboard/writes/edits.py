@@ -42,6 +42,7 @@ from protocols.blackboard.values.crdts import (
     deposit_in,
     is_correction,
     is_there,
+    reset_of,
 )
 from protocols.blackboard.values.pheromones import (
     AMOUNT_LIMIT,
@@ -61,6 +62,7 @@ from protocols.blackboard.values.receipts import (
     digest_of,
 )
 from protocols.blackboard.values.replica import Cell, KeyState, Replica
+from protocols.blackboard.values.resets import RESET_SUFFIX, SUMS, furthest, is_reset
 from protocols.errors import Malformed, Refused
 from protocols.wire import encode
 
@@ -98,7 +100,9 @@ class OpBuilder:
         policies: Policies | None = None,
         has_identity: bool = False,
         cause: bytes = b"",
+        has_resets: bool = False,
     ) -> None:
+        self._has_resets = has_resets
         self._has_identity = has_identity
         self._cause = cause
         self._tallies: dict[tuple[str, str], bytes] = {}  # their fields, by key and type
@@ -183,13 +187,25 @@ class OpBuilder:
             ends_ms = self._wall_ms + max(fades_ms, 2 * REMEMBERED_MS)
         self._note(holding.key, holding.type, surplus.effect, surplus.correction, [], ends_ms)
 
+    def restate(self, reset: Op) -> None:
+        """Turns a reset that is a tombstone into a put, or the other way round."""
+        action = PUT if reset.is_tombstone else DELETE
+        self._note(reset.key, reset.type, reset.field, reset.value, [reset], action=action)
+
     def _note(
-        self, key: str, type_: str, field: bytes, value: bytes, sources: list[Op], ends_ms: int = 0
+        self,
+        key: str,
+        type_: str,
+        field: bytes,
+        value: bytes,
+        sources: list[Op],
+        ends_ms: int = 0,
+        action: str = PUT,
     ) -> None:
         """Adds an op that is no client's edit, so no policy applies. Without a value it deletes."""
         op = Op(
-            self._writer, self._generation, self._next, key, type_, field, PUT if value else DELETE,
-            value, context_of(sources), self._wall_ms << 16, ends_ms,
+            self._writer, self._generation, self._next, key, type_, field,
+            action if value else DELETE, value, context_of(sources), self._wall_ms << 16, ends_ms,
         )  # fmt: skip
         encoded = encode(op)
         _check_readable(encoded)
@@ -247,9 +263,35 @@ class OpBuilder:
         if not cells:
             type_ = present or REGISTER
             self._add(key, type_, b"", DELETE, b"")
-        for type_, field in sorted(cells):
-            self._add(key, type_, field, DELETE, b"")
+        reset: set[Cell] = set()
+        for type_, field in sorted(cells):  # A sum comes before its resets.
+            if (type_, field) in reset:
+                continue
+            seen = self._shown_in(key, type_, field) if self._has_resets and type_ in SUMS else []
+            # A reset that is deleted goes on saying the same for as long as its tombstone lives.
+            earlier = furthest(filter(is_reset, seen))
+            self._add(key, type_, field, DELETE, b"" if earlier is None else encode(earlier))
+            if self._reset(seen):
+                reset.add((type_, field + RESET_SUFFIX))
         self._emptied[key] = None
+
+    def _shown_in(self, key: str, type_: str, field: bytes) -> list[Op]:
+        is_shown = self._replica.mask(key, self._wall_ms)
+        ops = self._to_supersede(key, type_, field)
+        return [op for op in ops if is_shown is None or is_shown(op.writer)]
+
+    def _reset(self, deleted: list[Op]) -> bool:
+        """Makes the reset of a cell whose writer may be adding to it, and says whether it did."""
+        for op in deleted:
+            is_its_own = op.field.startswith(op.writer) and len(op.field) <= TALLY_BYTES
+            is_foreign = op.chain != (self._writer, self._generation)
+            if is_its_own and is_foreign and (reset := reset_of(op)) is not None:
+                field = op.field + RESET_SUFFIX
+                sources = [op, *self._to_supersede(op.key, op.type, field)]
+                if len(context_of(sources)) <= NAMED_LIMIT:  # Only a liar's ops name more.
+                    self._append(op.key, op.type, field, DELETE, encode(reset), sources)
+                    return True
+        return False
 
     def _filled_cells(self, key: str) -> dict[Cell, None]:
         """The cells that hold a put that shows, the ops of this request counted."""
@@ -320,14 +362,19 @@ class OpBuilder:
         amount = _whole(edit.value, -COUNT_LIMIT, COUNT_LIMIT, "an amount to count by")
         field = self._sum_field(key, COUNTER)
         before = self._own_sum(key, COUNTER, field)
-        total = amount + ((count_in(before) if before is not None else 0) or 0)
+        total, series = (count_in(before) if before is not None else None) or (0, self._series())
+        total += amount
         if not -COUNT_LIMIT <= total <= COUNT_LIMIT:
             raise Refused(
                 "BadValue",
                 f"the counter {key} would leave its range, which is -{COUNT_LIMIT} to "
                 f"{COUNT_LIMIT}",
             )
-        self._add(key, COUNTER, field, PUT, encode(total), edit)
+        self._add(key, COUNTER, field, PUT, encode((total, series) if series else total), edit)
+
+    def _series(self) -> int:
+        """The number of a series that begins with the next op (`resets`)."""
+        return self._next if self._has_resets and not self._has_identity else 0
 
     def _deposit(self, edit: Edit, key: str) -> None:
         amount = _whole(edit.value, 1, AMOUNT_LIMIT, "a deposit in micro-units")
@@ -339,11 +386,12 @@ class OpBuilder:
         half_life_ms = edit.half_life_ms or self._half_life_of(key)
         field = self._sum_field(key, PHEROMONE)
         before = self._own_sum(key, PHEROMONE, field)
-        deposit = Deposit(amount, self._wall_ms, half_life_ms)
+        deposit = Deposit(amount, self._wall_ms, half_life_ms, self._series())
         past = deposit_in(before) if before is not None else None
         if past is not None:
             deposit = past.and_more(amount, self._wall_ms, half_life_ms)
-        self._add(key, PHEROMONE, field, PUT, encode(list(deposit)), edit)
+        value = encode(list(deposit if deposit.series else deposit[:3]))
+        self._add(key, PHEROMONE, field, PUT, value, edit)
 
     def _half_life_of(self, key: str) -> int:
         """The half-life of the key's newest deposit, or of its policy."""
@@ -579,6 +627,7 @@ def make_ops(
     policies: Policies | None = None,
     once: Once | None = None,
     cause: bytes = b"",
+    has_resets: bool = False,
 ) -> list[EncodedOp]:
     """The ops of a local request, numbered from `first`.
 
@@ -586,7 +635,7 @@ def make_ops(
         Refused: nothing has changed.
     """
     builder = OpBuilder(
-        replica, writer, generation, first, wall_ms, policies, once is not None, cause
+        replica, writer, generation, first, wall_ms, policies, once is not None, cause, has_resets
     )
     added = []
     for index, edit in enumerate(edits):

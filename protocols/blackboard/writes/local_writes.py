@@ -38,6 +38,7 @@ from protocols.blackboard.parameters import (
 from protocols.blackboard.store import Store
 from protocols.blackboard.values.policies import Policies
 from protocols.blackboard.values.receipts import ADDING, RECEIPTS, REMEMBERED_MS, digest_of
+from protocols.blackboard.values.resets import RESETS
 from protocols.blackboard.writes.edits import OpBuilder, make_ops
 from protocols.errors import Refused
 from protocols.identity import Keyring
@@ -221,6 +222,7 @@ class LocalWrites:
         ops = make_ops(
             store.replica, command.edits, me, generation, self._next, wall_ms, self._policies, once,
             cause=command.cause if self._version.allows("causes") else b"",
+            has_resets=self._version.allows(RESETS),
         )  # fmt: skip
         size = sum(len(encoded) for _, encoded in ops)
         if size > SEGMENT_BYTES_LIMIT:
@@ -286,8 +288,29 @@ class LocalWrites:
                     builder.correct(surplus, holding)
             if len(builder.ops) >= CORRECTIONS_LIMIT:
                 break
-        if builder.ops:
-            _, part = self._sign(generation, builder.ops, sync=True)
+        self._publish(generation, builder.ops)
+
+    def restate_resets(self, resets: list[Op], now: Now) -> None:
+        """Makes resets last that are needed, and lets those be collected that no longer are."""
+        if not (resets and self._is_ready and self._version.allows(RESETS)):
+            return
+        replica, me = self._store.replica, self._keyring.peer
+        wall_ms = now.wall_ns // MILLISECOND_NS
+        generation = self._generation_at(wall_ms)
+        builder = OpBuilder(replica, me, generation, self._next, wall_ms)
+        size = 0
+        for reset in resets:
+            is_shown = replica.mask(reset.key, wall_ms)
+            if (is_shown is None or is_shown(me)) and size < SEGMENT_BYTES_LIMIT // 2:
+                with suppress(Refused):  # Only a liar's op has a context that cannot be named.
+                    builder.restate(reset)
+                    size += len(builder.ops[-1][1])
+        self._publish(generation, builder.ops)
+
+    def _publish(self, generation: int, ops: list[EncodedOp]) -> None:
+        """Signs and pushes ops that no client waits for."""
+        if ops:
+            _, part = self._sign(generation, ops, sync=True)
             for peer in self._members:
                 self._outbox.send(peer, Push((part,), is_ack_wanted=False))
 

@@ -96,7 +96,7 @@ from protocols.tasks.state.task import (
 )
 from protocols.tasks.state.timers import Timers
 
-JOB_BYTES = 262
+JOB_BYTES = 268
 """An upper bound on the size of a job, apart from its input and tracestate."""
 OBSERVED_NS = 100 * MILLISECOND_NS
 JUDGED = (OK, "failed", "rejected", CRASHED)
@@ -216,12 +216,14 @@ class Attempts:
             job_size += len(memory) + len(task.envelope.sensitive)
             if number > 1:
                 job_size += self._begin_again(task, now)
+            job = job_of(task, attempt, wall, self._term_of(task), is_ordered, memory)
+            job_size += len(job.needs) + len(job.inherits)
             if jobs and size + job_size > MESSAGE_BYTES:
                 outbox.send(
                     peer, Assign(shown, pool.skill, pool.version, tuple(jobs), pool.requires)
                 )
                 jobs, size = [], 0
-            jobs.append(job_of(task, attempt, wall, self._term_of(task), is_ordered, memory))
+            jobs.append(job)
             size += job_size
         pool.running += len(tasks)
         pool.seat(slots, tasks)
@@ -399,7 +401,7 @@ class Attempts:
             has_stopped = outcome.status != LOST and outcome.error_kind != NOT_STOPPED
             if attempt.token and has_stopped:
                 attempt.is_over = True
-                self._exclusion.heard_end(task, attempt.number)
+                self._exclusion.heard_end(task, attempt.number, outcome.seen)
             if task.state in FINISHED:
                 self._stopped(task, attempt if has_stopped else None)
                 continue
@@ -865,6 +867,7 @@ def job_of(
         envelope.sensitive,
         priority=envelope.priority if is_ordered else 0,
         share=crc32(envelope.submitter.encode()) if is_ordered else 0,
+        inherits=b"" if task.lease is None else task.lease.written or task.lease.vector,
         cause=envelope.cause,
     )  # fmt: skip
 

@@ -35,6 +35,7 @@ from protocols.tasks.lifecycle.retry_policy import RetryPolicy
 from protocols.tasks.messages import (
     ANEW,
     AWAY,
+    BEHIND,
     IN_CROWD,
     LEASE_OVER,
     NIL,
@@ -517,7 +518,7 @@ class Outcomes:
             self._record(task, attempt)
             self._shorten(task, attempt)
             return
-        if task.pool.placing or attempt.is_held_up or reason in (SUSPECT, LEASE_OVER):
+        if task.pool.placing or attempt.is_held_up or reason in (SUSPECT, LEASE_OVER, BEHIND):
             # A peer that refuses everything looks idle, and would be chosen again and again.
             self._avoid(task, attempt.peer, now.monotonic_ns)
         if task.refusals >= REFUSALS_FREE and not is_returned:

@@ -15,6 +15,9 @@ A lease can still expire under a workflow, when its peer or the whole mesh is aw
 has had the key by the time that the workflow gets it back, its recorded steps may be out of date.
 The workflow is then reported as *overtaken*.
 
+An attempt's outcome says how far its peer's copy of the blackboard was. The next renewal or the
+release puts that version vector into the log, from where the key's next attempt inherits it.
+
 Invariants:
     one-holder: at most one task of a key holds or requests its lease.
     bounded-leases: the number of leases that are requested or held is bounded.
@@ -122,8 +125,8 @@ class Exclusion(TimedPart):
         self._suspended = 0
         """How many of the active leases are held for suspended workflows."""
         self._asked: dict[int, Lease] = {}
-        self._releases: OrderedDict[int, tuple[str, int, Task | None, int, int]] = OrderedDict()
-        """Releases that have not been answered yet: the name, the token, the task if it is known,
+        self._releases: OrderedDict[int, tuple[LeaseAsked, Task | None, int, int]] = OrderedDict()
+        """Releases that have not been answered yet: the request, the task if it is known,
         the time of the next try, and the number of tries left."""
         self._lapsing: OrderedDict[tuple[str, int], tuple[str, int]] = OrderedDict()
         self._stopping: OrderedDict[tuple[str, int], _Stopping] = OrderedDict()
@@ -165,7 +168,7 @@ class Exclusion(TimedPart):
         if lease.is_suspended:
             self._drop(lease)
             if lease.token:
-                self._release(name, lease.token, lease.task)
+                self._release(name, lease.token, lease.task, lease.written)
 
     def _resume(self, lease: Lease) -> None:
         """Make a workflow that is resuming wait until the log has confirmed its lease."""
@@ -198,7 +201,7 @@ class Exclusion(TimedPart):
         if lease is not None:
             self._drop(lease)
             if lease.token:
-                self._release(lease.name, lease.token, lease.task)
+                self._release(lease.name, lease.token, lease.task, lease.written)
         return was_aside
 
     def take_back(self, task: Task) -> None:
@@ -217,7 +220,7 @@ class Exclusion(TimedPart):
             return True
         if lease is not None:
             self._drop(lease)
-            self._release(lease.name, lease.token, lease.task)
+            self._release(lease.name, lease.token, lease.task, lease.written)
         self.enter(task, True)
         return False
 
@@ -244,7 +247,7 @@ class Exclusion(TimedPart):
             return
         self._drop(lease)
         if attempt.is_over:
-            self._release(lease.name, lease.token, lease.task)
+            self._release(lease.name, lease.token, lease.task, lease.written)
             return
         self._lapsing[(task.id, attempt.number)] = (lease.name, lease.token)
         if len(self._lapsing) > LAPSING_LIMIT:
@@ -279,12 +282,15 @@ class Exclusion(TimedPart):
                     del self._stopping[key]
                 return
 
-    def heard_end(self, task: Task, number: int) -> None:
-        """Release the lease of an abandoned attempt that is now known to have ended."""
+    def heard_end(self, task: Task, number: int, seen: bytes = b"") -> None:
+        """Note what an attempt had seen when it ended. If it was abandoned, release its lease."""
+        seen = seen if task.envelope.exclusive else b""  # Nobody else has a key without a name.
+        if seen and task.lease and task.current and task.current.number == number:
+            task.lease.written = seen
         self._stopping.pop((task.id, number), None)
         lapsing = self._lapsing.pop((task.id, number), None)
         if lapsing is not None:
-            self._release(*lapsing, task)
+            self._release(*lapsing, task, seen)
 
     def left(self, task: Task) -> None:
         """Forget a task that is no longer led here. Its new leader decides on lease and result."""
@@ -299,7 +305,7 @@ class Exclusion(TimedPart):
             lease.pending = None
         self._drop(lease)
         if lease.token and task.current is None and not is_between_steps(task):
-            self._release(lease.name, lease.token, lease.task)
+            self._release(lease.name, lease.token, lease.task, lease.written)
 
     def restored(self, task: Task, attempt: Attempt, now: int) -> bool:
         """Restore and renew the lease of an attempt from before a restart or a failover.
@@ -372,22 +378,29 @@ class Exclusion(TimedPart):
         lease.due = now.monotonic_ns + LEASE_AGAIN_NS
         self.due = min(self.due, lease.due)
         asked = LeaseAsked(
-            lease.request, lease.verb, lease.name, lease.holder, lease.token, lease.ttl_ms
+            lease.request,
+            lease.verb,
+            lease.name,
+            lease.holder,
+            lease.token,
+            lease.ttl_ms,
+            vector=lease.written,
         )
         if lease.verb == ACQUIRE and (releaser := self._releasers.pop(lease.name, None)):
             self._outbox.emit_about(releaser, replace(asked, follows_release=True))
         else:
             self._outbox.emit(asked)
 
-    def _release(self, name: str, token: int, task: Task | None) -> None:
+    def _release(self, name: str, token: int, task: Task | None, seen: bytes = b"") -> None:
         self._counter += 1
-        self._releases[self._counter] = (name, token, task, 0, RELEASE_TRIES)
+        release = LeaseAsked(self._counter, RELEASE, name, "", token, 0, vector=seen)
+        self._releases[self._counter] = (release, task, 0, RELEASE_TRIES)
         self.due = 0
         if len(self._releases) > RELEASES_LIMIT:
             self._forget_release(next(iter(self._releases)))
 
     def _forget_release(self, request: int) -> None:
-        self._releasers.pop(self._releases.pop(request)[0], None)
+        self._releasers.pop(self._releases.pop(request)[0].name, None)
 
     def finish_input(self, now: Now) -> None:
         """Request the keys that tasks are waiting for, and send the releases that are due."""
@@ -427,20 +440,19 @@ class Exclusion(TimedPart):
             self._ask(lease, ACQUIRE, now)
 
     def _give_back(self, now: Now) -> None:
-        for request, (name, token, task, due, tries) in tuple(self._releases.items()):
+        for request, (release, task, due, tries) in tuple(self._releases.items()):
             if due > now.monotonic_ns:
                 continue
             if not tries:
                 self._forget_release(request)
                 continue
             again = now.monotonic_ns + LEASE_AGAIN_NS
-            self._releases[request] = (name, token, task, again, tries - 1)
-            release = LeaseAsked(request, RELEASE, name, "", token, 0)
+            self._releases[request] = (release, task, again, tries - 1)
             if task is None:
                 self._outbox.emit(release)
             else:
                 self._outbox.emit_about(task, release)
-                self._releasers[name] = task
+                self._releasers[release.name] = task
         self._time()
 
     # The log's answers.
@@ -461,6 +473,10 @@ class Exclusion(TimedPart):
             self._came_late(command)
             return None
         lease.request = 0
+        if command.is_done:
+            lease.vector = command.vector
+            if lease.written == command.vector or lease.verb == ACQUIRE:
+                lease.written = b""
         if lease.verb == ACQUIRE:
             self._acquired(lease, command, now)
         elif command.is_done:
@@ -508,7 +524,7 @@ class Exclusion(TimedPart):
         if lease.until <= now.monotonic_ns:
             # By this peer's clock the lease has already expired, so it is safer to wait.
             lease.why = f"a lease of {lease.name!r} that has not ended by this peer's clock"
-            self._release(lease.name, lease.token, lease.task)
+            self._release(lease.name, lease.token, lease.task, lease.written)
             lease.token, lease.due = 0, now.monotonic_ns + HELD_MOST_NS
             return
         self._streaks.setdefault(lease.name, now.monotonic_ns)

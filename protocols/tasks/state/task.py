@@ -482,7 +482,7 @@ class Lease:
     __slots__ = (
         "asked_at", "due", "ends_ms", "held_until_ms", "holder", "is_suspended", "is_wanted_below",
         "name", "pause", "pending", "request", "state", "task", "token", "ttl_ms", "until",
-        "verb", "why",
+        "vector", "verb", "why", "written",
     )  # fmt: skip
 
     def __init__(self, name: str, holder: str, task: "Task") -> None:
@@ -511,6 +511,10 @@ class Lease:
         """A descendant of its task waits for the same key."""
         self.ttl_ms = LEASE_TTL_MS
         """How long the last request asked for."""
+        self.vector = b""
+        """What the log says that the key's last attempt had seen of the blackboard."""
+        self.written = b""
+        """The same of an attempt under this lease, until the log has it."""
 
     def granted(self, token: int, ends_ms: int, now: Now) -> None:
         """Note that the log granted or renewed the lease. Its time counts from the request."""

@@ -2,6 +2,7 @@
 
 A job is queued, running, parked, returning (waiting to get its place back), or ended (until its
 result is acknowledged). The queued and returning jobs of all leaders wait in one order of service.
+A queued job joins that order only when this peer's blackboard has what the job has to see.
 
 Invariants:
     within-capacity: no more jobs of a skill have started than it has slots. The agents may be
@@ -58,6 +59,7 @@ class HeldJob:
         "handed_at",
         "hosted",
         "is_begun",
+        "is_board_stale",
         "is_direct",
         "is_stalled",
         "is_stopped",
@@ -110,6 +112,7 @@ class HeldJob:
         self.handed_at = 0
         self.state = QUEUED
         self.is_begun = False
+        self.is_board_stale = False
         self.is_stalled = False
         """It counts as begun because it has a slot, but the agents say that it has not started."""
         self.is_stopped = False
@@ -131,6 +134,7 @@ class Hosted:
     __slots__ = (
         "_begun",
         "_handed",
+        "behind",
         "direct",
         "direct_from",
         "due",
@@ -163,6 +167,8 @@ class Hosted:
         """Whether its agent is unhealthy. Running jobs continue, and no new ones are accepted."""
         self.queue: ServiceOrder[HeldJob] = ServiceOrder()
         """The jobs that are queued or returning."""
+        self.behind: dict[HeldJob, bytes] = {}
+        """The queued jobs that wait outside `queue`, each for a vector of the blackboard."""
         self.running = 0
         self.direct = 0
         self.direct_from: dict[bytes, int] = {}
@@ -215,7 +221,7 @@ class Hosted:
     @property
     def queued(self) -> int:
         """The number of jobs that are assigned and have not ended, except parked ones."""
-        return self.queue.size + self.running
+        return self.queue.size + len(self.behind) + self.running
 
     @property
     def occupancy(self) -> Occupancy:
@@ -225,10 +231,17 @@ class Hosted:
             self.spec.name, self.spec.version, self.slots, running, self.queued - running
         )
 
-    def take(self, job: HeldJob) -> None:
-        """Queue a new job."""
+    def line_up(self, job: HeldJob, awaited: bytes) -> None:
+        """Let a queued job wait for a vector of the blackboard, or else for its turn."""
         assert job.job is not None, "within-capacity: a job that has ended waits"
-        self.queue.add(job, job.job.priority, job.job.share)
+        if awaited:
+            self.behind[job] = awaited
+        else:
+            self.queue.add(job, job.job.priority, job.job.share)
+
+    def take(self, job: HeldJob, awaited: bytes = b"") -> None:
+        """Queue a new job."""
+        self.line_up(job, awaited)
         self.held += 1
         if job.is_direct:
             self.direct += 1
@@ -324,7 +337,7 @@ class Hosted:
             self.slotless -= not job.lot
         if job.state == HANDED:
             self.pause(job)
-        elif job.state in (QUEUED, RETURNING):
+        elif job.state in (QUEUED, RETURNING) and not self.behind.pop(job, None):
             self.queue.remove(job)
         job.state = ENDED
         self.held -= 1

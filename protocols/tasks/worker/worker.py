@@ -19,7 +19,15 @@ import msgspec
 from mesh.limits import NotAValue, check_value
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import QUOTED, agent_of, bidder_id, labels_of
-from protocols.signals import CapacityChanged, Labels, MemberUp, SlotsGranted
+from protocols.signals import (
+    AwaitVector,
+    BoardCopy,
+    CapacityChanged,
+    Labels,
+    MemberUp,
+    SlotsGranted,
+    VectorAwaited,
+)
 from protocols.tasks import commands
 from protocols.tasks.events import (
     AttemptsRan,
@@ -32,6 +40,7 @@ from protocols.tasks.events import (
 )
 from protocols.tasks.messages import (
     BATCH_LIMIT,
+    BEHIND,
     IN_CROWD,
     INPUT_LIMIT,
     LEASE_OVER,
@@ -106,7 +115,9 @@ class Worker(Part):
         parameters: TaskParameters,
         outbox: TaskOutbox,
         step_client: StepClient,
+        copy: BoardCopy | None,
     ) -> None:
+        self._copy = copy
         self._step_client = step_client
         self._boot = boot
         self._parameters = parameters
@@ -233,7 +244,9 @@ class Worker(Part):
 
     def _hand_back(self, hosted: Hosted, reason: str) -> None:
         """Give back a skill's queued jobs, so that they run elsewhere."""
-        self._give_back([job for job in hosted.queue if job.state == QUEUED], reason)
+        self._give_back(
+            [job for job in (*hosted.queue, *hosted.behind) if job.state == QUEUED], reason
+        )
 
     def _give_back(self, given: Iterable[HeldJob], reason: str) -> None:
         """Give jobs that have not started back to their leaders."""
@@ -332,7 +345,7 @@ class Worker(Part):
                 if grant is not None:
                     held.seller = grant.seller
                 self._bytes += held.size
-                hosted.take(held)
+                hosted.take(held, self._await_board(held) if job.needs or job.inherits else b"")
                 if len(groups) > 1:
                     self._touched[hosted] = None
                     hosted = min(groups, key=_busyness)
@@ -344,6 +357,28 @@ class Worker(Part):
             self._touched[hosted] = None
         for why, keys in refused.items():
             self._outbox.send(link, Rejected(message.lot, tuple(keys), why))
+
+    def _await_board(self, held: HeldJob) -> bytes:
+        """Ask the blackboard for a vector that a job lacks, if there is one, and return it."""
+        assert held.job is not None, "held-once: a job that has ended waits"
+        for vector in (held.job.needs, held.job.inherits):
+            if self._copy is not None and not self._copy.includes(vector):
+                self._outbox.emit(AwaitVector(vector))
+                return vector
+        return b""
+
+    def caught_up(self, answer: VectorAwaited) -> None:
+        """Let the jobs that waited for a vector start, or give back those that cannot."""
+        for hosted in self._hosted.values():
+            for held in [it for it, vector in hosted.behind.items() if vector == answer.vector]:
+                assert held.job is not None, "held-once: a job that has ended waits"
+                self._touched[hosted] = None
+                if not answer.is_reached and answer.vector == held.job.needs:
+                    self._give_back((held,), BEHIND)
+                    continue
+                del hosted.behind[held]
+                held.is_board_stale = not answer.is_reached
+                hosted.line_up(held, self._await_board(held) if answer.is_reached else b"")
 
     def erased(self, link: bytes, tasks: tuple[str, ...]) -> None:
         """Drop the recent results of tasks that a leader has erased."""
@@ -504,6 +539,8 @@ class Worker(Part):
                 message = outcome.error_message + IN_CROWD
                 outcome = msgspec.structs.replace(outcome, error_message=message)
             outcome = fit_to_send(outcome)
+            if job.lease_until < NEVER and self._copy is not None:
+                outcome = msgspec.structs.replace(outcome, seen=self._copy.seen())
             # An attempt that was cancelled, or ended with its worker, shows no duration.
             if outcome.status == "ok" or (outcome.elapsed_us and outcome.status != "cancelled"):
                 entry = sums.setdefault(job.hosted, [0, 0])
@@ -733,7 +770,7 @@ def run_of(held: HeldJob, now: int) -> RunJob:
         job.timeout_ms, deadline_ms, job.depth, job.traceparent, job.parent, job.space,
         job.principal, job.fencing_token, job.tracestate, job.steps, job.state, job.budget,
         job.workflow, job.scheduled_ms, job.event, job.keyed_ms, held.hosted.group, job.sensitive,
-        seller=held.seller, cause=job.cause,
+        seller=held.seller, is_board_stale=held.is_board_stale, cause=job.cause,
     )  # fmt: skip
 
 

@@ -29,6 +29,7 @@ from protocols.blackboard.writes.edits import make_ops
 from protocols.errors import Malformed, Refused
 from protocols.identity import PEER_ID_BYTES
 from protocols.machine import MILLISECOND_NS, Now
+from protocols.signals import BoardCopy
 from protocols.wire import encode
 
 ENTRIES_LIMIT = 10_000
@@ -41,6 +42,10 @@ MICRO = 1_000_000
 
 class Board(Protocol):
     """What is asked of the blackboard."""
+
+    @property
+    def catch_up(self) -> BoardCopy:
+        """How far this copy is."""
 
     def read(self, key: str, wall_ms: int) -> Entry | None:
         """What a key reads as."""
@@ -145,7 +150,7 @@ class BoardService:
         self._number = 0
         self._waiting: dict[int, _Waiting] = {}
         self._changed = self._waits.event()
-        self._strong = StrongService(driver, self._waits)
+        self._strong = StrongService(driver, board.catch_up, self._waits)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """The verbs of ``ask``, and what answers them."""
@@ -235,6 +240,9 @@ class BoardService:
             if found or is_reset or left <= 0:
                 break
             await self._waits.at_most(changed, left)
+        if is_reset and wanted.since and not found:
+            # A watcher learns of a reset only from a change, so an empty snapshot needs one too.
+            found = [Change(prefix[0], None, int.from_bytes(cursor[-POSITION_BYTES:]))]
         return {
             "changes": [self._change(each) for each in found],
             "begun": _text(begun),

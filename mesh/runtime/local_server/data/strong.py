@@ -2,6 +2,9 @@
 
 A request waits until a quorum has settled it. Where none does within `PATIENCE_S` it is taken back,
 and nothing has changed; or others know of it, may settle it yet, and the caller is told so.
+
+A release says what this peer has seen of the ordinary blackboard. The next grant of that lease is
+answered when its peer has as much, or else is marked as stale.
 """
 
 from typing import Annotated, Any, NoReturn
@@ -12,6 +15,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
 from protocols.errors import Refused
+from protocols.signals import AwaitVector, BoardCopy, VectorAwaited
 from protocols.voting.commands import PutInOrder, TakeBack
 from protocols.voting.events import PutInOrderDone
 from protocols.voting.ledger import (
@@ -23,6 +27,7 @@ from protocols.voting.ledger import (
     Renew,
     Result,
     Transact,
+    with_vector,
 )
 from protocols.voting.ledger import Acquire as AcquireAction
 from protocols.voting.orders import UNKNOWN
@@ -74,10 +79,12 @@ class _Waiting:
 class StrongService:
     """Has requests put in order, and tells what came of them."""
 
-    hears = (PutInOrderDone,)
+    hears = (PutInOrderDone, VectorAwaited)
 
-    def __init__(self, driver: CommandSink, waits: Waits | None = None) -> None:
-        """Takes the way to the core, and how to wait."""
+    def __init__(self, driver: CommandSink, copy: BoardCopy, waits: Waits | None = None) -> None:
+        """Takes the way to the core, this peer's blackboard, and how to wait."""
+        self._copy = copy
+        self._awaited: dict[bytes, Happening] = {}
         self._waits = waits or TrioWaits()
         self._driver = driver
         self._number = 0
@@ -90,6 +97,8 @@ class StrongService:
             if waiting is not None:
                 waiting.done = event
                 waiting.settled.set()
+        elif isinstance(event, VectorAwaited) and event.vector in self._awaited:
+            self._awaited.pop(event.vector).set()
 
     async def put_in_order(self, arguments: Any) -> list[dict[str, Any]]:
         """Answers the verb ``strong``: a result for each action.
@@ -101,7 +110,8 @@ class StrongService:
         asked = checked(arguments, _Asked)
         self._number += 1
         number = self._number
-        command = PutInOrder(number, tuple(map(_action, asked.actions)))
+        began = self._waits.time()
+        command = PutInOrder(number, self._with_vectors(tuple(map(_action, asked.actions))))
         waiting = self._waiting[number] = _Waiting(self._waits.event())
         try:
             self._driver.submit(command)
@@ -117,7 +127,33 @@ class StrongService:
                 "the request may or may not have been applied: too few electors remember its "
                 "result. Read the current value before you retry",
             )
-        return [_told(result, waiting.done.time_ms) for result in waiting.done.results]
+        answers = [_told(result, waiting.done.time_ms) for result in waiting.done.results]
+        # Every holder keeps at least half of its lease's time.
+        ttl_ms = min((it.ttl_ms for it in asked.actions if isinstance(it, _Acquire)), default=0)
+        ends = began + min(ttl_ms / 2000, PATIENCE_S)
+        for action, result, answer in zip(
+            asked.actions, waiting.done.results, answers, strict=True
+        ):
+            if result.is_done and not self._copy.includes(result.vector):
+                if isinstance(action, _Acquire):
+                    await self._catch_up(result.vector, ends - self._waits.time())
+                answer["stale"] = not self._copy.includes(result.vector)
+        return answers
+
+    def _with_vectors(self, actions: tuple[Action, ...]) -> tuple[Action, ...]:
+        """Add this copy's vector to releases. One with the token 0 only asks who has a lease."""
+        return tuple(
+            with_vector(each, self._copy.seen())
+            if isinstance(each, Release) and each.token
+            else each
+            for each in actions
+        )
+
+    async def _catch_up(self, vector: bytes, seconds: float) -> None:
+        over = self._awaited.setdefault(vector, self._waits.event())
+        self._driver.submit(AwaitVector(vector))
+        self._driver.flush()
+        await self._waits.at_most(over, max(0.0, seconds))
 
     def _give_up(self, command: PutInOrder) -> NoReturn:
         """Nobody waits any longer.
@@ -189,6 +225,7 @@ def _told(result: Result, time_ms: int) -> dict[str, Any]:
         "values": [
             [key, None if value is None else msgspec.msgpack.decode(value), version]
             for key, value, version in result.values
+            if result.lease is None
         ],
     }
     if result.lease is not None:

@@ -1,5 +1,6 @@
 """The ledger: what transactions and leases do, and that it is the same everywhere."""
 
+import msgspec
 import pytest
 
 from protocols.quorum import quorum
@@ -16,8 +17,10 @@ from protocols.voting.ledger import (
     Release,
     Renew,
     Result,
+    State,
     Transact,
     state_digest,
+    with_vector,
 )
 from protocols.voting.panels import DRAWING_LIMIT, DRAWN_LIMIT, Pledge, Reveal, hash_of_secret
 from protocols.wire import BULK_LIMIT
@@ -158,3 +161,18 @@ def test_the_state_of_the_fullest_ledger_can_be_shown_to_one_that_lacks_it() -> 
     assert (len(ledger.lots.drawn), len(ledger.lots.drawing)) == (DRAWN_LIMIT, DRAWING_LIMIT)
     ledger.check()
     assert len(ledger.state()) + BLOCK_LIMIT + 2 * BUNDLE_LIMIT < BULK_LIMIT
+
+
+@pytest.mark.parametrize(("limit", "most"), [("VECTORS_LIMIT", 2), ("VECTORS_BYTES_LIMIT", 10)])
+def test_the_latest_vectors_pass_to_the_next_holders_also_through_a_state(monkeypatch, limit, most):
+    monkeypatch.setattr(f"protocols.voting.ledger.{limit}", most)
+    book = Book()
+    assert len(msgspec.msgpack.decode(book.ledger.state())) == len(State.__struct_fields__)
+    for name in "cba":
+        (grant,) = book.do(Acquire(name, "one", 500))
+        book.do(with_vector(Renew(name, grant.version, 500), b"seen"), Release(name, grant.version))
+        book.do(with_vector(Release(name, grant.version), b"late"))
+        state, book.ledger = book.ledger.state(), Ledger()
+        book.ledger.restore(state)
+    grants = book.do(*(Acquire(name, "two", 500) for name in "aabc"))
+    assert [each.vector for each in grants] == [b"seen", b"seen", b"seen", b""]

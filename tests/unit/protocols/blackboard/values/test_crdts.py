@@ -165,7 +165,7 @@ def test_a_counter_that_was_deleted_begins_anew_and_keeps_what_was_not_seen() ->
     b.write(edit("delete"))
     a.write(edit("increment", 1))
     exchange(a, b)
-    assert a.value() == b.value() == 11, "the sum of a was told again at once with the delete"
+    assert a.value() == b.value() == 1
     b.write(edit("delete"))
     exchange(a, b)
     assert a.value() is None

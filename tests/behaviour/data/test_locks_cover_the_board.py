@@ -1,0 +1,95 @@
+"""The next holder of a lease or an exclusive key sees what the last one wrote."""
+
+import pytest
+from msgspec.structs import replace
+
+from mesh.agent import Agent, Context
+from mesh.testing import LocalMesh
+from protocols.blackboard.blackboard import Blackboard
+from protocols.blackboard.messages import Delta, Push
+from protocols.tasks.lifecycle import attempts
+
+agent = Agent("counters")
+
+
+@agent.skill(retries=0)
+async def count(ctx: Context, fails: bool = False) -> list:
+    before = await ctx.board.get("n", 0)
+    await ctx.board.put("n", before + 1)
+    if fails:
+        raise ValueError("after the write")
+    return [before, ctx.is_board_stale]
+
+
+@pytest.fixture
+def lost(monkeypatch):
+    """The kinds of messages that no blackboard receives."""
+    kinds, receive = {Push}, Blackboard.receive
+    monkeypatch.setattr(
+        Blackboard,
+        "receive",
+        lambda self, link, author, message, now: (
+            () if type(message) in kinds else receive(self, link, author, message, now)
+        ),
+    )
+    return kinds
+
+
+@pytest.fixture
+def mesh(lost):
+    with LocalMesh(peers=4, agents=agent, seed=1) as mesh:
+        lost.add(Delta)
+        for peer in mesh.peers:  # From now on, a write does not wait long for its second copy.
+            assert not mesh.connect(peer).board.put(peer, 0).replicated
+        lost.remove(Delta)
+        mesh.run(20)
+        yield mesh
+        lost.clear()
+
+
+def counted_at(mesh, peer, **inputs):
+    return mesh.client.options(exclusive="n", to=peer).submit("count", **inputs)
+
+
+def test_no_update_under_an_exclusive_key_is_lost_even_after_a_failure(mesh):
+    runs = [counted_at(mesh, peer, fails=fails) for peer in mesh.peers for fails in (False, True)]
+    assert not any(run.result()[1] for run in runs[::2])
+    mesh.run(10)
+    assert mesh.client.board.get("n") == len(runs)
+
+
+def test_no_update_under_a_lease_is_lost(mesh):
+    for number, peer in enumerate(mesh.peers * 2):
+        board = mesh.connect(peer).board
+        grant = board.strong.lease("n")
+        assert (board.get("n", 0), grant.is_stale) == (number, False)
+        board.put("n", number + 1)
+        assert board.strong.release(grant)
+
+
+def test_a_holder_whose_peer_cannot_catch_up_goes_on_and_is_told(mesh, lost):
+    lost.add(Delta)
+    one, two = (mesh.connect(peer).board.strong for peer in ("peer-1", "peer-2"))
+    grant = one.lease("n")
+    assert counted_at(mesh, "peer-1").result() == [0, False]
+    one.release(grant)
+    grant = two.lease("n", ttl=2)
+    assert (grant.is_stale, two.renew(grant).is_stale) == (True, True)
+    assert counted_at(mesh, "peer-2").result() == [0, True]
+    assert counted_at(mesh, "peer-2").result() == [1, False]
+
+
+def test_a_job_that_needs_a_vector_stays_pending_without_using_a_retry(mesh, lost, monkeypatch):
+    job_of = attempts.job_of
+
+    def needing(*arguments, **more):
+        job = job_of(*arguments, **more)
+        return replace(job, needs=job.inherits)
+
+    monkeypatch.setattr(attempts, "job_of", needing)
+    lost.add(Delta)
+    counted_at(mesh, "peer-1").result()
+    run = counted_at(mesh, "peer-2")
+    mesh.run(20)
+    lost.clear()
+    assert run.result() == [1, False]

@@ -1,0 +1,58 @@
+"""Waiting for a version vector."""
+
+from protocols.blackboard.messages import Delta, Push
+from protocols.blackboard.sync import catch_up
+from protocols.blackboard.sync.catch_up import CatchUp
+from protocols.signals import VECTOR_BYTES_LIMIT, AwaitVector, VectorAwaited
+from tests.support.protocols.boards import Boards, told
+
+
+def wait_for(boards, peer, vector):
+    boards.carry(peer, peer.board.submit(AwaitVector(vector), boards.now))
+
+
+def test_missing_ops_are_fetched_before_the_next_round_although_an_answer_is_lost():
+    boards = Boards(2)
+    one, two = boards.peers
+    boards.loses = lambda sender, receiver, message: isinstance(message, Push | Delta)
+    boards.put(one, "k", 1)
+    wait_for(boards, two, vector := one.board.catch_up.seen())
+    boards.wait(0.1)
+    assert told(two, VectorAwaited) == []
+    boards.loses = lambda *_: False
+    boards.wait(0.6)
+    assert (told(two, VectorAwaited), boards.value(two, "k")) == ([VectorAwaited(vector, True)], 1)
+
+
+def test_what_nobody_has_is_given_up_and_leaves_no_timer(monkeypatch):
+    monkeypatch.setattr(catch_up, "WAITS_LIMIT", 1)
+    boards = Boards(2)
+    one = boards.peers[0]
+    first, second = (CatchUp.of_dots([(bytes(32), 1, number)]) for number in (1, 2))
+    for vector in (first, first, second, b"no vector"):
+        wait_for(boards, one, vector)
+    boards.wait(6)
+    answers = [(each.vector, each.is_reached) for each in told(one, VectorAwaited)]
+    assert answers == [(second, False), (b"no vector", True), (first, False)]
+    assert one.board.catch_up.deadline() is None
+
+
+def test_a_vector_fits_its_field_and_always_has_its_peers_own_writes(monkeypatch):
+    most = CatchUp.of_dots((bytes([each]) * 32, 2**60, 2**50) for each in range(99))
+    assert len(most) <= VECTOR_BYTES_LIMIT
+    monkeypatch.setattr(catch_up, "PASSED_CHAINS_LIMIT", 1)
+    boards = Boards(2)
+    one, two = boards.peers
+    boards.loses = lambda sender, receiver, message: sender is one
+    boards.put(one, "k", 1)
+    boards.wait(0.01)
+    boards.put(two, "j", 1)
+    assert not two.board.catch_up.includes(one.board.catch_up.seen())
+
+
+def test_no_vector_is_passed_on_until_the_upgrade_is_finalised():
+    boards = Boards(1)
+    (one,) = boards.peers
+    one.version.number = 8
+    boards.put(one, "k", 1)
+    assert one.board.catch_up.seen() == b""
