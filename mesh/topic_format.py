@@ -15,6 +15,9 @@ EVENT_BYTES = 1024 * 1024
 BATCH_EVENTS, BATCH_BYTES = 1000, 4 * 1024 * 1024
 """The most that one request publishes."""
 SKILL_SUBSCRIPTIONS_LIMIT = 16
+"""The most subscriptions of one skill, and the most reactions."""
+BOARD_TOPIC = "mesh/board"
+"""What stands in the place of a topic in the event of a reaction."""
 
 Name = Annotated[str, msgspec.Meta(pattern=NAME_PATTERN)]
 EventId = Annotated[str, msgspec.Meta(min_length=1, max_length=LABEL_LIMIT)]
@@ -40,6 +43,26 @@ class Missed(msgspec.Struct, frozen=True):
     until_ms: Count
 
 
+class BoardChange(msgspec.Struct, frozen=True):
+    """The change of the blackboard that a reaction is handling: ``ctx.change``.
+
+    Attributes:
+        reaction: The name of the reaction.
+        key: The entry's key.
+        version: Identifies this version of the entry. It is "" for a delete.
+        is_deleted: Whether the entry was deleted or has expired.
+        size: The bytes of its value.
+        needs: Internal: the version vector that the handler's peer has to reach first.
+    """
+
+    reaction: Name
+    key: EventKey
+    version: EventKey
+    is_deleted: bool
+    size: Count
+    needs: bytes
+
+
 class TopicEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     """The event that a subscriber is handling: ``ctx.event``. Its data are the handler's inputs.
 
@@ -51,6 +74,8 @@ class TopicEvent(msgspec.Struct, frozen=True, omit_defaults=True):
         time_ms: When it was published, in milliseconds since 1970.
         key: The key that orders it, or "".
         missed: What the subscription has missed and has not been told of yet, or None.
+        change: Internal: marks the task of a reaction, whose `id` is then that of the task, and
+            whose `offset` is the reaction's number. Handlers see it as ``ctx.change`` instead.
     """
 
     topic: Name
@@ -60,6 +85,7 @@ class TopicEvent(msgspec.Struct, frozen=True, omit_defaults=True):
     time_ms: Count
     key: EventKey = ""
     missed: Missed | None = None
+    change: BoardChange | None = None
 
     @property
     def time(self) -> float:

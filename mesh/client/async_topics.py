@@ -1,4 +1,4 @@
-"""The client's methods for topics, for coroutines."""
+"""The client's methods for topics and reactions, for coroutines."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
@@ -23,7 +23,7 @@ PATIENCE_S, PAUSE_S = 60.0, 0.1
 
 
 class AsyncTopicCalls(ABC):
-    """The methods of `AsyncClient` that publish events and administer topics."""
+    """The methods of `AsyncClient` that publish events and administer topics and reactions."""
 
     _core: ClientCore
     _transport: AsyncCarrier
@@ -169,6 +169,30 @@ class AsyncTopicCalls(ABC):
         """
         topic, name = checked_name("topic", topic), checked_name("subscription", name)
         ask = _ask("topics.unsubscribe", {"topic": topic, "subscription": name})
+        return dict(await self._request(ask, is_repeatable=False))
+
+    async def reactions(self) -> MeshList:
+        """Lists the reactions to the blackboard, as ``mesh reactions`` does.
+
+        Returns:
+            A list with a dict for each, which has its name as ``reaction``, its ``prefix``, the
+            number of ``pending`` keys, and the number of tasks that have ``failed``. While it is
+            ``scanning``, further keys may turn out to be pending. The list's `unanswered` names the
+            partitions that are not counted.
+        """
+        told = await self._request(_ask("reactions", {}))
+        return MeshList(told["reactions"], unheard(told))
+
+    async def remove_reaction(self, name: str) -> dict[str, Any]:
+        """Removes a reaction and its record of what it has handled. Its running tasks continue.
+
+        Returns:
+            The reaction as `reactions` listed it.
+
+        Raises:
+            Refused: ``UnknownReaction``, or ``InUse`` while a hosted skill declares it.
+        """
+        ask = _ask("reactions.remove", {"reaction": checked_name("reaction", name)})
         return dict(await self._request(ask, is_repeatable=False))
 
     def _new_event_id(self) -> str:

@@ -106,6 +106,7 @@ def make_machines(
             version,
             standby,
             board.catch_up,
+            board.key_versions,
         ),
         board,
         Ballots(keyring, root, boot),

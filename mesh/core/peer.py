@@ -73,7 +73,7 @@ from protocols.partitions.storage.store import Store
 from protocols.quotes import QUOTES_FORMAT
 from protocols.signals import CredentialRenewed, MemberDown, MemberForgotten, MemberUp, SkillAdvert
 from protocols.tasks.bounds import SCOPED_LIMITS
-from protocols.tasks.commands import HostSkills, SetName, StopStartingJobs
+from protocols.tasks.commands import HostSkills, SetName, StopStartingJobs, VersionRaised
 from protocols.tasks.skills.adverts import (
     advertised,
     without_limited_skills,
@@ -233,6 +233,8 @@ class PeerCore:
                 self._enqueue([(name, self._myself()) for name in (PARTITIONS, BLOBS)])
                 self._advertise()
             case ShowSoftware():
+                if command.software.active > self.version.number and self.tasks.declared_reactions:
+                    self._enqueue([(TASKS, VersionRaised())])
                 self._barrier.change(command.software)
                 if self._withheld is not None:
                     self._host(self._withheld)

@@ -21,6 +21,7 @@ from protocols.blackboard.records import RECORDS as BOARD_RECORDS
 from protocols.blobs import commands as blob_commands
 from protocols.blobs.messages import KINDS as BLOB_KINDS
 from protocols.blobs.records import RECORDS as BLOB_RECORDS
+from protocols.board_view import KeysChanged
 from protocols.gossip import commands as gossip_commands
 from protocols.gossip.events import AnsweredIndirectly
 from protocols.gossip.messages import KINDS as GOSSIP_KINDS
@@ -202,6 +203,7 @@ TAKERS: dict[type[msgspec.Struct], tuple[str, ...]] = {
     SlotsRecalled: (TASKS,),
     SlotsGranted: (TASKS,),
     SpaceReported: (TASKS,),
+    KeysChanged: (TASKS,),
     AwaitVector: (BOARD,),
     VectorAwaited: (TASKS,),
     voting_events.LotWanted: (LOG,),
@@ -259,6 +261,7 @@ INTERNAL = frozenset(
         AwaitVector,
         DepartureLearned,
         DrainsKnown,
+        KeysChanged,
         LoadChanged,
         MembersRemembered,
         SlotsRecalled,

@@ -187,7 +187,8 @@ def _stuck(world: World, tasks: list[str]) -> list[str]:
     def may_wait(view: TaskView) -> bool:
         if is_away(view) or view.is_held or view.exclusive in keys:
             return True
-        is_delivery = {"topic", "event"} <= dict(view.tags).keys()
+        tags = dict(view.tags).keys()
+        is_delivery = {"topic", "event"} <= tags or {"reaction", "key"} <= tags
         return bool(view.is_workflow or view.parent or is_delivery) and not _is_hosted(world, view)
 
     return [task for task in tasks if task not in views or not may_wait(views[task])]

@@ -20,6 +20,7 @@ from protocols.blackboard import records
 from protocols.blackboard.change_feed import Change, ChangeFeed, Prefix
 from protocols.blackboard.commands import WriteBoard
 from protocols.blackboard.events import EntriesChanged
+from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.log.segments import Segment
 from protocols.blackboard.log.version_vectors import Chain, prefixes_of
 from protocols.blackboard.messages import (
@@ -53,6 +54,7 @@ from protocols.blackboard.values.replica import Replica, Rights
 from protocols.blackboard.writes.local_writes import LocalWrites
 from protocols.blackboard.writes.remote_writes import RemoteWrites
 from protocols.blackboard.writes.writers import Writers
+from protocols.board_view import KeysChanged
 from protocols.effects import Effect
 from protocols.errors import Malformed
 from protocols.identity import Keyring
@@ -113,6 +115,7 @@ class Blackboard:
         self.catch_up = CatchUp(self._me, store, anti_entropy, outbox, version)
         self.removed = store.removed
         self._feed = ChangeFeed(store, rng.randbytes(8))
+        self.key_versions = KeyVersions(store, clock, anti_entropy, self.catch_up)
         self._position = 0
         self.unread: list[tuple[msgspec.Struct, str]] = []
         """Records of the last restart that hold no ops, each with the reason."""
@@ -284,6 +287,8 @@ class Blackboard:
             self._position = position
             shown = tuple(keys[:EVENT_KEYS_LIMIT])
             self._outbox.emit(EntriesChanged(shown, first, count, len(keys) > len(shown)))
+            if watched := self.key_versions.watched_among(keys):
+                self._outbox.emit(KeysChanged(watched))
         self.catch_up.finish_input(now)
         return self._outbox.take()
 

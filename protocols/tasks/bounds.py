@@ -2,7 +2,7 @@
 
 import hashlib
 from collections.abc import Iterable
-from typing import Annotated, Literal, NamedTuple
+from typing import Annotated, Any, Literal, NamedTuple
 
 import msgspec
 
@@ -212,6 +212,23 @@ class SubscriptionTerms(msgspec.Struct, frozen=True):
     chain: ChainTerms = ChainTerms()
 
 
+REACTIONS_FORMAT = "reactions"
+"""Their entry in `protocols/versions.py`."""
+
+
+class ReactionTerms(msgspec.Struct, frozen=True):
+    """A reaction that a skill declares, with the arguments of `Agent.on`."""
+
+    name: Name
+    prefix: Annotated[str, msgspec.Meta(pattern=r"\A(?!mesh/)[^/]+/", max_length=256)]
+    where: dict[str, Any] | None = None
+    deletes: bool = False
+    above: Annotated[float, msgspec.Meta(ge=-1e300, le=1e300)] | None = None
+    terms: Terms | None = None
+    principal: NameField = ""
+    chain: ChainTerms = ChainTerms()
+
+
 ActorPrefixes = tuple[tuple[str, str], ...]
 """Pairs of a prefix of an actor's type and one of its key. A whole name ends with NUL."""
 
@@ -338,7 +355,7 @@ class Bounds(msgspec.Struct, frozen=True, array_like=True):
         deepest: The maximum depth of its descendants.
         turn: The actor whose key it needs.
         chain: The actors whose keys are held by the tasks that wait for it, outermost first.
-        event: The event of a topic that it delivers.
+        event: The event of a topic, or the change of the blackboard, that it delivers.
         inside: The actor of the nearest turn above it. Only a principal's tasks record that.
         chain_fault: Why this hop of a chain does not run unless it is redriven (`causes.py`).
     """

@@ -8,7 +8,7 @@ from protocols.errors import Refused
 from protocols.versions import ActiveVersion
 from protocols.wire import CountField, NameField
 
-RUN, SKILL, ACTOR, SUBSCRIPTION = "run", "skill", "actor", "subscription"
+RUN, SKILL, ACTOR, SUBSCRIPTION, REACTION = "run", "skill", "actor", "subscription", "reaction"
 PAUSES_LIMIT = 256
 """Every peer holds the whole table, and receives it again after each change."""
 DETAIL_LIMIT, REASON_LIMIT = 1024, 200
@@ -21,7 +21,7 @@ class Pause(msgspec.Struct, frozen=True, array_like=True):
     """One pause.
 
     Attributes:
-        name: The id of the run, the skill, the actor's type, or the subscription's topic.
+        name: The run's id, the skill, the actor's type, the reaction, or the subscription's topic.
         detail: The actor's key ("" for all keys), or the subscription's name.
         by: The user, on the word of the peer that took the request.
     """

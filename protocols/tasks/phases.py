@@ -32,6 +32,7 @@ from protocols.tasks.parameters import NEVER
 from protocols.tasks.placement.backlog import Backlog
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.gate import Gate
+from protocols.tasks.reactions.reactions import Reactions
 from protocols.tasks.requests.submissions import ClientSubmissions
 from protocols.tasks.routing.result_watches import CLIENTS, ResultWatches
 from protocols.tasks.rows.led_partitions import LedPartitions
@@ -65,6 +66,7 @@ class Phases:
     shared: SharedChildren
     consequences: Consequences
     deliveries: Deliveries
+    reactions: Reactions
     gate: Gate
     gatekeeper: Gatekeeper
     settlements: UncommittedSettlements
@@ -174,7 +176,7 @@ class Phases:
         if self.timers.next() <= mono:
             self.task_timers.run(now)
 
-        # 3b. Pass news and ends on to steps, callers, descendants and subscriptions.
+        # 3b. Pass news and ends on to steps, callers, descendants, subscriptions and reactions.
         if self.claims.news:
             news, self.claims.news = self.claims.news, set()
             self.step_requests.keys_changed(news, now)
@@ -183,6 +185,8 @@ class Phases:
         self.consequences.follow(now)
         if self.deliveries.is_due:
             self.deliveries.follow(now)
+        if self.reactions.is_due:
+            self.reactions.follow(now)
 
         # 3c. Admit the tasks that their limits and actors allow.
         if self.gatekeeper.deadline() <= mono:
@@ -205,6 +209,8 @@ class Phases:
             self.consequences.follow(now)
             if self.deliveries.is_due:
                 self.deliveries.follow(now)
+            if self.reactions.is_due:
+                self.reactions.follow(now)
             if not self.gate.touched:
                 break
         self.gatekeeper.finish_input(now)

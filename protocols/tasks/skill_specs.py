@@ -17,9 +17,16 @@ import msgspec
 
 from mesh.limits import DURATION_LIMIT_MS, NotAValue, TooMuchWork, check_value
 from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
+from mesh.where import parse
 from protocols.hosting import HostingLimit, allows_actor, allows_skill, allows_subscription
 from protocols.signals import QuoteTerms
-from protocols.tasks.bounds import NO_SKILL_TERMS, ActorTerms, SkillTerms, SubscriptionTerms
+from protocols.tasks.bounds import (
+    NO_SKILL_TERMS,
+    ActorTerms,
+    ReactionTerms,
+    SkillTerms,
+    SubscriptionTerms,
+)
 from protocols.tasks.fingerprints import digest_of_value
 from protocols.wire import encode
 
@@ -110,6 +117,7 @@ class KnownSkill:
         "is_strict",
         "is_workflow",
         "queue_age_ms",
+        "reactions",
         "retention_ms",
         "spec",
         "subscriptions",
@@ -144,6 +152,9 @@ class KnownSkill:
         self.input_names = _input_names_of(parsed)
         if self.subscriptions and (self.terms.cache_ms or (self.actor and self.actor.query)):
             raise ValueError("x-mesh: a subscriber cannot have a cache, or be an actor's query")
+        self.reactions = _reactions_of(parsed)
+        if self.reactions and (self.terms.cache_ms or self.actor):
+            raise ValueError("x-mesh: a reaction cannot have a cache, or belong to an actor")
 
 
 KIND = b'"x-mesh"'
@@ -153,6 +164,10 @@ WAIT_FOR_WORKERS = "wait_for_workers"
 SUBSCRIPTIONS = "subscriptions"
 _Subscriptions = Annotated[
     tuple[SubscriptionTerms, ...], msgspec.Meta(max_length=SKILL_SUBSCRIPTIONS_LIMIT)
+]
+REACTIONS = b'"reactions"'
+_Reactions = Annotated[
+    tuple[ReactionTerms, ...], msgspec.Meta(max_length=SKILL_SUBSCRIPTIONS_LIMIT)
 ]
 GROWTH_LIMIT = 1_000_000
 """The largest backoff coefficient, in thousandths: a delay grows at most a thousandfold."""
@@ -210,6 +225,7 @@ def forbidden_part(limit: HostingLimit, spec: SkillSpec) -> str:
     try:
         parsed = json.loads(spec.input_schema)
         actor, subscriptions = _actor_of(parsed), _subscriptions_of(parsed)
+        reactions = _reactions_of(parsed)
     except (ValueError, RecursionError):
         return "a skill whose options cannot be read"
     if actor is not None and not allows_actor(limit, actor.type):
@@ -217,6 +233,9 @@ def forbidden_part(limit: HostingLimit, spec: SkillSpec) -> str:
     for each in subscriptions:
         if not allows_subscription(limit, each.topic, each.name):
             return f"the subscription {each.topic}:{each.name}"
+    for reaction in reactions:
+        if not allows_skill(limit, reaction.name):
+            return f"the reaction {reaction.name}"
     return ""
 
 
@@ -238,6 +257,28 @@ def _subscriptions_of(schema: object) -> tuple[SubscriptionTerms, ...]:
             except msgspec.ValidationError as error:
                 raise ValueError(f"x-mesh: subscriptions: {error}") from None
     return ()
+
+
+def _reactions_of(schema: object) -> tuple[ReactionTerms, ...]:
+    match schema:
+        case {"x-mesh": {"reactions": declared}}:
+            try:
+                reactions = tuple(msgspec.convert(declared, _Reactions))
+                encode(reactions)  # JSON has texts and numbers that a row cannot hold.
+                for each in reactions:
+                    parse(each.where)
+            except (msgspec.MsgspecError, ValueError, OverflowError) as error:
+                raise ValueError(f"x-mesh: reactions: {error}") from None
+            return reactions
+    return ()
+
+
+def has_reactions(spec: SkillSpec) -> bool:
+    """Return whether a skill declares a reaction."""
+    try:
+        return REACTIONS in spec.input_schema and bool(_reactions_of(json.loads(spec.input_schema)))
+    except (ValueError, RecursionError):
+        return False
 
 
 def _input_names_of(schema: object) -> tuple[str, ...] | None:

@@ -7,6 +7,7 @@ order in which they work, and docs/architecture.md describes their folders.
 import random
 from collections.abc import Callable
 
+from protocols.board_view import BoardView
 from protocols.identity import Keyring
 from protocols.machine import Now
 from protocols.tasks.actors.calls import ActorCalls
@@ -73,6 +74,8 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.price_book import PriceBook
 from protocols.tasks.placement.versions import Versions
+from protocols.tasks.reactions.reactions import Reactions
+from protocols.tasks.reactions.requests import ReactionRequests
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.registers import Registers
 from protocols.tasks.routing.result_watches import ResultWatches
@@ -125,6 +128,7 @@ class TaskLeader:
         outbox: CommitOutbox,
         standby_has: StandbyHas,
         version: ActiveVersion,
+        board: BoardView | None,
     ) -> None:
         """`may_submit` says whether tasks are accepted from a handler, or from a client ("")."""
         self.peer = me = keyring.peer
@@ -222,9 +226,13 @@ class TaskLeader:
             gate, firing, self.submissions.checks, catalogue, outcomes, outbox
         )
         self.topics = LedTopics(catalogue, leaders, partitions)
+        self.reactions = Reactions(
+            me, catalogue, leaders, store, partitions, pools, gate, self.versions, self.attempts,
+            self.submissions, board, outbox,
+        )  # fmt: skip
         self.deliveries = Deliveries(
             me, catalogue, leaders, store, partitions, pools, gate, self.versions, self.attempts,
-            self.submissions, self.topics, outbox,
+            self.submissions, self.topics, self.reactions, outbox,
         )  # fmt: skip
         self.retention = Retention(partitions, self.topics, outbox)
         self.register_rows = RegisterRows(leaders, partitions, self.retention, outbox)
@@ -304,8 +312,9 @@ class TaskLeader:
             gate, outbox,
         )  # fmt: skip
         priorities = Priorities(parameters, store, local, gate, self.versions, outbox)
+        feeders = (self.deliveries, self.reactions)
         self.pause_replication = PauseReplication(
-            me, parameters, catalogue, leaders, partitions, gate, self.deliveries, outbox, version
+            me, parameters, catalogue, leaders, partitions, gate, feeders, outbox, version
         )
         self.lookup_handlers = LookupHandlers(
             leaders, store, partitions, self.actor_calls, self.schedules, self.loader, self.pager,
@@ -321,6 +330,7 @@ class TaskLeader:
         token_registration = TokenRegistration(keyring, trust, leaders, self.token_expiry)
         self.partition_handlers = PartitionHandlers(
             me, catalogue, store, partitions, gate, self.cleaning, topic_requests,
+            ReactionRequests(catalogue, self.cleaning, self.reactions),
             token_registration, self.pause_replication, outbox,
         )  # fmt: skip
 
@@ -337,7 +347,7 @@ class TaskLeader:
             self.task_timers, open_steps, self.step_requests, self.register_rows, fork_groups,
             self.liveness, store, local, direct, breakers, pools, self.pager, self.loader,
             self.redrives, forks, self.indexer, self.mailboxes, self.cleaning, self.versions,
-            self.topics, self.deliveries, self.retention, self.token_expiry, exclusion,
+            self.topics, *feeders, self.retention, self.token_expiry, exclusion,
             self.stopping, promotion, self.interrupted, self.consequences, self.gatekeeper,
             self.pause_replication,
             self.settlements, self.watchers, replies, self.questions, partitions, self.backlog,

@@ -12,6 +12,7 @@ from typing import Any, ClassVar, get_args
 
 import msgspec
 
+from protocols.board_view import BoardView, KeysChanged
 from protocols.effects import Effect
 from protocols.errors import Refused
 from protocols.identity import Keyring
@@ -103,6 +104,7 @@ class Tasks:
         version: ActiveVersion | None = None,
         standby_has: StandbyHas = lambda partition, keys: None,
         copy: BoardCopy | None = None,
+        board: BoardView | None = None,
     ) -> None:
         """Create the machine of one peer.
 
@@ -118,6 +120,7 @@ class Tasks:
             version: the mesh version, by default the newest.
             standby_has: reads the replicas of partitions whose only voter is another peer.
             copy: says how far this peer's copy of the blackboard is.
+            board: reads that copy for reactions.
         """
         version = version or ActiveVersion(NEWEST_VERSION)
         self._me = me = keyring.peer
@@ -132,7 +135,7 @@ class Tasks:
         self._leader = leader = TaskLeader(
             keyring, trust, boot, parameters, catalogue, leaders, watches, self._cache,
             compile_schema, rng, self._may_submit, CommitOutbox(boot, outbox.forsaken),
-            standby_has, version,
+            standby_has, version, board,
         )  # fmt: skip
         self._store = store = leader.store
         self._ended_runs = EndedRuns(catalogue, leaders, leader.partitions, outbox, leader.outbox)
@@ -168,6 +171,7 @@ class Tasks:
             task_timers=leader.task_timers, claims=leader.claims,
             step_requests=leader.step_requests, strays=leader.strays, shared=leader.shared,
             consequences=leader.consequences, deliveries=leader.deliveries,
+            reactions=leader.reactions,
             gate=leader.gate, gatekeeper=leader.gatekeeper, settlements=leader.settlements,
             open_steps=leader.open_steps, replies=leader.replies, outcomes=leader.outcomes,
             watchers=leader.watchers, dispatcher=leader.dispatcher,
@@ -383,6 +387,11 @@ class Tasks:
     def declared_subscriptions(self) -> tuple[tuple[str, str], ...]:
         """The topic and the name of each subscription that a hosted skill is known to declare."""
         return tuple(self._leader.topics.declared)
+
+    @property
+    def declared_reactions(self) -> tuple[str, ...]:
+        """The names of the reactions that hosted skills are known to declare."""
+        return tuple(self._catalogue.reactions)
 
     @property
     def importing(self) -> int:
@@ -611,6 +620,8 @@ class Tasks:
         commands.OfferSeen: lambda self, command, now: self._board_claims.offered(command, now),
         commands.OfferGone: lambda self, command, now: self._board_claims.gone(command),
         commands.ClaimSeen: _on_claim_seen,
+        KeysChanged: lambda self, command, now: self._leader.reactions.keys_changed(command.keys),
+        commands.VersionRaised: lambda self, _, now: self._leader.reactions.hosts_changed(now),
         VectorAwaited: lambda self, command, now: self._worker.caught_up(command),
         SlotsGranted: lambda self, command, now: self._worker.lent(command),
         commands.LeaseTold: lambda self, command, now: self._leader.attempts.lease_told(

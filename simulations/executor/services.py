@@ -19,6 +19,7 @@ from mesh.runtime.local_server.connection import Link
 from mesh.runtime.local_server.data.actors import ActorService
 from mesh.runtime.local_server.data.ballots import BallotService
 from mesh.runtime.local_server.data.board import BoardService
+from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.registers import RegisterService
 from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
@@ -84,6 +85,7 @@ class VirtualServices:
         self._verbs: dict[str, Callable[[Any], Any]] = {
             **BacklogService(core, driver, leaders).verbs(),
             **TopicService(core, leaders).verbs(),
+            **ReactionService(core, leaders).verbs(),
             **ActorService(leaders).verbs(),
             WITHDRAW: lambda _: {"withdrawn": False},
         }

@@ -12,7 +12,7 @@ from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import canonical, decode_value
 from mesh.local.requests.board_requests import BoardAsked
 from mesh.local.requests.topics import PASSING, checked_name, event_of, receipts_of
-from mesh.topic_format import TopicEvent
+from mesh.topic_format import BoardChange, TopicEvent
 
 
 class Publishing(Spending):
@@ -25,7 +25,12 @@ class Publishing(Spending):
     @property
     def event(self) -> TopicEvent | None:
         """The event that a subscription is delivering to this handler, or None for other calls."""
-        return self._job.event
+        return None if self.change is not None else self._job.event
+
+    @property
+    def change(self) -> BoardChange | None:
+        """The change of the blackboard that this handler reacts to, or None for other calls."""
+        return None if self._job.event is None else self._job.event.change
 
     async def publish(
         self,

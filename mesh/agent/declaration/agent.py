@@ -22,9 +22,10 @@ from mesh.agent.declaration.quotes import (
     inputs_named_by,
     quote_signature,
 )
-from mesh.agent.declaration.subscriptions import chain_of, subscription_of
+from mesh.agent.declaration.reactions import check_inputs, selection_of
+from mesh.agent.declaration.subscriptions import chain_of, charging_of, subscription_of
 from mesh.agent.signatures.signature import Signature, compile_signature
-from mesh.limits import CONCURRENCY_LIMIT, QUOTE_TIMEOUT_LIMIT_MS
+from mesh.limits import CONCURRENCY_LIMIT, DEFAULT_HOPS, QUOTE_TIMEOUT_LIMIT_MS
 from mesh.local.amounts import REQUESTS, amounts_of, rate_of
 from mesh.local.messages import QuoteDeclaration, SkillDeclaration
 from mesh.local.options import (
@@ -40,6 +41,7 @@ from mesh.local.options import (
 from mesh.local.options import labels as checked_labels
 from mesh.local.parsing.durations import retention_ms_of
 from mesh.local.parsing.sizes import worker_limit
+from mesh.local.requests.topics import checked_name
 from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -89,6 +91,7 @@ class Skill:
         target: The latency target of a task in seconds, or None if there is none.
         actor: The actor that the skill is a handler or a query of, or None.
         subscriptions: The subscriptions that deliver to it, by topic and name.
+        reactions: The reactions that it handles, by name.
         quote: The handler that bids for each of its tasks, or None.
     """
 
@@ -182,6 +185,7 @@ class Skill:
         self.actor = actor
         self.quote: QuoteHandler | None = None
         self.subscriptions: dict[tuple[str, str], dict[str, Any]] = {}
+        self.reactions: dict[str, dict[str, Any]] = {}
         if actor is not None:
             self.function = as_turn(function, actor, lambda: self.signature)
         if actor is not None or per is not None:
@@ -205,6 +209,20 @@ class Skill:
             raise ValueError(f"skill {self.name}: a skill can have at most {most} subscriptions")
         self.subscriptions[terms["topic"], terms["name"]] = terms
 
+    def react(self, terms: dict[str, Any]) -> None:
+        """Makes this skill the handler of a reaction. Internal: use `Agent.on` instead."""
+        if "cache_ms" in self._terms or self.actor is not None:
+            raise ValueError(
+                f"skill {self.name}: a reaction cannot have cache= or belong to an actor; call "
+                "such a skill from the reaction instead"
+            )
+        if len(self.reactions) >= SKILL_SUBSCRIPTIONS_LIMIT:
+            most = SKILL_SUBSCRIPTIONS_LIMIT
+            raise ValueError(f"skill {self.name}: a skill can have at most {most} reactions")
+        self.reactions[terms["name"]] = terms
+        with suppress(NameError):  # A hint names a later class, so `declaration` checks it.
+            self._input_schema()
+
     @property
     def queue_limits(self) -> list[str]:
         """The options in use that only a peer with `Welcome.limits` enforces. Internal."""
@@ -212,6 +230,8 @@ class Skill:
         used = [option for term, option in options.items() if term in self._terms]
         if any("chain" in terms for terms in self.subscriptions.values()):
             used.append("hops= or chain_budget=")
+        if self.reactions:
+            used.append("@agent.on")
         return used
 
     def declaration(self) -> SkillDeclaration:
@@ -249,6 +269,9 @@ class Skill:
             known["actor"] = self.actor._asdict()
         if self.subscriptions:
             known["subscriptions"] = list(self.subscriptions.values())
+        for terms in self.reactions.values():
+            check_inputs(terms, self.signature)
+            known.setdefault("reactions", []).append(terms)
         if not known:
             return schema
         return json.dumps({**json.loads(schema), "x-mesh": known}, separators=(",", ":"))
@@ -543,15 +566,7 @@ class Agent:
             terms["chain"] = chain
 
         def declare(handler: F) -> F:
-            if getattr(handler, "__mesh_skill__", None) not in self.skills.values():
-                kind: Any = self.workflow if inspect.iscoroutinefunction(handler) else self.skill
-                kind(**{"slots": WORKFLOW_SLOTS, **options})(handler)
-            elif options:
-                raise TypeError(
-                    f"subscription {name}: give {', '.join(options)} to the decorator below, which "
-                    "declares the skill"
-                )
-            skill: Skill = vars(handler)["__mesh_skill__"]
+            skill = self._skill_for(handler, f"subscription {name}", None, options)
             for other in self.skills.values():
                 if other.name != skill.name and (topic, name) in other.subscriptions:
                     raise ValueError(
@@ -562,6 +577,80 @@ class Agent:
             return handler
 
         return declare
+
+    def on(
+        self,
+        prefix: str,
+        *,
+        name: str | None = None,
+        where: Mapping[str, Any] | None = None,
+        deletes: bool = False,
+        above: float | None = None,
+        budget: Mapping[str, Any] | None = None,
+        principal: str = "",
+        hops: int | None = DEFAULT_HOPS,
+        chain_budget: Mapping[str, Any] | None = None,
+        **options: Any,
+    ) -> Callable[[F], F]:
+        """Registers a reaction: a function that runs when a blackboard entry appears or changes.
+
+        The function may take the inputs ``key`` and ``value``. One task runs for a key at a time,
+        and the changes in the meantime are merged into one further task. An async function becomes
+        a workflow, and a plain one a skill. To use a skill that is declared already, put this
+        decorator above the one that declares it.
+
+        Args:
+            prefix: What the keys begin with, such as ``"incidents/"``.
+            name: The name of the reaction and of its skill, by default that of the function.
+                Agents that declare the same name share the work, and can bid for it with `quote`.
+            where: A filter on the value's fields, as for ``board.search``.
+            deletes: Whether it also runs when an entry that it has handled is deleted or expires.
+                The value is then None.
+            above: It runs when a counter or a pheromone is seen above this level, and again only
+                after that has fallen to this level or below.
+            budget: The budget of each task, as for `Client.options`.
+            principal: The name that its tasks are charged to. They then share the budget.
+            hops: A task becomes a dead letter if this many reactions and deliveries in a row have
+                led to its entry. None allows any number.
+            chain_budget: One budget for a task and for all the reactions and deliveries that
+                follow from it.
+            **options: The options of `workflow` or `skill`. A plain function has 16 slots.
+
+        Raises:
+            TypeError: The function needs other inputs, or cannot take the None of a delete.
+            ValueError: An argument is invalid, or the agent has this reaction already.
+        """
+        terms = selection_of(prefix, where, deletes, above) | charging_of(budget, principal)
+        terms["chain"] = chain_of(hops, chain_budget)
+
+        def declare(handler: F) -> F:
+            skill = self._skill_for(handler, f"reaction to {prefix}", name, options)
+            called = checked_name("reaction", skill.name if name is None else name)
+            for other in self.skills.values():
+                if called in other.reactions and (other is skill or other.name != skill.name):
+                    raise ValueError(
+                        f"the skill {other.name} has the reaction {called!r} already: give the "
+                        f"one to {prefix!r} another name="
+                    )
+            skill.react({"name": called, **terms})
+            return handler
+
+        return declare
+
+    def _skill_for(
+        self, handler: Callable[..., Any], title: str, name: str | None, options: dict[str, Any]
+    ) -> Skill:
+        """Returns the skill of a subscriber or a reaction, and declares it if necessary."""
+        if getattr(handler, "__mesh_skill__", None) not in self.skills.values():
+            kind: Any = self.workflow if inspect.iscoroutinefunction(handler) else self.skill
+            kind(**{"slots": WORKFLOW_SLOTS, "name": name, **options})(handler)
+        elif options:
+            raise TypeError(
+                f"{title}: give {', '.join(options)} to the decorator below, which declares the "
+                "skill"
+            )
+        skill: Skill = vars(handler)["__mesh_skill__"]
+        return skill
 
     def _declared(
         self,
@@ -587,6 +676,7 @@ class Agent:
             if former is not None and not _is_redefined(former.function, handler):
                 taken = f"{skill.name}@{skill.version}"
                 hint = ": put @agent.subscribe above other decorators" * bool(former.subscriptions)
+                hint += ": put @agent.on above other decorators" * bool(former.reactions)
                 raise ValueError(f"agent {self.name} has a skill {taken} already{hint}")
             self.skills[skill.name, skill.version] = skill
             handler.__mesh_skill__ = skill  # type: ignore[attr-defined]  # a mark for callers

@@ -35,6 +35,12 @@ def subscription_of(
             terms["start_ms"] = int(moment_of("start", start) * 1000)
         except (TypeError, ValueError) as error:
             raise type(error)(f'{error}; or write "beginning" or "end"') from None
+    return terms | charging_of(budget, principal)
+
+
+def charging_of(budget: Mapping[str, Any] | None, principal: str) -> dict[str, Any]:
+    """Returns the budget and the principal of a subscription or a reaction, for the schema."""
+    terms: dict[str, Any] = {}
     if budget is not None:
         limits, asks = budget_of(budget)
         terms["terms"] = {"budget": limits, "ask": asks}

@@ -28,8 +28,18 @@ TopicOption = Annotated[
 SubscriptionOption = Annotated[
     str | None, typer.Option("--subscription", metavar="NAME", help="A subscription of --topic.")
 ]
-OPTIONS = ("skill", "actor", "key", "topic", "subscription")
-CHOICES = (["task"], ["skill"], ["actor"], ["actor", "key"], ["topic", "subscription"])
+ReactionOption = Annotated[
+    str | None, typer.Option("--reaction", metavar="NAME", help="A reaction to the blackboard.")
+]
+OPTIONS = ("skill", "actor", "key", "topic", "subscription", "reaction")
+CHOICES = (
+    ["task"],
+    ["skill"],
+    ["actor"],
+    ["actor", "key"],
+    ["topic", "subscription"],
+    ["reaction"],
+)
 
 
 def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
@@ -53,6 +63,7 @@ def pause(
     key: KeyOption = None,
     topic: TopicOption = None,
     subscription: SubscriptionOption = None,
+    reaction: ReactionOption = None,
     reason: Annotated[
         str, typer.Option("--reason", metavar="TEXT", help="A note that `mesh why` shows.")
     ] = "",
@@ -62,12 +73,12 @@ def pause(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Pause a run, a skill, an actor or a subscription in the whole mesh.
+    """Pause a run, a skill, an actor, a subscription or a reaction in the whole mesh.
 
     Tasks are still accepted, but do not start. Running functions finish, and running workflows are
     suspended after at most one more step. Exits with status 1 if a partition has not confirmed it.
     """
-    target = _target(task, skill, actor, key, topic, subscription)
+    target = _target(task, skill, actor, key, topic, subscription, reaction)
     with connect(folder) as client:
         row = client.pause(**target, reason=reason, force=force)
     _report(row, "paused" if row["changed"] else "already paused", as_json)
@@ -80,6 +91,7 @@ def resume(
     key: KeyOption = None,
     topic: TopicOption = None,
     subscription: SubscriptionOption = None,
+    reaction: ReactionOption = None,
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -87,7 +99,7 @@ def resume(
 
     Exits with status 1 if a partition has not confirmed it.
     """
-    target = _target(task, skill, actor, key, topic, subscription)
+    target = _target(task, skill, actor, key, topic, subscription, reaction)
     with connect(folder) as client:
         row = client.resume(**target)
     _report(row, "resumed" if row["changed"] else "there was no such pause", as_json)
@@ -119,8 +131,8 @@ def _target(*values: str | None) -> dict[str, Any]:
     given = {name: value for name, value in named if value is not None}
     if list(given) not in CHOICES:
         fail(
-            "name exactly one of these: a run's ID, --skill, --actor with or without --key, or "
-            "--topic with --subscription",
+            "name exactly one of these: a run's ID, --skill, --actor with or without --key, "
+            "--reaction, or --topic with --subscription",
             USAGE,
         )
     return given

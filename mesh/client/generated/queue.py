@@ -27,10 +27,11 @@ class QueueCalls(ABC):
         key: str | int | None = None,
         topic: str | None = None,
         subscription: str | None = None,
+        reaction: str | None = None,
         reason: str = "",
         force: bool = False,
     ) -> dict[str, Any]:
-        """Pauses a run, a skill, an actor or a subscription in the whole mesh, until `resume`.
+        """Pauses a run, a skill, an actor, a subscription or a reaction mesh-wide, until `resume`.
 
         Tasks are still accepted, but do not start. Running functions finish, and running workflows
         are suspended after at most one more step. Deadlines keep running.
@@ -42,6 +43,7 @@ class QueueCalls(ABC):
             key: With `actor`, only the actor with this key.
             topic: The topic of `subscription`.
             subscription: The name of a subscription.
+            reaction: The name of a reaction. Changes are merged while it is paused.
             reason: A note for everybody who asks why one of these tasks waits.
             force: Accept a name that the mesh does not know yet.
 
@@ -56,7 +58,7 @@ class QueueCalls(ABC):
         """
         answer = self._change_queue(
             "pause", task=task, skill=skill, actor=actor, key=key, topic=topic,
-            subscription=subscription, reason=reason, force=force,
+            subscription=subscription, reaction=reaction, reason=reason, force=force,
         )  # fmt: skip
         return dict(answer)
 
@@ -69,11 +71,12 @@ class QueueCalls(ABC):
         key: str | int | None = None,
         topic: str | None = None,
         subscription: str | None = None,
+        reaction: str | None = None,
     ) -> dict[str, Any]:
         """Ends the pause that `pause` made with the same arguments, and returns as that does."""
         answer = self._change_queue(
             "resume", task=task, skill=skill, actor=actor, key=key, topic=topic,
-            subscription=subscription,
+            subscription=subscription, reaction=reaction,
         )  # fmt: skip
         return dict(answer)
 

@@ -1,5 +1,5 @@
 # Made of mesh/client/async_topics.py by `make unasync`: change that one.
-"""The client's methods for topics, for synchronous code."""
+"""The client's methods for topics and reactions, for synchronous code."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
@@ -24,7 +24,7 @@ PATIENCE_S, PAUSE_S = 60.0, 0.1
 
 
 class TopicCalls(ABC):
-    """The methods of `Client` that publish events and administer topics."""
+    """The methods of `Client` that publish events and administer topics and reactions."""
 
     _core: ClientCore
     _transport: Carrier
@@ -170,6 +170,30 @@ class TopicCalls(ABC):
         """
         topic, name = checked_name("topic", topic), checked_name("subscription", name)
         ask = _ask("topics.unsubscribe", {"topic": topic, "subscription": name})
+        return dict(self._request(ask, is_repeatable=False))
+
+    def reactions(self) -> MeshList:
+        """Lists the reactions to the blackboard, as ``mesh reactions`` does.
+
+        Returns:
+            A list with a dict for each, which has its name as ``reaction``, its ``prefix``, the
+            number of ``pending`` keys, and the number of tasks that have ``failed``. While it is
+            ``scanning``, further keys may turn out to be pending. The list's `unanswered` names the
+            partitions that are not counted.
+        """
+        told = self._request(_ask("reactions", {}))
+        return MeshList(told["reactions"], unheard(told))
+
+    def remove_reaction(self, name: str) -> dict[str, Any]:
+        """Removes a reaction and its record of what it has handled. Its running tasks continue.
+
+        Returns:
+            The reaction as `reactions` listed it.
+
+        Raises:
+            Refused: ``UnknownReaction``, or ``InUse`` while a hosted skill declares it.
+        """
+        ask = _ask("reactions.remove", {"reaction": checked_name("reaction", name)})
         return dict(self._request(ask, is_repeatable=False))
 
     def _new_event_id(self) -> str:

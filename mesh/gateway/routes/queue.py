@@ -10,7 +10,7 @@ from mesh.gateway.problems import json_response
 
 
 class PauseTarget(Fields):
-    """A task, a skill, an actor's type with or without a key, or a topic with a subscription."""
+    """A task, a skill, an actor's type with or without a key, a reaction, or a subscription."""
 
     task: str | None = None
     skill: str | None = None
@@ -18,6 +18,7 @@ class PauseTarget(Fields):
     key: str | None = None
     topic: str | None = None
     subscription: str | None = None
+    reaction: str | None = None
 
 
 class NewPause(PauseTarget):
@@ -70,7 +71,7 @@ async def list_pauses(caller: Caller) -> Response:
 
 
 async def pause_work(caller: Caller, body: NewPause) -> Response:
-    """Pauses a run, a skill, an actor or a subscription in the whole mesh."""
+    """Pauses a run, a skill, an actor, a subscription or a reaction in the whole mesh."""
     with checking_arguments():
         return json_response(await caller.client.pause(**asdict(body)))
 

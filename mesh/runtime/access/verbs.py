@@ -30,6 +30,7 @@ LOGGED = (
     "key",
     "skill",
     "subscription",
+    "reaction",
     "priority",
 )
 """The arguments and results that say what a change was about. None of them is a user's value."""
@@ -131,7 +132,7 @@ class Rule(NamedTuple):
 
 
 OPERATORS_VIEWS = (
-    "status", "peers", "partitions", "replication", "topics", "electorate",
+    "status", "peers", "partitions", "replication", "topics", "reactions", "electorate",
     "board.get", "board.scan", "board.changes", "board.search", "board.sql", "board.events",
     "workers",
 )  # fmt: skip

@@ -67,6 +67,7 @@ from mesh.runtime.local_server.data.actors import ActorService
 from mesh.runtime.local_server.data.ballots import BallotService
 from mesh.runtime.local_server.data.blobs import BlobService
 from mesh.runtime.local_server.data.board import BoardService
+from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.query.queries import QueryService
@@ -728,6 +729,7 @@ class PeerProcess:
                 **self._reports.verbs(),
                 **self._ended_runs.verbs(),
                 **TopicService(self._core, self._leaders).verbs(),
+                **ReactionService(self._core, self._leaders).verbs(),
                 **BacklogService(self._core, self._driver, self._leaders).verbs(),
                 "workers": self._listing.list_all,
                 **ActorService(self._leaders).verbs(),

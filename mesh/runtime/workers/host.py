@@ -55,15 +55,16 @@ from protocols import errors
 from protocols.hosting import HostingLimit
 from protocols.quotes import QUOTES_FORMAT, agent_of, is_own
 from protocols.signals import Group
-from protocols.tasks.bounds import SCOPED_LIMITS
+from protocols.tasks.bounds import REACTIONS_FORMAT, SCOPED_LIMITS
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.events import ResumeJobs, ReturnJobs, RunJobs, RunQuote, StopJobs, StopQuote
 from protocols.tasks.messages import RETURNED
-from protocols.tasks.skill_specs import has_scoped_limits
+from protocols.tasks.skill_specs import has_reactions, has_scoped_limits
 from protocols.versions import NEWEST_VERSION, ActiveVersion
 
 NOT_FINALIZED = "its skills with quotes get no tasks until you run `mesh upgrade finalize`"
 NO_LIMITS = "it has concurrency= or per=, and gets no tasks until you run `mesh upgrade finalize`"
+NO_REACTIONS = "it uses @agent.on, and reacts to nothing until you run `mesh upgrade finalize`"
 STOP_GRACE_S = 2.0
 """How long a stopped job may go on before its worker is retired."""
 
@@ -194,6 +195,9 @@ class WorkerHost:
         if self._declared is not None and not self._version.allows(SCOPED_LIMITS):
             specs = [spec for spec, _ in self._declared.skills]
             failed += [(spec.name, NO_LIMITS) for spec in specs if has_scoped_limits(spec)]
+        if self._declared is not None and not self._version.allows(REACTIONS_FORMAT):
+            specs = [spec for spec, _ in self._declared.skills]
+            failed += [(spec.name, NO_REACTIONS) for spec in specs if has_reactions(spec)]
         return [{"agent": agent, "reason": why} for agent, why in self._skills.ailing() + failed]
 
     @property

@@ -25,7 +25,7 @@ import sys
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Any
 
 import msgspec
@@ -387,6 +387,10 @@ class Replica:
     def keys(self) -> Iterator[str]:
         """The keys that have live ops."""
         return iter(self._keys)
+
+    def keys_under(self, prefix: str, after: str, limit: int) -> list[str]:
+        """The next keys with live ops that begin with a prefix, in their order."""
+        return list(islice(self._sorted.under(prefix, after), limit))
 
     def changed_after(self, position: int) -> Iterable[tuple[str, int]]:
         """The keys that changed after a position, in that order, each with that of its change.

@@ -34,6 +34,7 @@ from protocols.tasks.operations.pause import (
 )
 from protocols.tasks.placement import pause
 from protocols.tasks.placement.gate import Gate
+from protocols.tasks.reactions.requests import ListReactions, ReactionRequests, RemoveReaction
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.rows.tables import UNREADABLE
@@ -65,6 +66,8 @@ Request = (
     | topics.SetRetention
     | topics.Unsubscribe
     | topics.AwaitSubscription
+    | ListReactions
+    | RemoveReaction
 )
 _decoder: msgspec.msgpack.Decoder[Request] = msgspec.msgpack.Decoder(Request)
 
@@ -81,6 +84,7 @@ class PartitionHandlers:
         gate: Gate,
         cleaning: Cleaning,
         topic_requests: TopicRequests,
+        reaction_requests: ReactionRequests,
         token_registration: TokenRegistration,
         pauses: PauseReplication,
         outbox: CommitOutbox,
@@ -93,6 +97,7 @@ class PartitionHandlers:
         self._pauses = pauses
         self._cleaning = cleaning
         self._topic_requests = topic_requests
+        self._reaction_requests = reaction_requests
         self._token_registration = token_registration
         self._outbox = outbox
 
@@ -111,6 +116,8 @@ class PartitionHandlers:
                 tokens.require_administrator(self._catalogue, link, "administer tokens")
             elif isinstance(request, ChangePause):
                 tokens.require_administrator(self._catalogue, link, "pause or resume work")
+            elif isinstance(request, RemoveReaction):
+                tokens.require_administrator(self._catalogue, link, "remove reactions")
             answer = self._carry_out(partition, request, now)
         except Refused as refused:
             retry_ns, text = refused.retry_after_ns, refused.message[:TEXT_LIMIT]
@@ -162,6 +169,10 @@ class PartitionHandlers:
                 return self._topic_requests.unsubscribe(partition, request, now)
             case topics.AwaitSubscription():
                 return self._topic_requests.await_subscription(partition, request, now)
+            case ListReactions():
+                return self._reaction_requests.list_reactions(partition)
+            case RemoveReaction():
+                return self._reaction_requests.remove(partition, request, now)
 
 
 def _decoded(body: bytes) -> Request:

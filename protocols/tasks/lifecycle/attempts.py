@@ -844,7 +844,7 @@ def job_of(
     task: Task, attempt: Attempt, wall: int, term: int, is_ordered: bool, memory: bytes = b""
 ) -> Job:
     """Return the job for an attempt, with the time that remains until its deadline."""
-    envelope = task.envelope
+    envelope, event = task.envelope, task.bounds.event
     deadline_ms = 0
     if envelope.deadline_wall_ns and task.ending is None:
         deadline_ms = max(NO_TIME_MS, (envelope.deadline_wall_ns - wall) // MILLISECOND_NS)
@@ -862,13 +862,14 @@ def job_of(
         task.lease.ends_ms if task.lease is not None else 0, envelope.tracestate,
         1 if steps is None else 1 + len(steps), NIL if steps is None else steps.state,
         None if envelope.bounds is None else envelope.bounds.limits, progress,
-        scheduled_wall_ns(task) // MILLISECOND_NS if task.key else 0, task.bounds.event,
+        scheduled_wall_ns(task) // MILLISECOND_NS if task.key else 0, event,
         task.accepted_wall // MILLISECOND_NS if task.key and not drawn_hint(task.key) else 0,
         envelope.sensitive,
         priority=envelope.priority if is_ordered else 0,
         share=crc32(envelope.submitter.encode()) if is_ordered else 0,
         inherits=b"" if task.lease is None else task.lease.written or task.lease.vector,
         cause=envelope.cause,
+        needs=event.change.needs if event is not None and event.change is not None else b"",
     )  # fmt: skip
 
 

@@ -36,7 +36,6 @@ from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.partition import Partition
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
-from protocols.tasks.topics.deliveries import Deliveries
 from protocols.versions import ActiveVersion
 from protocols.wire import CountField, encode
 
@@ -95,7 +94,7 @@ class PauseReplication(Part):
         leaders: Leaders,
         partitions: LedPartitions,
         gate: Gate,
-        deliveries: Deliveries,
+        feeders: tuple[Part, ...],
         outbox: CommitOutbox,
         version: ActiveVersion,
     ) -> None:
@@ -105,7 +104,7 @@ class PauseReplication(Part):
         self._partitions = partitions
         self._gate = gate
         self._pauses = gate.pauses
-        self._deliveries = deliveries
+        self._feeders = feeders
         self._outbox = outbox
         self._version = version
         self._members: dict[bytes, _Member] = {}
@@ -177,7 +176,8 @@ class PauseReplication(Part):
             self._pauses.replace(table, now.wall_ns)
             self._outbox.persist(PausesRecorded(table), sync=True)
             self._gate.pauses_changed()
-            self._deliveries.hosts_changed(now)
+            for feeder in self._feeders:
+                feeder.hosts_changed(now)
             self._spread()
 
     def _spread(self) -> None:

@@ -194,7 +194,10 @@ def latest_of(task: Task, catalogue: Catalogue) -> tuple[str, str]:
     old, event = task.envelope, task.bounds.event
     skill, version = old.skill, catalogue.newest(old.skill, old.to)
     if version is None and event is not None and follows_deployments(task):
-        skill = catalogue.subscriptions.get((event.topic, event.subscription), (skill,))[0]
+        if event.change is not None:
+            skill = catalogue.reactions.get(event.change.reaction, (skill,))[0]
+        else:
+            skill = catalogue.subscriptions.get((event.topic, event.subscription), (skill,))[0]
         version = catalogue.newest(skill)
     return (old.skill, old.version) if version is None else (skill, version)
 

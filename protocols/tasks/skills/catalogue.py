@@ -19,7 +19,7 @@ from protocols.identity import text_id
 from protocols.machine import Now
 from protocols.quotes import agent_of
 from protocols.signals import Labels, LoadChanged, MemberUp, QuoteTerms, SkillAdvert
-from protocols.tasks.bounds import ActorTerms, SubscriptionTerms
+from protocols.tasks.bounds import ActorTerms, ReactionTerms, SubscriptionTerms
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.events import WaitingDeclared
 from protocols.tasks.messages import DescribeSkill, SkillDescribed
@@ -30,6 +30,7 @@ from protocols.tasks.records import LabelsRecorded, SpecRecorded
 from protocols.tasks.skill_specs import (
     ANYTHING,
     INDEX_TEXT,
+    REACTIONS,
     SKILL_SPEC_LIMIT,
     SUBSCRIPTIONS,
     WAIT_FOR_WORKERS,
@@ -112,9 +113,11 @@ class Catalogue(Part):
         self.limited: dict[str, None] = {}
         """The skills of which some stored spec has `concurrency` or `per`."""
         self.subscribers: dict[str, None] = {}
-        """The skills of which some stored spec may declare a subscription."""
+        """The skills of which some stored spec may declare a subscription or a reaction."""
         self.subscriptions: dict[tuple[str, str], tuple[str, SubscriptionTerms]] = {}
         """By topic and name, the skill whose newest hosted version declares a subscription."""
+        self.reactions: dict[str, tuple[str, ReactionTerms]] = {}
+        """The same for reactions, by name."""
         self.waiting: dict[str, SkillSpec] = {}
         """By name, the skills whose calls wait while they have no host."""
         self._known: dict[bytes, KnownSkill | str] = {}
@@ -420,8 +423,9 @@ class Catalogue(Part):
         return self.skill(name, version) or self.remembered(name, version)
 
     def read_subscriptions(self) -> None:
-        """Update `subscriptions`. If two skills declare the same one, the first by name is used."""
+        """Update `subscriptions` and `reactions`. If skills share one, the first by name has it."""
         self.subscriptions.clear()
+        self.reactions.clear()
         names = sorted(self.subscribers)
         skills = [(name, self.skill(name, self.newest(name) or "")) for name in names]
         # Events become tasks also while their workers are away, so that they count as a backlog.
@@ -430,6 +434,18 @@ class Catalogue(Part):
         for skill, known in skills:
             for terms in () if known is None else known.subscriptions:
                 self.subscriptions.setdefault((terms.topic, terms.name), (skill, terms))
+            for reaction in () if known is None else known.reactions:
+                self.reactions.setdefault(reaction.name, (skill, reaction))
+
+    def is_disputed(self, reaction: str) -> bool:
+        """Return whether a live host declares a reaction differently from `reactions`."""
+        for skill in self.subscribers:
+            for digest in self._hosts.get((skill, self.newest(skill) or ""), {}).values():
+                known = self.known(digest)
+                for terms in known.reactions if isinstance(known, KnownSkill) else ():
+                    if terms.name == reaction and (skill, terms) != self.reactions[reaction]:
+                        return True
+        return False
 
     def actor_of(self, name: str, version: str) -> ActorTerms | None:
         """Return the actor that a skill belongs to, if any. "" stands for the newest version."""
@@ -540,7 +556,7 @@ class Catalogue(Part):
             self.indexed[spec.name] = None
         if has_scoped_limits(spec):
             self.limited[spec.name] = None
-        if SUBSCRIPTIONS.encode() in spec.input_schema:
+        if SUBSCRIPTIONS.encode() in spec.input_schema or REACTIONS in spec.input_schema:
             self.subscribers[spec.name] = None
         if len(self._kept) > SPECS_LIMIT:
             used = {d for hosts in self._hosts.values() for d in hosts.values()}

@@ -3,7 +3,16 @@
 from collections.abc import Callable, Iterator
 
 from protocols.machine import MILLISECOND_NS
-from protocols.tasks.pause_table import ACTOR, RUN, SKILL, SUBSCRIPTION, Pause, PauseTable, Target
+from protocols.tasks.pause_table import (
+    ACTOR,
+    REACTION,
+    RUN,
+    SKILL,
+    SUBSCRIPTION,
+    Pause,
+    PauseTable,
+    Target,
+)
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import CANCELLED, Task
 
@@ -66,6 +75,10 @@ class Pauses:
         paused = self.by_target
         return paused.get((SUBSCRIPTION, topic, name)) or paused.get((SKILL, skill, ""))
 
+    def of_reaction(self, name: str, skill: str) -> Pause | None:
+        """Return a pause that keeps a reaction from creating tasks."""
+        return self.by_target.get((REACTION, name, "")) or self.by_target.get((SKILL, skill, ""))
+
 
 def _targets_of(task: Task) -> Iterator[Target]:
     yield SKILL, task.envelope.skill, ""
@@ -73,7 +86,9 @@ def _targets_of(task: Task) -> Iterator[Target]:
     if turn is not None and not turn.is_query:
         yield ACTOR, turn.address.type, ""
         yield ACTOR, turn.address.type, turn.address.key
-    if event is not None:
+    if event is not None and event.change is not None:
+        yield REACTION, event.change.reaction, ""
+    elif event is not None:
         yield SUBSCRIPTION, event.topic, event.subscription
 
 

@@ -2,14 +2,13 @@
 
 A delivery lives in its topic's partition. It is created in the commit that marks its event as
 started, and its end is committed together with the release of its key. A delivery to an actor is a
-stand-in without a parent (`actors/calls.py`).
+stand-in without a parent (`actors/calls.py`). The tasks of reactions pass the same gate.
 
 Invariants:
     one-delivery-a-key: a subscription has at most one unfinished delivery for each key, not
         counting redriven ones.
 """
 
-from collections.abc import Iterable
 from contextlib import suppress
 
 import msgspec
@@ -18,24 +17,22 @@ from msgspec.structs import replace
 from mesh.limits import DEFAULT_HOPS
 from mesh.topic_format import TopicEvent
 from protocols.errors import Refused
-from protocols.machine import SECOND_NS, Now
-from protocols.tasks.bounds import UNBOUND, ChainTerms, SubscriptionTerms, Turn
+from protocols.machine import Now
+from protocols.tasks.bounds import UNBOUND, ChainTerms, Turn
 from protocols.tasks.causes import CAUSES, TOPIC, Link, caused, decode_cause
-from protocols.tasks.commands import SubmitTasks
 from protocols.tasks.events import LongChain
 from protocols.tasks.ids import hint_for
 from protocols.tasks.lifecycle.addressing import address_of, hint_of
 from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.feeder import Feeder
 from protocols.tasks.lifecycle.submission import Group, Planned, Submissions
 from protocols.tasks.options import TaskSpec
-from protocols.tasks.parameters import NEVER
-from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions, follows_deployments
+from protocols.tasks.reactions.reactions import VALUE_BYTES, Reactions
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.led_partitions import LedPartitions
-from protocols.tasks.service_order import ONE_ORDER
 from protocols.tasks.skill_specs import KnownSkill, fault_of
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
@@ -46,23 +43,11 @@ from protocols.tasks.topics.log import Event
 from protocols.tasks.topics.subscription import Subscription, joined
 from protocols.wire import encode
 
-EVENTS_PER_WAKE, BYTES_PER_WAKE = 128, 4 * 1024 * 1024
-"""How much is read from the logs before the peer gets time for its other work."""
-WINDOW, WINDOW_NS = 256, SECOND_NS
-"""A subscription has this many unfinished deliveries. If they stay unfinished for this long, they
-no longer count, because they may be waiting for people or for retries."""
-STARTED_LIMIT = 10_000
-"""The most unfinished deliveries that a subscription has in all."""
-
 fields_decoder = msgspec.msgpack.Decoder(dict[str, msgspec.Raw])
 
 
-class Deliveries(Part):
-    """The deliveries of one leader's subscriptions.
-
-    Attributes:
-        is_due: Whether `follow` has work to do.
-    """
+class Deliveries(Feeder[Subscription]):
+    """The deliveries of one leader's subscriptions."""
 
     def __init__(
         self,
@@ -77,55 +62,15 @@ class Deliveries(Part):
         attempts: Attempts,
         submissions: Submissions,
         topics: LedTopics,
+        reactions: Reactions,
         outbox: CommitOutbox,
     ) -> None:
-        self._me = me
-        self._store = store
-        self._partitions = partitions
-        self._pools = pools
-        self._gate = gate
-        self._versions = versions
-        self._attempts = attempts
-        self._submissions = submissions
+        super().__init__(
+            me, catalogue, leaders, store, partitions, pools, gate, versions, attempts,
+            submissions, outbox,
+        )  # fmt: skip
         self._topics = topics
-        self._outbox = outbox
-        self._catalogue = catalogue
-        self._leaders = leaders
-        self._queue: dict[Subscription, None] = {}
-        """The subscriptions that may be able to start deliveries, in turn."""
-        self._full: dict[Subscription, int] = {}
-        """Those that have no room for more, and when they are looked at again."""
-        self._events, self._bytes = EVENTS_PER_WAKE, BYTES_PER_WAKE
-        self._must_declare = self.is_due = False
-
-    def hosts_changed(self, now: Now) -> None:
-        """Have the declarations read again, because skills or leaderships have changed."""
-        if self._catalogue.subscribers:
-            self._must_declare = self.is_due = True
-
-    def leadership_started(self, partition: int, now: Now) -> None:
-        """Have the subscriptions of a partition served."""
-        self.hosts_changed(now)
-
-    def touch(self, subscriptions: Iterable[Subscription]) -> None:
-        """Note that these subscriptions may be able to go on."""
-        for subscription in subscriptions:
-            if subscription.has_work:
-                self._queue[subscription] = None
-                self.is_due = True
-
-    def wake(self, now: Now) -> None:
-        """Allow another portion, and open the windows that have been full for long enough."""
-        self._events, self._bytes = EVENTS_PER_WAKE, BYTES_PER_WAKE
-        for subscription in [each for each, due in self._full.items() if due <= now.monotonic_ns]:
-            del self._full[subscription]
-            is_short = self._leaders.is_short_of_space(subscription.partition)
-            subscription.recent = subscription.progress.started if is_short else 0
-            self.touch((subscription,))
-
-    def deadline(self) -> int:
-        """Return when to call `wake`."""
-        return 0 if self.is_due else min(self._full.values()) if self._full else NEVER
+        self._reactions = reactions
 
     def why_stalled(self, subscription: Subscription) -> str:
         """Return why a subscription, or one of its keys, cannot go on, or ""."""
@@ -134,101 +79,47 @@ class Deliveries(Part):
             return f"it waits for {pause.waits_for}"
         if (subscription.log.topic, subscription.name) not in self._topics.declared:
             return "no live peer hosts its subscriber"
-        if subscription.progress.started >= STARTED_LIMIT:
-            return f"it has {STARTED_LIMIT} unfinished deliveries, which is the limit"
-        return subscription.refusal or self._why_stranded(subscription)
-
-    def _why_stranded(self, subscription: Subscription) -> str:
-        """Name a delivery that is ready to go on in a version that nobody hosts, if any."""
-        progress = subscription.progress
-        own = (subscription.partition, progress.number)
-        for pool in self._pools.all() if progress.started else ():
-            if pool.skill != progress.skill or self._catalogue.hosts(pool.skill, pool.version):
-                continue
-            for task in pool.queue.peek(WINDOW):
-                if (task.partition, task.account.subscription) == own:
-                    return (
-                        f"the delivery {task.id} began on {pool.skill}@{pool.version}, which no "
-                        "live peer hosts, and later events with its key wait for it; deploy that "
-                        "version again, or use `mesh move`"
-                    )
-        return ""
+        return self._why_stuck(subscription)
 
     # Starting.
 
-    def follow(self, now: Now) -> None:
-        """Store the newly declared subscriptions, and start a portion of deliveries."""
+    def _declare(self, now: Now) -> None:
         topics = self._topics
-        if self._must_declare:
-            self._must_declare = False
-            self._catalogue.read_subscriptions()
-            self._versions.follow_subscriptions(now)
-            for skill, terms in topics.declared.values():
-                if (partition := topics.partition_of(terms.topic)) in topics.by_partition:
-                    with suppress(Refused):  # `mesh up` and `mesh reload` ask, and are told why.
-                        topics.subscribe(partition, skill, terms, now)
-            self.touch(topics.subscriptions())
-        while self._queue and self._events > 0 and self._bytes > 0:
-            first = next(iter(self._queue))
-            del self._queue[first]
-            declared = topics.declared.get((first.log.topic, first.name))
-            if declared and self._find(first.partition, first.log.topic, first.name) is first:
-                self._serve(first, *declared, now)
-        self.is_due = bool(self._queue)
+        self._versions.follow_subscriptions(now)
+        for skill, terms in topics.declared.values():
+            if (partition := topics.partition_of(terms.topic)) in topics.by_partition:
+                with suppress(Refused):  # `mesh up` and `mesh reload` ask, and are told why.
+                    topics.subscribe(partition, skill, terms, now)
+        self.touch(topics.subscriptions())
 
     def _find(self, partition: int, topic: str, name: str) -> Subscription | None:
         found = self._topics.by_partition.get(partition, {}).get(topic)
         return None if found is None else found.subscriptions.get(name)
 
-    def _serve(
-        self, subscription: Subscription, skill: str, terms: SubscriptionTerms, now: Now
-    ) -> None:
-        if self._gate.pauses.of_subscription(terms.topic, terms.name, skill) is not None:
+    def _serve(self, subscription: Subscription, now: Now) -> None:
+        names = (subscription.log.topic, subscription.name)
+        declared = self._topics.declared.get(names)
+        if declared is None or self._find(subscription.partition, *names) is not subscription:
             return
-        partition = subscription.partition
-        room = min(WINDOW - subscription.recent, STARTED_LIMIT - subscription.progress.started)
-        if (
-            room <= 0
-            or self._outbox.is_full_for(partition)
-            or not self._store.has_room(room, self._bytes)
-        ):
-            self._full.setdefault(subscription, now.monotonic_ns + WINDOW_NS)
+        skill, terms = declared
+        if self._gate.pauses.of_subscription(*names, skill) is not None:
             return
-        template = self._template(subscription, skill, terms, now)
-        if template is None:
-            return
-        self._partitions.change(partition)
-        taken = self._take(subscription, min(room, self._events))
-        if groups := [self._group(subscription, template, terms.chain, *each) for each in taken]:
-            accept = self._submissions.accept
-            for task in accept(SubmitTasks(0, ()), groups, partition, self._me, now):
-                number = subscription.progress.number
-                self._gate.note(self._store.tasks[task], subscription=number)
-        subscription.recent += len(groups)
-        subscription.save()
-        self.touch((subscription,))
-
-    def _template(
-        self, subscription: Subscription, skill: str, terms: SubscriptionTerms, now: Now
-    ) -> Group | None:
-        """Return the options that deliveries have now, or None until the hosts have changed."""
         if terms.chain != ChainTerms() and not self._store.version.allows(CAUSES):
             subscription.refusal = (
                 "hops= and chain_budget= need a newer mesh version: upgrade all hosts, and run "
                 "`mesh upgrade finalize`"
             )
-            self._full.setdefault(subscription, now.monotonic_ns + WINDOW_NS)
-            return None
-        spec = TaskSpec(skill, msgspec.Raw(), principal=terms.principal, terms=terms.terms)
-        if self._store.version.allows(ONE_ORDER):
-            spec = replace(spec, submitter=skill)  # The calls of each subscriber have their share.
-        try:
-            group = self._submissions.checks.group(0, spec, now)
-        except Refused as refused:
-            subscription.refusal = refused.message
-            return None
-        subscription.refusal = ""
-        return None if isinstance(group, bytes) else group
+            self._put_off(subscription, now)
+            return
+        room = self._room(subscription, now)
+        if not room or (template := self._template(subscription, skill, terms, now)) is None:
+            return
+        self._partitions.change(subscription.partition)
+        taken = self._take(subscription, min(room, self._events))
+        groups = [self._group(subscription, template, terms.chain, *each) for each in taken]
+        self._accept(subscription, groups, now)
+        subscription.save()
+        self.touch((subscription,))
 
     def _take(self, subscription: Subscription, most: int) -> list[tuple[int, Event]]:
         """Read at most this many events, and return those that start, with their offsets."""
@@ -295,6 +186,8 @@ class Deliveries(Part):
 
     def admits(self, task: Task, event: TopicEvent, now: Now) -> bool:
         """Fit a delivery to its skill's newest version. If that fails, it is a dead letter."""
+        if event.change is not None and not self._reactions.admits(task, event, event.change, now):
+            return False
         if not follows_deployments(task):
             return True
         self._versions.follow_deployment(task, now)
@@ -304,12 +197,9 @@ class Deliveries(Part):
         data = task.input if task.accepted_wall == now.wall_ns else self._data_of(task, event)
         inputs = _inputs_in(data, known)
         self.set_input(task, inputs)
-        if fault := fault_of(known.check_input, inputs) or _fault_of_key(task, known):
-            text = (
-                f"the event {event.id!r} of the topic {event.topic!r} does not fit "
-                f"{task.envelope.skill}: {fault}; publish a corrected event, or change the "
-                "subscriber and redrive this task"
-            )
+        fault = _fault_of_size(event, known) or fault_of(known.check_input, inputs)
+        if fault := fault or _fault_of_key(task, known):
+            text = _misfit(event, task.envelope.skill, fault)
             self._attempts.stop(task, DEAD, "InvalidInput", text, now)
             return False
         return True
@@ -344,6 +234,8 @@ class Deliveries(Part):
 
     def _data_of(self, task: Task, event: TopicEvent) -> msgspec.Raw:
         """Return the whole event if it is at hand, because a new version may take more fields."""
+        if event.change is not None:
+            return self._reactions.data_of(task, event.change)
         log = self._topics.get(task.partition, event.topic).log
         found = log.read(event.offset) if log.head.first <= event.offset < log.head.end else None
         is_same = found is not None and (found.id, found.time_ms) == (event.id, event.time_ms)
@@ -353,6 +245,9 @@ class Deliveries(Part):
 
     def look(self, task: Task, event: TopicEvent) -> None:
         """Let the next event of a key follow, if its delivery has ended."""
+        if event.change is not None:
+            self._reactions.look(task, event)
+            return
         if task.state not in FINISHED or not (number := task.account.subscription):
             return
         self._gate.note(task, subscription=0)
@@ -364,8 +259,7 @@ class Deliveries(Part):
         if event.missed is not None and task.state != DONE:
             subscription.progress.untold = joined(subscription.progress.untold, event.missed)
         subscription.save()
-        subscription.recent = max(0, subscription.recent - 1)
-        self.touch((subscription,))
+        self._ended(subscription)
 
     def check(self) -> None:
         """Check the invariant in the module docstring, for the tasks in memory."""
@@ -384,6 +278,25 @@ def _inputs_in(data: msgspec.Raw, known: KnownSkill) -> msgspec.Raw:
     fields = fields_decoder.decode(data)
     taken = {name: value for name, value in fields.items() if name in names}
     return data if len(taken) == len(fields) else msgspec.Raw(encode(taken))
+
+
+def _misfit(event: TopicEvent, skill: str, fault: str) -> str:
+    if event.change is not None:
+        return (
+            f"the entry {event.key!r} does not fit {skill}: {fault}; correct the entry, or change "
+            "the reaction and redrive this task"
+        )
+    return (
+        f"the event {event.id!r} of the topic {event.topic!r} does not fit {skill}: {fault}; "
+        "publish a corrected event, or change the subscriber and redrive this task"
+    )
+
+
+def _fault_of_size(event: TopicEvent, known: KnownSkill) -> str:
+    if event.change is None or event.change.size <= VALUE_BYTES:
+        return ""
+    takes_value = known.input_names is None or "value" in known.input_names
+    return takes_value * f"its value is over {VALUE_BYTES} bytes, so take only `key` and read it"
 
 
 def _fault_of_key(task: Task, known: KnownSkill) -> str:

@@ -340,6 +340,9 @@ class ChildrenFollow:
         if message.startswith(SUPERSEDED):  # What became of its undo steps may follow.
             world.coverage["a child stops, since its parent had returned elsewhere"] += 1
             kept.is_cancelled = True
+        if settled.error_kind == "Superseded" and kept.redriven_at > 0 and not kept.parents:
+            world.coverage["a redriven reaction stops, since its key has had a later task"] += 1
+            kept.is_cancelled = True
         # A redrive that finishes the undo steps of a stopped child ends it in the same way again.
         is_again = kept.before[0] == CANCELLED and world.workflows.was_undone(settled)
         # `actors/turns.py` judges why a turn was cancelled, and its stand-ins end as it does.

@@ -33,6 +33,7 @@ from protocols.tasks.pause_table import (
     ACTOR,
     DETAIL_LIMIT,
     PAUSES_LIMIT,
+    REACTION,
     REASON_LIMIT,
     RUN,
     SKILL,
@@ -54,6 +55,7 @@ FIELDS = {
     SKILL: ("skill",),
     ACTOR: ("actor", "key"),
     SUBSCRIPTION: ("topic", "subscription"),
+    REACTION: ("reaction",),
 }
 """The arguments that hold the name and the detail of each kind of pause."""
 
@@ -69,6 +71,7 @@ class _Target(msgspec.Struct, forbid_unknown_fields=True):
     key: Annotated[str, msgspec.Meta(min_length=1, max_length=DETAIL_LIMIT)] | int | None = None
     topic: _Name | None = None
     subscription: _Name | None = None
+    reaction: _Name | None = None
     dry_run: bool = False
     revision: CountField | None = None
 
@@ -83,7 +86,7 @@ class _Target(msgspec.Struct, forbid_unknown_fields=True):
         raise Refused(
             "InvalidInput",
             "name exactly one of these: a task, a skill, an actor's type with or without a key, "
-            "or a topic together with a subscription",
+            "a reaction, or a topic together with a subscription",
         )
 
 
@@ -200,6 +203,8 @@ class QueueService:
             return
         if pause.kind == SKILL:
             is_known = tasks.hosts_of_known(pause.name, "") is not None
+        elif pause.kind == REACTION:
+            is_known = pause.name in tasks.declared_reactions
         elif pause.kind == ACTOR:
             actors = map(tasks.actor_of, (*tasks.hosted_names, *tasks.waiting_skills))
             is_known = any(actor is not None and actor.type == pause.name for actor in actors)

@@ -10,7 +10,8 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.signals import RowsChanged, SpaceReported, SpaceUse
 from protocols.tasks.commands import AskLeader
 from protocols.tasks.events import LeaderAnswered, TasksAccepted
-from protocols.tasks.topics import deliveries, led_topics, retention
+from protocols.tasks.lifecycle import feeder
+from protocols.tasks.topics import led_topics, retention
 from protocols.tasks.topics.log import DAY_MS, partition_of_topic
 from protocols.tasks.topics.requests import (
     AwaitSubscription,
@@ -94,7 +95,7 @@ def test_a_failover_at_any_moment_loses_and_repeats_no_event(after_ms):
 
 def test_deliveries_start_in_portions_and_slow_ones_leave_the_window(monkeypatch):
     for name, value in {"EVENTS_PER_WAKE": 2, "WINDOW": 3, "STARTED_LIMIT": 7}.items():
-        monkeypatch.setattr(deliveries, name, value)
+        monkeypatch.setattr(feeder, name, value)
     made = founded(hanging, hosted=[subscriber()])
     publish(made, "abcdefghij", traceparent=f"00-{'1' * 32}-{'1' * 16}-01")
     for started in (3, 6, 7, 7):

@@ -1,0 +1,68 @@
+"""Reactions as agent authors declare them, and as a skill's schema states them."""
+
+import json
+import math
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from mesh.agent.signatures.signature import InvalidInput, Signature
+from mesh.local.options import typed
+from mesh.local.requests.board_requests import full_prefix
+from mesh.topic_format import LABEL_LIMIT
+from mesh.where import parse, plain
+
+
+def selection_of(
+    prefix: str, where: Mapping[str, Any] | None, deletes: bool, above: float | None
+) -> dict[str, Any]:
+    """Returns the terms that say which changes a reaction gets.
+
+    Raises:
+        TypeError, ValueError: An argument is not valid.
+    """
+    if not isinstance(prefix, str):
+        raise TypeError('name the prefix of the keys to react to: @agent.on("incidents/")')
+    whole = full_prefix(prefix)
+    is_valid = whole.isprintable() and 0 < len(whole.encode()) <= LABEL_LIMIT
+    if not is_valid or whole.startswith(("/", "mesh/")) or whole.endswith("*"):
+        raise ValueError(
+            f'cannot react to {prefix[:80]!r}: give the start of some keys, such as "incidents/", '
+            "without a wildcard and outside mesh/"
+        )
+    terms: dict[str, Any] = {"prefix": whole}
+    if conditions := parse(where):
+        terms["where"] = plain(conditions)
+    if typed("deletes", deletes, bool):
+        terms["deletes"] = True
+    if above is not None:
+        terms["above"] = float(typed("above", above, float))
+        if not math.isfinite(above):
+            raise ValueError(f"above must be a finite number, not {above}")
+    return terms
+
+
+def check_inputs(terms: Mapping[str, Any], signature: Signature) -> None:
+    """Refuses a handler whose tasks could only become dead letters.
+
+    Raises:
+        TypeError: It needs other inputs than a reaction has, or cannot take a delete.
+    """
+    schema = json.loads(signature.input_schema)
+    if others := [name for name in schema.get("required", ()) if name not in ("key", "value")]:
+        raise TypeError(
+            f"reaction {terms['name']}: its handler gets the inputs `key` and `value`, so rename "
+            f"`{others[0]}` or give it a default"
+        )
+    names = schema.get("properties", {})
+    if terms.get("deletes") and "value" in names:
+        inputs = {"value": None} | ({"key": terms["prefix"]} if "key" in names else {})
+        try:
+            signature.read_input(msgspec.Raw(msgspec.msgpack.encode(inputs)))
+        except InvalidInput as error:
+            if "$.key" not in str(error):
+                raise TypeError(
+                    f"reaction {terms['name']}: with deletes=True, `value` is None for a deleted "
+                    "entry, so add `| None` to its type"
+                ) from None

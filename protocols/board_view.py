@@ -1,0 +1,79 @@
+"""What the tasks machine may read of its peer's blackboard, in order to run reactions."""
+
+from typing import Protocol
+
+import msgspec
+
+
+class Extent(msgspec.Struct, frozen=True, array_like=True):
+    """How much of a key's history a copy had. Only the blackboard interprets the vectors.
+
+    Attributes:
+        ops: A version vector with the key's live ops, and what their writers wrote before.
+        clock: A version vector that also covers all that these ops and earlier ones superseded.
+        expired_ms: The latest expiry that had passed. A slower clock must not undo it.
+    """
+
+    ops: bytes = b""
+    clock: bytes = b""
+    expired_ms: int = 0
+
+
+class KeyVersion(msgspec.Struct, kw_only=True):
+    """A key in this peer's copy, compared with an extent that was recorded earlier.
+
+    Attributes:
+        live_ops: How many live ops it has, tombstones included.
+        is_new: It has an op from beyond the recorded extent.
+        is_included: This copy knows all the recorded ops.
+        is_explained: Each of those is live, or named by a live op. Otherwise it was collected, or
+            its successor has not arrived yet.
+        digest: Identifies what the key reads as, and the write that it comes from. It is empty if
+            the key is absent. Collecting tombstones does not change it.
+        value: Its value in MessagePack, as clients read it.
+        stamp_ms: When its newest visible op was written, by the clock that the members share.
+        read_ms: When it was read, by the same clock.
+        level: The value of a counter or a pheromone.
+        half_life_ms: The half-life of a pheromone.
+        cause: What its newest visible op carries as its cause.
+        needs: A version vector that a peer must have reached to show this state.
+    """
+
+    extent: Extent
+    live_ops: int
+    is_new: bool
+    is_included: bool
+    is_explained: bool
+    digest: bytes = b""
+    value: bytes = b"\xc0"
+    stamp_ms: int = 0
+    read_ms: int = 0
+    level: float | None = None
+    half_life_ms: int = 0
+    cause: bytes = b""
+    needs: bytes = b""
+
+
+class KeysChanged(msgspec.Struct, frozen=True):
+    """These keys under the watched prefixes were written, masked, collected, or have expired."""
+
+    keys: tuple[str, ...]
+
+
+class BoardView(Protocol):
+    """One peer's copy of the blackboard."""
+
+    def watch(self, prefixes: tuple[str, ...]) -> None:
+        """Report `KeysChanged` for these prefixes from now on, and for no others."""
+
+    def keys_under(self, prefix: str, after: str, limit: int) -> list[str]:
+        """Return the next keys that have live ops, in order."""
+
+    def version(self, key: str, recorded: Extent, wall_ms: int) -> KeyVersion:
+        """Return the present version of a key."""
+
+    def includes(self, ops: bytes) -> bool:
+        """Return whether this copy knows all the ops of a version vector."""
+
+    def is_catching_up(self, now: int) -> bool:
+        """Return whether it is fetching ops from a member."""

@@ -1,0 +1,229 @@
+"""Turns a backlog of any size into tasks, a window at a time.
+
+Subscriptions and reactions are such sources of tasks, which are called deliveries. Sources are
+served in turn and in portions. A delivery carries its source's number until it has ended.
+"""
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable
+from typing import Generic, Protocol, TypeVar
+
+import msgspec
+from msgspec.structs import replace
+
+from protocols.errors import Refused
+from protocols.machine import SECOND_NS, Now
+from protocols.tasks.bounds import ReactionTerms, SubscriptionTerms
+from protocols.tasks.commands import SubmitTasks
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.submission import Group, Submissions
+from protocols.tasks.options import TaskSpec
+from protocols.tasks.parameters import NEVER
+from protocols.tasks.parts import Part
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.versions import Versions
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.service_order import ONE_ORDER
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
+
+EVENTS_PER_WAKE, BYTES_PER_WAKE = 128, 4 * 1024 * 1024
+"""How many events or keys, and bytes, are read before the peer gets time for its other work."""
+WINDOW, WINDOW_NS = 256, SECOND_NS
+"""A source has this many unfinished deliveries. If they stay unfinished for this long, they
+no longer count, because they may be waiting for people or for retries."""
+STARTED_LIMIT = 10_000
+"""The most unfinished deliveries that a source has in all."""
+
+
+class Counts(Protocol):
+    """A source's number in its partition, its skill, and how many deliveries are unfinished."""
+
+    number: int
+    skill: str
+    started: int
+
+
+class Source(Protocol):
+    """A subscription, or a reaction in one partition.
+
+    Attributes:
+        recent: How many of its unfinished deliveries count against its window.
+        refusal: Why its skill, although hosted, cannot be given a task, or "".
+    """
+
+    partition: int
+    recent: int
+    refusal: str
+
+    @property
+    def progress(self) -> Counts:
+        """Its stored counts."""
+
+    @property
+    def has_work(self) -> bool:
+        """Whether there is anything to serve."""
+
+
+S = TypeVar("S", bound=Source)
+
+
+class Feeder(Part, ABC, Generic[S]):
+    """Serves one leader's sources of one kind.
+
+    Attributes:
+        is_due: Whether `follow` has work to do.
+    """
+
+    def __init__(
+        self,
+        me: bytes,
+        catalogue: Catalogue,
+        leaders: Leaders,
+        store: ResidentTasks,
+        partitions: LedPartitions,
+        pools: Pools,
+        gate: Gate,
+        versions: Versions,
+        attempts: Attempts,
+        submissions: Submissions,
+        outbox: CommitOutbox,
+    ) -> None:
+        self._me = me
+        self._store = store
+        self._partitions = partitions
+        self._pools = pools
+        self._gate = gate
+        self._versions = versions
+        self._attempts = attempts
+        self._submissions = submissions
+        self._outbox = outbox
+        self._catalogue = catalogue
+        self._leaders = leaders
+        self._queue: dict[S, None] = {}
+        """The sources that may be able to go on, in turn."""
+        self._full: dict[S, int] = {}
+        """Those that have no room for more, and when they are looked at again."""
+        self._events, self._bytes = EVENTS_PER_WAKE, BYTES_PER_WAKE
+        self._must_declare = self.is_due = False
+
+    @abstractmethod
+    def _declare(self, now: Now) -> None:
+        """Store the sources that hosted skills declare, and touch all sources."""
+
+    @abstractmethod
+    def _serve(self, source: S, now: Now) -> None:
+        """Do one portion for a source, which may have been removed since it was touched."""
+
+    def hosts_changed(self, now: Now) -> None:
+        """Have the declarations read again, because skills, pauses or leaderships have changed."""
+        if self._catalogue.subscribers:
+            self._must_declare = self.is_due = True
+
+    def leadership_started(self, partition: int, now: Now) -> None:
+        """Have the sources of a partition served."""
+        self.hosts_changed(now)
+
+    def touch(self, sources: Iterable[S]) -> None:
+        """Note that these sources may be able to go on."""
+        for source in sources:
+            if source.has_work:
+                self._queue[source] = None
+                self.is_due = True
+
+    def wake(self, now: Now) -> None:
+        """Allow another portion, and open the windows that have been full for long enough."""
+        self._events, self._bytes = EVENTS_PER_WAKE, BYTES_PER_WAKE
+        for source in [each for each, due in self._full.items() if due <= now.monotonic_ns]:
+            del self._full[source]
+            is_short = self._leaders.is_short_of_space(source.partition)
+            source.recent = source.progress.started if is_short else 0
+            self.touch((source,))
+
+    def deadline(self) -> int:
+        """Return when to call `wake`."""
+        return 0 if self.is_due else min(self._full.values()) if self._full else NEVER
+
+    def follow(self, now: Now) -> None:
+        """Store the newly declared sources, and start a portion of deliveries."""
+        if self._must_declare:
+            self._must_declare = False
+            self._catalogue.read_subscriptions()
+            self._declare(now)
+        while self._queue and self._may_read:
+            first = next(iter(self._queue))
+            del self._queue[first]
+            self._serve(first, now)
+        self.is_due = bool(self._queue)
+
+    @property
+    def _may_read(self) -> bool:
+        return self._events > 0 and self._bytes > 0
+
+    def _room(self, source: S, now: Now) -> int:
+        """Return how many deliveries may start. Without room, the source is touched later."""
+        room = min(WINDOW - source.recent, STARTED_LIMIT - source.progress.started)
+        if (
+            room <= 0
+            or self._outbox.is_full_for(source.partition)
+            or not self._store.has_room(room, self._bytes)
+        ):
+            self._put_off(source, now)
+            return 0
+        return room
+
+    def _put_off(self, source: S, now: Now) -> None:
+        self._full.setdefault(source, now.monotonic_ns + WINDOW_NS)
+
+    def _template(
+        self, source: S, skill: str, terms: SubscriptionTerms | ReactionTerms, now: Now
+    ) -> Group | None:
+        """Return the options that deliveries have now, or None until the hosts have changed."""
+        spec = TaskSpec(skill, msgspec.Raw(), principal=terms.principal, terms=terms.terms)
+        if self._store.version.allows(ONE_ORDER):
+            spec = replace(spec, submitter=skill)  # The calls of each subscriber have their share.
+        try:
+            group = self._submissions.checks.group(0, spec, now)
+        except Refused as refused:
+            source.refusal = refused.message
+            return None
+        source.refusal = ""
+        return None if isinstance(group, bytes) else group
+
+    def _accept(self, source: S, groups: list[Group], now: Now) -> None:
+        """Create deliveries, in the same commit as the source's own changes."""
+        if groups:
+            accept = self._submissions.accept
+            for task in accept(SubmitTasks(0, ()), groups, source.partition, self._me, now):
+                self._gate.note(self._store.tasks[task], subscription=source.progress.number)
+            source.recent += len(groups)
+
+    def _ended(self, source: S) -> None:
+        """Give the place of a delivery that has ended to the next one."""
+        source.recent = max(0, source.recent - 1)
+        self.touch((source,))
+
+    def _why_stuck(self, source: S) -> str:
+        """Return why a source that is declared, or one of its keys, cannot go on, or ""."""
+        if source.progress.started >= STARTED_LIMIT:
+            return f"it has {STARTED_LIMIT} unfinished deliveries, which is the limit"
+        return source.refusal or self._why_stranded(source)
+
+    def _why_stranded(self, source: S) -> str:
+        """Name a delivery that is ready to go on in a version that nobody hosts, if any."""
+        progress = source.progress
+        own = (source.partition, progress.number)
+        for pool in self._pools.all() if progress.started else ():
+            if pool.skill != progress.skill or self._catalogue.hosts(pool.skill, pool.version):
+                continue
+            for task in pool.queue.peek(WINDOW):
+                if (task.partition, task.account.subscription) == own:
+                    return (
+                        f"the delivery {task.id} began on {pool.skill}@{pool.version}, which no "
+                        "live peer hosts, and later events with its key wait for it; deploy that "
+                        "version again, or use `mesh move`"
+                    )
+        return ""

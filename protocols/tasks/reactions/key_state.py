@@ -1,0 +1,107 @@
+"""What a reaction records about one key, and whether the key's present version needs a task.
+
+idle    -> queued    a version is due, and there is no room or no host
+idle    -> running   a version is due, and its task is created
+queued  -> running   its turn has come; the task gets the version of that moment
+queued  -> idle      the key has changed again, and is no longer selected
+running -> idle      its task has ended; it is looked at again if it became due meanwhile
+"""
+
+from math import ceil, log2
+
+import msgspec
+
+from mesh.limits import LATEST_MS, UNDECODABLE
+from mesh.where import Where, matches
+from protocols.board_view import Extent, KeyVersion
+from protocols.tasks.bounds import ReactionTerms
+
+RECENT_LIMIT = 8
+"""How many handled versions of a key are recognised if they reappear, after a newer one is lost."""
+
+
+class KeyState(msgspec.Struct, array_like=True):
+    """The row of one reaction and key.
+
+    Attributes:
+        extent: What the leader's copy had of the key when it last looked.
+        handled: The digest of the version that needs no further task, if the key still has it.
+        recent: The digests of the versions that got the last tasks, oldest first.
+        task: The id of the last of these tasks.
+        is_due: The version that was seen last needs a task.
+        ticket: Its place in the queue, or 0.
+        below_ms: When a level that has had its task will have decayed to the threshold, unless it
+            is raised. It is 0 once the level has been there.
+    """
+
+    extent: Extent = Extent()
+    handled: bytes = b""
+    recent: tuple[bytes, ...] = ()
+    task: str = ""
+    is_running: bool = False
+    is_due: bool = False
+    ticket: int = 0
+    below_ms: int = 0
+
+
+def observe(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: Where) -> None:
+    """Record a version, and decide whether it is due.
+
+    The leader's copy must include the recorded version, unless that has been given up as lost.
+    """
+    if not version.is_included and _is_from_before(state, version):
+        state.is_due = False  # The row stays as it is, in case the lost version does come back.
+        return
+    state.extent = version.extent
+    if not version.digest:
+        state.below_ms = 0
+        state.is_due = terms.deletes and bool(state.recent and state.recent[-1])
+        return
+    has_only_decayed = version.half_life_ms and state.handled and not version.is_new
+    if _stays_above(state, version, terms.above) or has_only_decayed:
+        state.handled = version.digest
+    elif state.handled != version.digest:
+        state.handled = b""
+    state.is_due = not state.handled and _is_selected(version, terms.above, where)
+
+
+def start(state: KeyState, version: KeyVersion, terms: ReactionTerms, task: str) -> None:
+    """Record that a version has got its task."""
+    state.handled, state.task, state.is_running, state.is_due = version.digest, task, True, False
+    state.recent = (*state.recent, version.digest)[-RECENT_LIMIT:]
+    state.below_ms = _below_ms(version, terms.above)
+
+
+def _is_from_before(state: KeyState, version: KeyVersion) -> bool:
+    """Return whether a key is only missing, or back at a version that has had its task."""
+    if version.is_new or version.extent.expired_ms > state.extent.expired_ms:
+        return False
+    return not version.digest or version.digest in state.recent
+
+
+def _stays_above(state: KeyState, version: KeyVersion, above: float | None) -> bool:
+    """Update `below_ms`, and return whether the level has been high since its last task."""
+    below_ms = _below_ms(version, above)
+    if not below_ms or (version.is_new and version.stamp_ms >= state.below_ms):
+        state.below_ms = 0
+    elif version.is_new:
+        state.below_ms = below_ms
+    return bool(state.below_ms)
+
+
+def _below_ms(version: KeyVersion, above: float | None) -> int:
+    """Return until when a level stays above a threshold without further writes, or else 0."""
+    if above is None or version.level is None or version.level <= above:
+        return 0
+    if not version.half_life_ms or above <= 0:
+        return LATEST_MS
+    return version.read_ms + ceil((log2(version.level) - log2(above)) * version.half_life_ms)
+
+
+def _is_selected(version: KeyVersion, above: float | None, where: Where) -> bool:
+    if above is not None and not _below_ms(version, above):
+        return False
+    try:
+        return not where or matches(where, msgspec.msgpack.decode(version.value))
+    except UNDECODABLE:
+        return False

@@ -1,0 +1,380 @@
+"""Compares the blackboard with the rows of reactions, and creates a task for each key that is due.
+
+The task is created in the commit that records its version, and its end is committed together with
+the release of its key. From the gate on, it is a delivery like those of topics.
+
+Invariants:
+    one-task-a-key: a reaction has at most one task that holds each key.
+"""
+
+from collections.abc import Iterator
+from copy import copy
+
+import msgspec
+from msgspec.structs import replace
+
+from mesh.topic_format import BOARD_TOPIC, BoardChange, TopicEvent
+from protocols.board_view import BoardView, Extent, KeyVersion
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.tasks.bounds import REACTIONS_FORMAT, UNBOUND, ReactionTerms
+from protocols.tasks.causes import ENTRY, Link, caused
+from protocols.tasks.ids import hint_for
+from protocols.tasks.lifecycle.attempts import Attempts
+from protocols.tasks.lifecycle.feeder import Feeder
+from protocols.tasks.lifecycle.submission import Group, Planned, Submissions
+from protocols.tasks.options import TaskSpec
+from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.pools import Pools
+from protocols.tasks.placement.versions import Versions
+from protocols.tasks.reactions.key_state import KeyState, observe, start
+from protocols.tasks.reactions.share import REACTIONS, ReactionProgress, Share, partition_of_key
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.commit_outbox import CommitOutbox
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.task import CANCELLED, DEAD, DONE, FINISHED, Task
+from protocols.wire import encode
+
+REACTIONS_LIMIT = 1024
+VALUE_BYTES = 1024 * 1024
+"""The largest value that a task is given. Only a set, a map or a log can be larger."""
+LOST_NS, AWAY_NS = 30 * SECOND_NS, 600 * SECOND_NS
+"""How long a leader waits for a recorded version that its copy lacks. The longer time applies
+while it is still catching up, and before it goes back to an older state while a peer is away."""
+RETRY_NS = 100 * MILLISECOND_NS
+"""The shortest pause before such a key is looked at again. It grows with the wait."""
+OPS_PER_EVENT = KEYS_PER_EVENT = 16
+"""Reading this many ops of a key, or listing this many keys, counts as one event of a portion."""
+
+
+class Reactions(Feeder[Share]):
+    """The reactions of the partitions that one peer leads.
+
+    Attributes:
+        shares: By the reaction's name, and by partition.
+    """
+
+    def __init__(
+        self,
+        me: bytes,
+        catalogue: Catalogue,
+        leaders: Leaders,
+        store: ResidentTasks,
+        partitions: LedPartitions,
+        pools: Pools,
+        gate: Gate,
+        versions: Versions,
+        attempts: Attempts,
+        submissions: Submissions,
+        board: BoardView | None,
+        outbox: CommitOutbox,
+    ) -> None:
+        super().__init__(
+            me, catalogue, leaders, store, partitions, pools, gate, versions, attempts,
+            submissions, outbox,
+        )  # fmt: skip
+        self._view = board
+        self.shares: dict[str, dict[int, Share]] = {}
+        self._retries: dict[Share, int] = {}
+        """When the keys of a share that are behind are looked at again."""
+
+    @property
+    def _board(self) -> BoardView:
+        assert self._view is not None, "a machine without a blackboard has no reactions"
+        return self._view
+
+    # Which reactions there are.
+
+    def leadership_started(self, partition: int, now: Now) -> None:
+        """Read the reactions of a partition. Each begins with a scan."""
+        rows = self._partitions.by_number[partition].rows
+        for _, value in rows.all_before_step(REACTIONS):
+            progress = msgspec.msgpack.decode(value, type=ReactionProgress)
+            share = Share(partition, rows, progress, now.monotonic_ns)
+            self.shares.setdefault(share.terms.name, {})[partition] = share
+            self._must_declare = self.is_due = True
+        self.hosts_changed(now)
+
+    def leadership_ended(self, partition: int) -> None:
+        """Forget the reactions of a partition."""
+        if shares := self.of_partition(partition):
+            self.forget(shares)
+
+    def forget(self, shares: list[Share]) -> None:
+        """Stop serving some shares."""
+        for share in shares:
+            name = share.terms.name
+            del self.shares[name][share.partition]
+            if not self.shares[name]:
+                del self.shares[name]
+            for waiting in (self._queue, self._full, self._retries):
+                waiting.pop(share, None)
+        self._watch()
+
+    def of_partition(self, partition: int) -> list[Share]:
+        """Return the reactions that a partition has stored."""
+        return [each[partition] for each in self.shares.values() if partition in each]
+
+    def _all(self) -> Iterator[Share]:
+        for each in self.shares.values():
+            yield from each.values()
+
+    def _watch(self) -> None:
+        self._board.watch(tuple(dict.fromkeys(share.terms.prefix for share in self._all())))
+
+    def _declare(self, now: Now) -> None:
+        if self._view is None or not self._store.version.allows(REACTIONS_FORMAT):
+            return
+        for skill, terms in self._catalogue.reactions.values():
+            if terms.name in self.shares or len(self.shares) < REACTIONS_LIMIT:
+                for partition in self._partitions.by_number:
+                    self._store_terms(partition, skill, terms, now)
+        self._watch()
+        self.touch(self._all())
+
+    def _store_terms(self, partition: int, skill: str, terms: ReactionTerms, now: Now) -> None:
+        shares = self.shares.setdefault(terms.name, {})
+        share = shares.get(partition)
+        if share is None or (share.progress.skill, share.terms) != (skill, terms):
+            led = self._partitions.change(partition)
+            if share is None:
+                progress = ReactionProgress(led.actors.new_memory(), skill)
+                share = Share(partition, led.rows, progress, now.monotonic_ns, terms)
+                shares[partition] = share
+            share.declare(skill, terms)
+
+    def why_stalled(self, share: Share) -> str:
+        """Return why a reaction, or one of its keys, cannot go on, or ""."""
+        name = share.terms.name
+        if (pause := self._gate.pauses.of_reaction(name, share.progress.skill)) is not None:
+            return f"it waits for {pause.waits_for}"
+        if name not in self._catalogue.reactions:
+            return "no live peer hosts an agent that declares it"
+        if self._catalogue.is_disputed(name):
+            return (
+                "its agents declare it in different ways, and each leader follows only one of "
+                "them; give it the same skill and arguments everywhere, or use several names"
+            )
+        if share.behind:
+            return "its leader's copy of the blackboard lacks writes that an earlier leader saw"
+        return self._why_stuck(share)
+
+    # Looking at keys.
+
+    def keys_changed(self, keys: tuple[str, ...]) -> None:
+        """Note where the change feed says to look."""
+        count = self._leaders.count
+        for name, shares in self.shares.items():
+            prefixes = tuple([share.terms.prefix for share in shares.values()])
+            for key in [key for key in keys if key.startswith(prefixes)]:
+                if (share := shares.get(partition_of_key(name, key, count))) is not None:
+                    share.note_changed(key)
+                    self._queue[share], self.is_due = None, True
+
+    def deadline(self) -> int:
+        """Return when to call `wake`."""
+        due = Feeder.deadline(self)
+        return min(due, *self._retries.values()) if self._retries else due
+
+    def wake(self, now: Now) -> None:
+        """Allow another portion, and look again at the keys that were behind."""
+        super().wake(now)
+        for share in [each for each, due in self._retries.items() if due <= now.monotonic_ns]:
+            del self._retries[share]
+            share.retry_behind()
+            self.touch((share,))
+
+    def _serve(self, share: Share, now: Now) -> None:
+        if self._outbox.is_full_for(share.partition):
+            self._put_off(share, now)
+            return
+        progress, terms = share.progress, share.terms
+        is_wanted = terms.name in self._catalogue.reactions
+        is_wanted = is_wanted and self._gate.pauses.of_reaction(terms.name, progress.skill) is None
+        room = self._room(share, now) if is_wanted else 0
+        template = self._template(share, progress.skill, terms, now) if room else None
+        room = 0 if template is None else room
+        before, groups = copy(progress), list[Group]()
+        for key, is_first in self._portion(share, room):
+            may_start = len(groups) < room and (is_first or not progress.queued)
+            if group := self._look_at(share, key, template if may_start else None, now):
+                groups.append(group)
+        self._accept(share, groups, now)
+        if progress != before:
+            share.save()
+        if not share.behind:
+            share.behind_since = None
+        if room or share.changed or share.is_scanning:
+            self.touch((share,))
+
+    def _portion(self, share: Share, room: int) -> Iterator[tuple[str, bool]]:
+        """Yield the keys to look at, and whether each is at the head of the queue.
+
+        The queue gets half of a portion, and changes and the scan take turns in the rest.
+        """
+        for queued in share.first_queued(min(room, (self._events + 1) // 2)):
+            if self._may_read:
+                yield queued, True
+        self._events -= share.scan(self._board, self._leaders.count) // KEYS_PER_EVENT
+        is_scan_first = False
+        while self._may_read and (key := share.next_key(is_scan_first)) is not None:
+            yield key, False
+            is_scan_first = not is_scan_first
+
+    def _look_at(self, share: Share, key: str, template: Group | None, now: Now) -> Group | None:
+        """Bring a key's row up to date. With a template, return its task if one is due."""
+        stored, group = share.get(key), None
+        state = KeyState() if stored is None else copy(stored)
+        version = self._board.version(key, state.extent, now.wall_ns // MILLISECOND_NS)
+        self._events -= 1 + version.live_ops // OPS_PER_EVENT
+        self._bytes -= len(version.value)
+        share.behind.pop(key, None)
+        if is_behind := self._is_behind(share, state, version, now.monotonic_ns):
+            self._retry_later(share, key, now.monotonic_ns)
+        else:
+            observe(state, version, share.terms, share.where)
+            state.is_due = state.is_due and key.startswith(share.terms.prefix)
+        is_ready = state.is_due and not (state.is_running or is_behind)
+        if is_ready and template is not None:
+            group = self._group(share, template, key, version)
+            start(state, version, share.terms, group.tasks[0].task)
+            share.progress.started += 1
+        share.set_queued(key, state, is_ready and group is None)
+        is_collected = not version.live_ops and version.is_included and not is_behind
+        is_needed = state.is_due or state.is_running or (stored is not None and not is_collected)
+        if (row := state if is_needed else None) != stored:
+            self._partitions.change(share.partition)
+            share.put(key, row)
+        return group
+
+    def _is_behind(self, share: Share, state: KeyState, version: KeyVersion, now: int) -> bool:
+        """Return whether this copy may show an older state of a key than the recorded one."""
+        if version.is_included and version.is_explained:
+            return False
+        if version.digest and version.digest == state.handled:
+            return False
+        if not version.is_included:
+            return not self._is_lost(share, version, now)
+        waited = 0 if share.behind_since is None else now - share.behind_since
+        return self._board.is_catching_up(now) and waited < AWAY_NS
+
+    def _is_lost(self, share: Share, version: KeyVersion, now: int) -> bool:
+        """Return whether to stop waiting for the ops that an earlier leader has recorded."""
+        may_come = self._board.is_catching_up(now) or (not version.is_new and self._leaders.away())
+        return now - share.led_since >= (AWAY_NS if may_come else LOST_NS)
+
+    def _retry_later(self, share: Share, key: str, now: int) -> None:
+        share.note_behind(key)
+        if share.behind_since is None:
+            share.behind_since = now
+        pause = min(RETRY_NS + (now - share.behind_since) // 4, LOST_NS)
+        self._retries.setdefault(share, now + pause)
+
+    def _group(self, share: Share, template: Group, key: str, version: KeyVersion) -> Group:
+        """Return the task for one version of a key, ready to be accepted."""
+        name, envelope = share.terms.name, template.envelope
+        task = self._submissions.ids.next(hint_for(share.partition))
+        change = BoardChange(
+            name, key, version.digest.hex(), not version.digest, len(version.value),
+            version.needs,
+        )  # fmt: skip
+        event = TopicEvent(
+            BOARD_TOPIC, name, task, share.progress.number, version.stamp_ms, key, change=change
+        )
+        envelope = replace(
+            envelope, bounds=replace(envelope.bounds or UNBOUND, event=event), is_version_open=True,
+            tags=(("key", key), ("reaction", name)),
+        )  # fmt: skip
+        link, identity = Link(ENTRY, key, name), version.digest or version.extent.clock
+        envelope = caused(envelope, task, link, identity, version.cause, share.terms.chain)
+        return Group(envelope, template.known, [Planned(task, TaskSpec("", _data(key, version)))])
+
+    # At the gate.
+
+    def _share_of(self, task: Task, event: TopicEvent) -> Share | None:
+        """Return the share that created a task, unless that was removed or the task is a fork."""
+        share = self.shares.get(event.subscription, {}).get(task.partition)
+        is_own = share is not None and (task.id, share.progress.number) == (event.id, event.offset)
+        return share if is_own else None
+
+    def admits(self, task: Task, event: TopicEvent, change: BoardChange, now: Now) -> bool:
+        """Return whether a task may run, and keep it from waiting for writes that are lost."""
+        share = self._share_of(task, event)
+        is_redriven = not task.account.subscription and task.ending is None
+        if share is not None and is_redriven and not self._reclaim(share, task, change, now):
+            return False
+        if not self._board.includes(change.needs):
+            self._lower_needs(share, task, event, change, now)
+        return True
+
+    def _lower_needs(
+        self, share: Share | None, task: Task, event: TopicEvent, change: BoardChange, now: Now
+    ) -> None:
+        """Let a task need only this copy's version, if its own was lost or signed again."""
+        state = (share and share.get(change.key)) or KeyState()
+        version = self._board.version(change.key, state.extent, now.wall_ns // MILLISECOND_NS)
+        if share is None or version.is_included or self._is_lost(share, version, now.monotonic_ns):
+            event = replace(event, change=replace(change, needs=version.needs))
+            bounds = replace(task.bounds, event=event)
+            self._versions.move(task, replace(task.envelope, bounds=bounds), now)
+
+    def _reclaim(self, share: Share, task: Task, change: BoardChange, now: Now) -> bool:
+        """Give a redriven task its key back. If a later task has had that key, cancel it."""
+        self._partitions.change(task.partition)
+        state = share.get(change.key) or KeyState()
+        was_deleted = share.terms.deletes and not change.is_deleted
+        is_superseded = state.task != task.id if state.task else was_deleted
+        share.progress.failed = max(0, share.progress.failed - 1)
+        if is_superseded:
+            text = (
+                f"{change.key} has changed since, and a later task has had its newer state; "
+                "write the entry again to have it handled again"
+            )
+            self._attempts.stop(task, CANCELLED, "Superseded", text, now)
+        else:
+            state.task, state.is_running = task.id, True
+            share.set_queued(change.key, state, is_queued=False)
+            share.put(change.key, state)
+            share.progress.started += 1
+            self._gate.note(task, subscription=share.progress.number)
+        share.save()
+        return not is_superseded
+
+    def data_of(self, task: Task, change: BoardChange) -> msgspec.Raw:
+        """Return all that a new version of its skill could take, if the entry is unchanged."""
+        wall_ms = task.accepted_wall // MILLISECOND_NS
+        version = self._board.version(change.key, Extent(), wall_ms)
+        return _data(change.key, version) if version.digest.hex() == change.version else task.input
+
+    def look(self, task: Task, event: TopicEvent) -> None:
+        """Release the key of a task that has ended."""
+        if task.state not in FINISHED or not task.account.subscription:
+            return
+        self._gate.note(task, subscription=0)
+        if (share := self._share_of(task, event)) is None:
+            return
+        self._partitions.change(task.partition)
+        state = share.get(event.key) or KeyState()
+        state.is_running = False
+        share.put(event.key, state)
+        share.progress.started -= 1
+        share.progress.done += task.state == DONE
+        share.progress.failed += task.state == DEAD
+        share.save()
+        if state.is_due or not state.extent.ops:  # The row of a collected key can go now.
+            share.note_changed(event.key)
+        self._ended(share)
+
+    def check(self) -> None:
+        """Check the invariant in the module docstring, for the tasks in memory."""
+        for task in self._store.tasks.values():
+            event = task.bounds.event if task.account.subscription else None
+            if event is not None and (share := self._share_of(task, event)) is not None:
+                state = share.get(event.key) or KeyState()
+                assert (state.task, state.is_running) == (task.id, True), "one-task-a-key"
+
+
+def _data(key: str, version: KeyVersion) -> msgspec.Raw:
+    value = {"value": msgspec.Raw(version.value)} if len(version.value) <= VALUE_BYTES else {}
+    return msgspec.Raw(encode({"key": key, **value}))

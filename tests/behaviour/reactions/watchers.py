@@ -1,0 +1,30 @@
+"""Records what reactions are given."""
+
+from typing import Any
+
+from mesh import Agent, Context
+
+
+def watching(name="watch", seconds=0, prefix="jobs/", **options):
+    """Returns an agent, and the key and the value of each of its tasks."""
+    agent, seen, tasks = Agent(name), [], set()
+
+    @agent.on(prefix, name=name, **options)
+    async def watch(ctx: Context, key: str, value: Any) -> None:
+        if ctx.task not in tasks:
+            tasks.add(ctx.task)
+            seen.append((key.removeprefix(prefix), value))
+        if seconds:
+            await ctx.sleep(seconds)
+
+    return agent, seen
+
+
+def settled(mesh, pending=0):
+    """Waits until each reaction has this many pending keys, and returns the first."""
+    for _ in range(200):
+        mesh.run(1)
+        rows = mesh.client.reactions()
+        if not rows.unanswered and {(r["pending"], r["scanning"]) for r in rows} == {(pending, 0)}:
+            return rows[0]
+    raise AssertionError(rows)
