@@ -72,6 +72,8 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.pause_table.Pause": 9,
     "protocols.tasks.pause_table.PauseTable": 9,
     "protocols.tasks.messages.StepTold:is_paused": 9,
+    "protocols.tasks.messages.StepTold:confidence": 9,
+    "protocols.tasks.records.StepSnapshot:confidence": 9,
     "tasks.priority": 9,
     "tasks.run-answer:priority": 9,
     "protocols.tasks.bounds.Account:priority_changes": 9,

@@ -11,7 +11,10 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from mesh.agent.jobs import confidence
 from mesh.agent.outcome import Result
+from mesh.local.errors import Refused, TaskFailed
+from mesh.local.escalating import Escalate, escalation_of
 from mesh.local.ipc.value_encoding import SHOWN as SHOWN_STYLE
 from mesh.local.ipc.value_encoding import made_plain
 from mesh.local.options import SkillLike, skill_named
@@ -28,6 +31,8 @@ ROUNDS_LIMIT = 100
 """The maximum number of rounds in one deliberation."""
 GO_ON = "go on"
 """The option with which a person asks for another round of deliberation."""
+OTHER = "another answer"
+"""The option with which a person rejects all answers of an escalated deliberation."""
 SHOWN = 60
 """The number of characters of each answer that are shown in a person's list of options."""
 
@@ -78,7 +83,8 @@ class Vote(msgspec.Struct, frozen=True):
 class Deliberate(msgspec.Struct, frozen=True, kw_only=True):
     """Combines answers by letting agents answer in rounds until they agree.
 
-    In each round, every agent sees the previous answers and the reasons for them.
+    In each round, every agent sees the previous answers and the reasons for them. An agent that
+    fails after its retries drops out. The others go on, and the task's result is marked incomplete.
 
     Attributes:
         agents: The skills that answer. Each gets the inputs `question` and `answers`, and returns
@@ -91,6 +97,11 @@ class Deliberate(msgspec.Struct, frozen=True, kw_only=True):
             confidence decides.
         question: The question to answer.
         who: The role that is required of the people who are asked.
+        escalate: If True, people decide instead of the closing vote, so they are asked only if the
+            agents still disagree after the last round. An `Escalate` can also ask them if the
+            agents agree with too little confidence, or if a judge has overruled one of them.
+        min_answers: The number of agents that must be left. With fewer, the error of an agent that
+            has just failed is raised.
     """
 
     agents: Sequence[SkillLike]
@@ -99,6 +110,8 @@ class Deliberate(msgspec.Struct, frozen=True, kw_only=True):
     rounds: int = 3
     question: Any = None
     who: str = ""
+    escalate: bool | Escalate = False
+    min_answers: int = 1
 
 
 How = str | Best | Vote | Deliberate
@@ -111,7 +124,8 @@ async def combine(ctx: "Context", answers: Iterable[Any], how: How) -> Any:
         TypeError, ValueError: `how` is invalid, there is no answer, or the judge did not return the
             index of an answer.
     """
-    given = [_answer(each) for each in answers if each is not None]
+    rated = confidence.restored(answers)
+    given = [_answer(each, stated=stated) for each, stated in rated if each is not None]
     match how:
         case str() if how == ALL:
             return [each.value for each in given]
@@ -124,15 +138,36 @@ async def combine(ctx: "Context", answers: Iterable[Any], how: How) -> Any:
     raise TypeError(f"how= takes {ALL!r}, Best, Vote or Deliberate, not {how!r}")
 
 
-def _answer(given: Any, by: str = "") -> Answer:
-    """What was answered: an `Answer`, an object with its keys, a `Result`, or a plain value."""
+async def consult(ctx: "Context", skill: SkillLike, inputs: Mapping[str, Any]) -> Answer:
+    """Calls a skill for an `Answer`. This implements `Context.consult`."""
+    value = await ctx.call(skill, **inputs)
+    return _answer(value, skill_named(skill)[0], confidence.of(value))
+
+
+def require_confidence(ctx: "Context", feature: str) -> None:
+    """Refuses a feature that would take every call of an older run for fully confident."""
+    if not ctx.sees_confidence:
+        raise Refused(
+            "OlderPeer",
+            f"{feature} needs the confidence of calls, which this run's history does not record: "
+            "run `mesh upgrade finalize`, and start the run again",
+        )
+
+
+def _answer(given: Any, by: str = "", stated: float | None = None) -> Answer:
+    """What was answered: an `Answer`, an object with its keys, a `Result`, or a plain value.
+
+    `stated` is the confidence of the `Result` in which a skill returned it.
+    """
     if isinstance(given, Result):
-        return Answer(given.value, by, 1.0 if given.confidence is None else given.confidence)
-    if isinstance(given, Mapping) and "value" in given and set(given) <= set(_KEYS):
+        given, stated = Answer(given.value), given.confidence
+    elif isinstance(given, Mapping) and "value" in given and set(given) <= set(_KEYS):
         given = msgspec.convert(given, Answer)
-    if isinstance(given, Answer):
-        return msgspec.structs.replace(given, by=given.by or by)
-    return Answer(given, by)
+    elif not isinstance(given, Answer):
+        given = Answer(given)
+    sure = given.confidence if stated is None else stated
+    answer: Answer = msgspec.structs.replace(given, by=given.by or by, confidence=sure)
+    return answer
 
 
 _KEYS = Answer.__struct_fields__
@@ -209,37 +244,126 @@ async def _note(ctx: "Context", of: str, by: str, has_won: bool) -> None:
 
 
 async def _deliberate(ctx: "Context", answers: list[Answer], how: Deliberate) -> Any:
-    if not how.agents or not 1 <= how.rounds <= ROUNDS_LIMIT:
-        raise ValueError(f"a deliberation needs at least one agent, and 1 to {ROUNDS_LIMIT} rounds")
+    when = _checked(ctx, how)
     question = made_plain(how.question, GIVEN)
-    names = [skill_named(agent)[0] for agent in how.agents]
-    for _ in range(how.rounds):
-        told = _told(answers)
-        said = await ctx.gather(
-            *(ctx.call(agent, question=question, answers=told) for agent in how.agents)
-        )
-        answers = [_answer(each, name) for each, name in zip(said, names, strict=True)]
+    agents = how.agents
+    for number in range(1, how.rounds + 1):
+        inputs = {"question": question, "answers": _told(answers)}
+        agents, answers = await _round(ctx, agents, inputs, number, how.min_answers)
         if how.judge is not None:
             agreed = await ctx.call(how.judge, question=question, answers=_told(answers))
             if agreed is not None:
-                return agreed
+                sure = confidence.of(agreed)
+                doubt = _doubt(agreed, answers, when, sure)
+                answers.append(_answer(Result(agreed, sure), skill_named(how.judge)[0]))
+                break
         elif how.person:
             chosen = await _chosen(ctx, answers, how)
             if chosen is not None:
                 return chosen.value
         elif len({same(each.value) for each in answers}) == 1:
-            return answers[0].value
-    return _winner(answers, [each.confidence for each in answers])
+            agreed = answers[0].value
+            doubt = _doubt(agreed, answers, when)
+            break
+    else:
+        agreed = _winner(answers, [each.confidence for each in answers])
+        doubt = "the agents have not reached an agreement"
+    if when is None or not doubt:
+        return agreed
+    return await _escalated(ctx, answers, how, when, doubt)
 
 
-async def _chosen(ctx: "Context", answers: list[Answer], how: Deliberate) -> Answer | None:
-    """The answer that a person takes; None where they want another round."""
+def _checked(ctx: "Context", how: Deliberate) -> Escalate | None:
+    """Checks a deliberation before anybody is called, and returns when it escalates."""
+    if not how.agents or not 1 <= how.rounds <= ROUNDS_LIMIT:
+        raise ValueError(f"a deliberation needs at least one agent, and 1 to {ROUNDS_LIMIT} rounds")
+    if not 1 <= how.min_answers <= len(how.agents):
+        raise ValueError(
+            f"min_answers= must be from 1 to the {len(how.agents)} agents, not {how.min_answers}"
+        )
+    when = escalation_of(how.escalate)
+    if when is not None and how.person:
+        raise ValueError(
+            "person=True asks after every round, and escalate= only on disagreement or doubt: "
+            "pass one of them"
+        )
+    if when is not None and when.below:
+        require_confidence(ctx, "Escalate(below=…) in a deliberation")
+    return when
+
+
+async def _round(
+    ctx: "Context", agents: Sequence[SkillLike], inputs: dict[str, Any], number: int, needed: int
+) -> tuple[list[SkillLike], list[Answer]]:
+    """Asks all agents side by side, and returns those that answered, with their answers."""
+
+    async def ask(agent: SkillLike) -> Answer | Exception:
+        try:
+            return await consult(ctx, agent, inputs)
+        except (TaskFailed, msgspec.ValidationError) as error:
+            if not ctx.sees_confidence:
+                raise  # An older run may have caught this error, and has to replay as it ran.
+            return error
+
+    said = list(zip(agents, await ctx.gather(*map(ask, agents)), strict=True))
+    failed = [(agent, each) for agent, each in said if isinstance(each, Exception)]
+    left = [(agent, each) for agent, each in said if isinstance(each, Answer)]
+    if len(left) < needed:
+        raise ctx.joined_error([error for _, error in failed])
+    for agent, error in failed:
+        reason = str(error).partition("\n")[0]
+        ctx.missing.append(f"the debater {skill_named(agent)[0]} from round {number}: {reason}")
+    return [agent for agent, _ in left], [answer for _, answer in left]
+
+
+def _doubt(
+    agreed: Any, answers: list[Answer], when: Escalate | None, of_judge: float | None = None
+) -> str:
+    """Why people should look at an agreed answer, or "" if it stands."""
+    if when is None:
+        return ""
+    if when.disagreeing and len({same(each.value) for each in answers}) > 1:
+        return "the agents disagree"
+    if of_judge is not None and of_judge < when.below:
+        return f"the judge is only {of_judge:.0%} sure"
+    # A judge may put the agreement in its own words.
+    backers = [each for each in answers if same(each.value) == same(agreed)] or answers
+    sure = round(sum(each.confidence for each in backers) / len(backers), 6)
+    return f"the agents are only {sure:.0%} sure" if sure < when.below else ""
+
+
+def _offered(answers: list[Answer], how: Deliberate) -> tuple[list[str], dict[str, Any]]:
+    """The options of a question to people, one for each answer, and what is shown with it."""
     texts = [each.value if isinstance(each.value, str) else same(each.value) for each in answers]
     options = [
         f"{number}: {each.by}: {text[:SHOWN]}"
         for number, (each, text) in enumerate(zip(answers, texts, strict=True), 1)
     ]
-    about = {"question": made_plain(how.question), "answers": _told(answers, SHOWN_STYLE)}
+    return options, {"question": made_plain(how.question), "answers": _told(answers, SHOWN_STYLE)}
+
+
+async def _chosen(ctx: "Context", answers: list[Answer], how: Deliberate) -> Answer | None:
+    """The answer that a person takes; None where they want another round."""
+    options, about = _offered(answers, how)
     text = f"Which answer counts? {GO_ON!r} has them deliberate on."
     taken = await ctx.ask(text, options=[*options, GO_ON], about=about, who=how.who)
     return None if taken == GO_ON else answers[options.index(taken)]
+
+
+async def _escalated(
+    ctx: "Context", answers: list[Answer], how: Deliberate, when: Escalate, why: str
+) -> Any:
+    """The answer that a person picks, or gives instead."""
+    options, about = _offered(answers, how)
+    terms: dict[str, Any] = {
+        "about": about | {"why": why},
+        "who": when.who or how.who,
+        "timeout": when.timeout,
+    }
+    text = when.question or f"Which answer counts? You are asked because {why}."
+    taken = await ctx.ask(text, options=[*options, OTHER], **terms)
+    if taken != OTHER:
+        return answers[options.index(taken)].value
+    kinds = {type(each.value) for each in answers if each.value is not None}
+    kind: Any = kinds.pop() if len(kinds) == 1 else None
+    return await ctx.ask("What is the right answer?", type=kind, **terms)

@@ -1,5 +1,6 @@
 """The exceptions and result types that handlers raise, catch, return or receive."""
 
+from collections.abc import Sequence
 from typing import Any, Generic, TypeVar
 
 from mesh.local.errors import MeshError
@@ -158,7 +159,14 @@ class Missing:
         return f"Missing(index={self.index}, error={self.error!r})"
 
 
-class Partial(list[Any]):
+class Results(list[Any]):
+    """A list of the values of calls, which remembers their confidence for `Context.combine`."""
+
+    stated: Sequence[Result[Any]] = ()
+    """Each value with its confidence, in the original order. It is empty if no call stated one."""
+
+
+class Partial(Results):
     """The list that `Context.gather` returns, with None in the place of each failed call.
 
     Its `missing` attribute has a `Missing` for each of those calls.

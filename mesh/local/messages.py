@@ -640,6 +640,7 @@ class KeptStep(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     is_withdrawn: bool = False
     is_paused: bool = False
     """An operator has paused the workflow, which should be suspended before its next step."""
+    confidence: int = -1
 
 
 class Kept(LocalMessage, frozen=True, tag="kept"):

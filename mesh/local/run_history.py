@@ -81,6 +81,7 @@ class RecordedStep(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True
         attempts: The number of attempts that the child task had.
         fingerprint: A hash of the step's function and arguments, which a replay compares.
         is_withdrawn: Whether the workflow stopped waiting for the step, as for the loser of a race.
+        confidence: The confidence that the child task stated, in millionths, or -1.
     """
 
     place: Annotated[str, msgspec.Meta(min_length=1, max_length=128)]
@@ -94,6 +95,7 @@ class RecordedStep(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True
     attempts: Count = 0
     fingerprint: Text = ""
     is_withdrawn: bool = False
+    confidence: Annotated[int, msgspec.Meta(ge=-1, le=1_000_000)] = -1
 
     def kept(self) -> KeptStep:
         """Returns the step as the `KeptStep` message that a worker gets for a replay."""

@@ -554,6 +554,8 @@ class StepTold(msgspec.Struct, frozen=True, array_like=True):
     is_withdrawn: bool = False
     is_paused: bool = False
     """An operator has paused the workflow, which should be suspended before its next step."""
+    confidence: Annotated[int, msgspec.Meta(ge=-1, le=1_000_000)] = -1
+    """The confidence that a call's child stated, in millionths, or -1."""
 
 
 class ReserveForQuote(Message, frozen=True, array_like=True, tag="tasks.reserve-for-quote"):

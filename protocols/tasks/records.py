@@ -161,6 +161,8 @@ class StepSnapshot(msgspec.Struct, frozen=True, array_like=True):
     """A fork took it from its original. The `source` of such a call is the original's child."""
     child_version: str | None = None
     """The version that a call's child ran, if it is stored apart (`separate_children.py`)."""
+    confidence: int = -1
+    """The confidence that a call's child stated, in millionths, or -1."""
 
 
 class WorkflowStatus(msgspec.Struct, frozen=True, array_like=True):

@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar, Unpack
 
 import msgspec
 
-from mesh.agent.combining import ALL, How, combine
+from mesh.agent.combining import ALL, Answer, How, combine, consult, require_confidence
 from mesh.agent.context.publishing import Publishing
 from mesh.agent.context.shared import Asking
 from mesh.agent.context.spending import Meter
@@ -26,6 +26,7 @@ from mesh.agent.context.steps import step_runner_of
 from mesh.agent.context.yielded_parts import Yielded
 from mesh.agent.failures.error_text import text_of
 from mesh.agent.failures.transient_errors import of_ballot
+from mesh.agent.jobs import confidence
 from mesh.agent.masking.egress import refuse_secrets
 from mesh.agent.masking.redaction import SENSITIVE, SensitiveValues, redactor, using
 from mesh.agent.outcome import Cancelled, Missing, Partial
@@ -138,6 +139,8 @@ class Context(Publishing):
             become children of this run.
         tracestate: The W3C ``tracestate`` header that the caller gave, or "".
         parent: The id of the task whose handler submitted this task, or "".
+        missing: A line for each failure that a debate or a partial `gather` has tolerated so far.
+            If there are any, this task's result is marked incomplete.
     """
 
     __mesh_name__ = "Context"
@@ -314,11 +317,20 @@ class Context(Publishing):
             Refused: The child was not accepted.
         """
         if self._step_runner is None:
-            return _raised(await self.wait_for(await self._submit(skill, [inputs])))[0]
+            children = await self._submit(skill, [inputs])
+            return self._returned(await self.wait_for(children), children)
         with self._place(skill) as place:
             calls = self._calls(skill, place, {place: inputs})
             await calls.run()
-        return _raised(self._values_of(calls, skill))[0]
+        return self._returned(self._values_of(calls, skill), calls.children)
+
+    async def consult(self, skill: SkillLike, /, **inputs: Any) -> Answer:
+        """Calls a skill like `call`, and returns an `Answer` with its name and its confidence.
+
+        A skill states its confidence by returning a `Result` or an `Answer`. Otherwise it is 1.
+        """
+        require_confidence(self, "ctx.consult")
+        return await consult(self, skill, inputs)
 
     async def decide(
         self,
@@ -369,7 +381,8 @@ class Context(Publishing):
 
         Args:
             answers: Plain values, or `Answer` objects, which add an author, a confidence and a
-                reason. None values are skipped.
+                reason. None values are skipped. A list that `gather` or `map` returned brings the
+                confidence of each `Result` with it.
             how: ``"all"`` to get a list of the answers in order, or a `Best`, `Vote` or
                 `Deliberate`.
         """
@@ -384,7 +397,7 @@ class Context(Publishing):
 
         async def result() -> Any:
             await calls.join()
-            return _raised(self._values_of(calls, skill))[0]
+            return self._returned(self._values_of(calls, skill), calls.children)
 
         return ChildHandle(self, calls.children[0], result, calls.places[0])
 
@@ -450,8 +463,8 @@ class Context(Publishing):
             children = await self._submit(skill, each)
             if fail_fast:
                 waits = [self._result_of(child, outlives_race=False) for child in children]
-                return list(await self.gather(*waits, fail_fast=True))
-            values = await self.wait_for(children)
+                return self._rated(list(await self.gather(*waits, fail_fast=True)), children)
+            values = self._rated(await self.wait_for(children), children)
             return values if return_exceptions else _raised(values)
         if fail_fast:
             step_runner.needs_withdrawal("fail_fast")
@@ -462,7 +475,7 @@ class Context(Publishing):
         values = self._values_of(calls, skill)
         errors = [value for value in values if isinstance(value, Exception)]
         if return_exceptions or not errors:
-            return values
+            return self._rated(values, calls.children)
         step_runner.causes.join(errors[0], errors[1:])
         calls.cancel_others()
         raise errors[0]
@@ -488,11 +501,12 @@ class Context(Publishing):
         values, errors = await self._side_by_side(awaitables, "fail_fast" if fail_fast else "")
         missing = [Missing(index, errors[index]) for index in sorted(errors)]
         if missing and not allow_partial:
-            if self._step_runner is not None:
-                self._step_runner.causes.join(missing[0].error, [gap.error for gap in missing[1:]])
-            raise missing[0].error
+            raise self.joined_error([gap.error for gap in missing])
         self.missing.extend(f"{gap.index}: {text_of(gap.error)}" for gap in missing)
-        return Partial([values.get(index) for index in range(len(awaitables))], missing)
+        ends = [values.get(index, (None, None)) for index in range(len(awaitables))]
+        results = Partial([value for value, _ in ends], missing)
+        confidence.attached(results, [stated for _, stated in ends])
+        return results
 
     async def first(self, *awaitables: Awaitable[Any]) -> tuple[int, Any]:
         """Awaits several calls concurrently, and returns the index and result of the first to end.
@@ -510,18 +524,23 @@ class Context(Publishing):
         values, errors = await self._side_by_side(awaitables, "ctx.first")
         for error in errors.values():
             raise error
-        return next(iter(values.items()))
+        index, (value, _) = next(iter(values.items()))
+        return index, value
 
     async def _side_by_side(
         self, awaitables: Sequence[Awaitable[Any]], race: str
-    ) -> tuple[dict[int, Any], dict[int, Exception]]:
-        """The values and errors of branches, by index: of all, or up to the end of a `race`."""
-        values: dict[int, Any] = {}
+    ) -> tuple[dict[int, tuple[Any, float | None]], dict[int, Exception]]:
+        """The values and errors of branches, by index: of all, or up to the end of a `race`.
+
+        Each value comes with its confidence.
+        """
+        values: dict[int, tuple[Any, float | None]] = {}
         errors: dict[int, Exception] = {}
         step_runner, decided = self._step_runner, Race()
 
         async def run(index: int) -> bool:
             RACE.set(decided if race else RACE.get())
+            confidence.forget()
             try:
                 value = await awaitables[index]
             except Exception as error:  # noqa: BLE001  # reported to the caller below, never lost
@@ -532,7 +551,7 @@ class Context(Publishing):
                 )
             else:
                 if not decided.is_over:
-                    values[index] = value
+                    values[index] = value, confidence.of(value)
                 decided.is_over |= race == "ctx.first"
             return decided.is_over
 
@@ -697,6 +716,30 @@ class Context(Publishing):
             )
         return values
 
+    @property
+    def sees_confidence(self) -> bool:
+        """Whether a replay of this run would see the confidence of its calls too. Internal."""
+        step_runner = self._step_runner
+        return step_runner is None or step_runner.mesh_version >= confidence.CONFIDENCE_SINCE
+
+    def joined_error(self, errors: Sequence[Exception]) -> Exception:
+        """Returns the first error, for which a redrive then repeats all these calls. Internal."""
+        if self._step_runner is not None:
+            self._step_runner.causes.join(errors[0], errors[1:])
+        return errors[0]
+
+    def _returned(self, values: list[Any], children: list["Child"]) -> Any:
+        """The value of a single call, whose confidence is noted for whoever awaits it."""
+        (value,) = _raised(values)
+        confidence.note(value, children[0].confidence if self.sees_confidence else None)
+        return value
+
+    def _rated(self, values: list[Any], children: list["Child"]) -> list[Any]:
+        """The values of a `map`, in a list that remembers their confidence."""
+        if not self.sees_confidence:
+            return values
+        return confidence.attached(values, [child.confidence for child in children])
+
     async def _next_parts(self, child: "Child", reader: StreamReader) -> dict[str, Any] | None:
         """The next answer with parts of a child's stream; None when the child has ended."""
         while not child.is_settled:
@@ -777,7 +820,7 @@ class Context(Publishing):
 
     async def _result_of(self, child: "Child", *, outlives_race: bool = True) -> Any:
         """The value of a plain handler's child."""
-        return _raised(await self._ends_of([child], outlives_race=outlives_race))[0]
+        return self._returned(await self._ends_of([child], outlives_race=outlives_race), [child])
 
     async def wait_for(self, children: list["Child"]) -> list[Any]:
         """Waits for child tasks and returns the result or the error of each. Internal.

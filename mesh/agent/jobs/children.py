@@ -87,14 +87,22 @@ class Child:
         """Whether it has ended without a result."""
         return self._outcome is not None and self._outcome.state != "done"
 
+    @property
+    def confidence(self) -> float | None:
+        """The confidence that it stated in its result, from 0 to 1, or None."""
+        if self._outcome is None or self._outcome.confidence < 0:
+            return None
+        return self._outcome.confidence / 1_000_000
+
     def settle_as(self, step: KeptStep) -> None:
         """Take its end from the step that called it, whatever was heard before."""
         self.id, self._outcome = step.task or self.id, None
         self.settle(
             SettledTask(
-                self.id, step.state, step.value, step.error_kind, step.error_message, step.attempts
+                self.id, step.state, step.value, step.error_kind, step.error_message, step.attempts,
+                confidence=step.confidence,
             )
-        )
+        )  # fmt: skip
 
     async def wait(self) -> None:
         """Waits for its end."""

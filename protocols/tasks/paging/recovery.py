@@ -121,7 +121,7 @@ class Recovery:
                 task.steps.drop((step.place,))  # the step was run again
             task.steps.put(step)
             if child is not None and child.state in FINISHED and step.state == OPEN:
-                task.steps.put(ended_call(step, child, child.settled_wall))
+                task.steps.put(ended_call(task, step, child, child.settled_wall))
         self._store.steps_bytes += task.steps.size - before
 
     def end_calls(self, task: Task, wall: int) -> None:
@@ -132,7 +132,7 @@ class Recovery:
                 continue
             step = parent.steps.by_place.get(place)
             if step is not None and step.state == OPEN:
-                self.put_steps(parent, ended_call(step, task, wall))
+                self.put_steps(parent, ended_call(parent, step, task, wall))
 
     def start_attempt(
         self, task: Task, number: int, lot: str, peer: bytes, wall: int, token: int, award: bytes

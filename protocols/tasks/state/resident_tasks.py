@@ -398,7 +398,7 @@ class ResidentTasks(Part):
             if child is not None:
                 self.ask(child.id, (task.id, step.place))
                 if child.state in FINISHED:
-                    steps.put(ended_call(opened, child, now.wall_ns))
+                    steps.put(ended_call(task, opened, child, now.wall_ns))
         status = steps.status
         if redriven.is_compensating:
             others = tuple([each for each in status.warnings if not each.startswith(NOT_UNDONE)])

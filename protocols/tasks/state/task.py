@@ -22,7 +22,7 @@ from protocols.tasks.messages import ANEW, CALL, NIL, SPENT, Outcome
 from protocols.tasks.parameters import LEASE_MARGIN_NS, LEASE_TTL_MS
 from protocols.tasks.records import End, Envelope, StepSnapshot, TaskSnapshot
 from protocols.tasks.state.steps import Steps
-from protocols.versions import ActiveVersion
+from protocols.versions import INTRODUCED, ActiveVersion
 
 if TYPE_CHECKING:
     # A task and its pool refer to each other. This is the only import that points upwards.
@@ -538,12 +538,14 @@ class Pending(NamedTuple):
     batch: int
 
 
-def ended_call(step: StepSnapshot, child: Task, wall: int) -> StepSnapshot:
+def ended_call(caller: Task, step: StepSnapshot, child: Task, wall: int) -> StepSnapshot:
     """The step of a call whose child has ended; they share the value."""
+    since = INTRODUCED["protocols.tasks.records.StepSnapshot:confidence"]
     return StepSnapshot(
         step.place, CALL, step.label, child.state, child.value, child.error_kind,
         child.error_message, child.id, NIL, step.begun_wall_ns, wall, attempts=child.tries,
         fingerprint=step.fingerprint,
+        confidence=child.confidence if caller.envelope.mesh_version >= since else -1,
     )  # fmt: skip
 
 

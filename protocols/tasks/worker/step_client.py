@@ -610,5 +610,5 @@ def child_of(step: StepTold) -> Settled:
     """Return a child's end, given the step that represents it in its parent."""
     return Settled(
         step.task, step.state, step.value, step.error_kind, step.error_message, step.attempts,
-        False, b"", -1, 0,
+        False, b"", step.confidence, 0,
     )  # fmt: skip

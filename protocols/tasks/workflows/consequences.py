@@ -197,7 +197,7 @@ class Consequences(Part):
                 if task.is_unasked:
                     self._withdrawals.withdraw(parent, (step,), now)
                 else:
-                    ended = ended_call(step, task, now.wall_ns)
+                    ended = ended_call(parent, step, task, now.wall_ns)
                     self._open_steps.end(parent, ended, now)
                     if led := self._partitions.by_number.get(parent.partition):
                         most = self._parameters.family_tasks

@@ -506,7 +506,7 @@ class StepRequests(Part):
             steps.put(kept)
             child = self._store.tasks[kept.child]
             if child.state in FINISHED:
-                steps.put(ended_call(kept, child, child.settled_wall))
+                steps.put(ended_call(task, kept, child, child.settled_wall))
                 if led := self._submissions.partitions.by_number.get(task.partition):
                     ended, most = steps.by_place[kept.place], self._parameters.family_tasks
                     set_apart(self._store, led, task, ended, child, most)

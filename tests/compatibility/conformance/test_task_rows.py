@@ -159,10 +159,10 @@ FROZEN = [
     (
         Frozen(task=TASK, told=("q",)),
         "92dc0016dc001fa173a131a761756374696f6ec4000102030405a0a000a0a090a0c0a090c2c0c2a16f9000a0"
-        "00c400c000c40097a17407a16b06a0c3c40008c40166010203919901a36c6f74c401700900a0a000c40000c090"
-        "000092dc0016a131a46e6f7465a16ea4646f6e6507a0a0a0c0000000a0c40000c2c400c2a0c0c2c0dc0016a16d"
-        "a46d61696ca46e657773a46f70656e07a0a0a0c0000000a0c40000c2c400c2a0c0c2c007900090c0c09107c4"
-        "0091a171",
+        "00c400c000c40097a17407a16b06a0c3c40008c40166010203919901a36c6f74c401700900a0a000c40000c0"
+        "90000092dc0017a131a46e6f7465a16ea4646f6e6507a0a0a0c0000000a0c40000c2c400c2a0c0c2c0ffdc00"
+        "17a16da46d61696ca46e657773a46f70656e07a0a0a0c0000000a0c40000c2c400c2a0c0c2c0ff07900090c0"
+        "c09107c40091a171",
     ),
     (TasksFrozen(tasks=("t",), is_certain=True), "93ac7461736b732e636f7069656491a174c3"),
     (tables.Forward(partition=1, nonce=2), "920102"),
@@ -179,10 +179,10 @@ ROWS = {
     ),
     b"t/t\x00v": ("92079107"),
     b"t/t\x00s1": (
-        "9200dc0016a131a46e6f7465a16ea4646f6e6507a0a0a0c0000000a0c40000c2c400c2a0c0c2c0"
+        "9200dc0017a131a46e6f7465a16ea4646f6e6507a0a0a0c0000000a0c40000c2c400c2a0c0c2c0ff"
     ),
     b"t/t\x00mm": (
-        "9201dc0016a16da46d61696ca46e657773a46f70656e07a0a0a0c0000000a0c40000c2c400c2a0c0c2c0"
+        "9201dc0017a16da46d61696ca46e657773a46f70656e07a0a0a0c0000000a0c40000c2c400c2a0c0c2c0ff"
     ),
 }
 
@@ -203,6 +203,11 @@ def test_the_rows_of_a_task_are_frozen():
 def test_a_head_without_the_numbers_of_its_ends_is_read():
     earlier = b"\x93" + bytes.fromhex(ROWS[b"t/t\x00h"])[1:-1]
     assert tables.read_task(b"t/t\0", {b"h": earlier}).head.ends is None
+
+
+def test_a_step_without_a_confidence_is_read():
+    earlier = "9200dc0016a131a46e6f7465a16ea4646f6e6507a0a0a0c0000000a0c40000c2c400c2a0c0c2c0"
+    assert tables.step_decoder.decode(bytes.fromhex(earlier)) == (0, TASK.steps[0])
 
 
 def test_a_step_of_format_2_is_read():

@@ -741,6 +741,7 @@ def _kept_step(step: StepTold) -> KeptStep:
         fingerprint=step.fingerprint.decode(errors="replace"),
         is_withdrawn=step.is_withdrawn,
         is_paused=step.is_paused,
+        confidence=step.confidence,
     )
 
 
