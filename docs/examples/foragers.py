@@ -1,12 +1,14 @@
-"""Foragers: agents that share a list of work by marks alone. No forager tells another anything.
+"""Agents that divide a list of work among themselves without sending each other messages.
 
     mesh up -n 3 --agents docs/examples/foragers.py --detach
-    python docs/examples/foragers.py          # how much marks are worth, in a simulated mesh
+    python docs/examples/foragers.py          # simulates runs with and without marks
 
-A patch is an entry in the space ``patches``. Who begins on one leaves a mark there, and others
-keep away while they smell it; what is done is an entry in ``harvest``. Where a forager dies, its
-mark fades and another one comes: nobody has to notice. Two that look at the same moment may
-begin on the same patch, and write the same: work that is shared so must bear being done twice.
+Each item of work, called a patch, is a blackboard entry under ``patches/``. Its result is stored
+under ``harvest/``. Before an agent starts on a patch, it leaves a mark (a pheromone), which is a
+number that decays over time. The other agents skip patches that have a strong mark.
+
+If an agent dies, its mark decays and another agent takes the patch. Two agents that look at the
+same moment may choose the same patch, so the work must be safe to do twice.
 """
 
 import random
@@ -18,21 +20,21 @@ from mesh.agent.rules import follow_marks
 
 agent = Agent("foragers")
 STRONG = 0.5
-"""A mark of 1 keeps others away until half of it has gone."""
+"""Agents skip a patch whose mark is at least this strong. A new mark has a strength of 1."""
 
 
 @agent.skill(timeout=900, slots=2)
 async def forage(
     ctx: Context, patch_s: float = 0.2, half_life: float = 2.0, marks: bool = True
 ) -> int:
-    """Works on patches until none is left; returns on how many.
+    """Works on patches until none is left, and returns how many it worked on.
 
     Args:
-        ctx: of the task.
-        patch_s: how long a patch takes.
-        half_life: of a mark: several times as long as a patch takes, and longer than the peers'
-            clocks differ.
-        marks: whether to leave marks and to mind them.
+        ctx: The task's context.
+        patch_s: The seconds that one patch takes.
+        half_life: The seconds in which a mark loses half its strength. Choose several times
+            `patch_s`, and more than the difference between the peers' clocks.
+        marks: Whether to use marks. Without them, agents choose patches at random.
     """
     board, rng = ctx.board, random.Random(ctx.task)
     visited = 0
@@ -42,27 +44,27 @@ async def forage(
         left = [name for name in patches if name not in harvest]
         if not left:
             return visited
-        smelt = await names(board.ls("marks/")) if marks else {}
-        # The fainter the marks of others, the more a patch draws; strong ones keep away.
-        draws = {name: max(0.0, STRONG - smelt.get(name, 0.0)) for name in left}
-        if not any(draws.values()):
+        strengths = await names(board.ls("marks/")) if marks else {}
+        # The weaker its mark, the more likely a patch is to be chosen.
+        weights = {name: max(0.0, STRONG - strengths.get(name, 0.0)) for name in left}
+        if not any(weights.values()):
             await ctx.sleep(patch_s / 4)
             continue
-        name = follow_marks(draws, rng, explore=0)
+        name = follow_marks(weights, rng, explore=0)
         if marks:
             await board.deposit(f"marks/{name}", half_life=half_life)
-        await ctx.sleep(patch_s)  # the work
+        await ctx.sleep(patch_s)  # This stands for the real work.
         await board.put(f"harvest/{name}", f"what grew on {patches[name]}")
         visited += 1
 
 
 async def names(entries: AsyncIterator[Any]) -> dict[str, Any]:
-    """Values by name, without the space."""
+    """Returns the entries' values by key, without the key's prefix."""
     return {entry.key.partition("/")[2]: entry.value async for entry in entries}
 
 
 def visits(seed: int, marks: bool, patches: int = 60, foragers: int = 6) -> int:
-    """How often patches were worked on, in a simulated mesh of three peers."""
+    """Counts how often patches are worked on in a simulated mesh, including duplicates."""
     from mesh.testing import LocalMesh
 
     with LocalMesh(peers=3, agents=agent, seed=seed) as mesh:
