@@ -2,6 +2,7 @@
 
 from mesh.agent.replay.comparison import ReplayReport
 from mesh.local.run_history import BadHistory, RunHistory
+from mesh.testing.liars import FalseVoter
 from mesh.testing.local_mesh import LocalMesh
 from mesh.testing.replaying import ReplayMismatch, replay
 from simulations.executor.errors import BadRecording, ForeignAwait, NotRecorded, Violation
@@ -10,6 +11,7 @@ from simulations.executor.hosted_agents import LogLine
 __all__ = [
     "BadHistory",
     "BadRecording",
+    "FalseVoter",
     "ForeignAwait",
     "LocalMesh",
     "LogLine",

@@ -139,7 +139,7 @@ class Invariants:
         for seconds in (QUIET_S, PEACE_S):
             if not advance(have_ended, seconds):
                 # An end that was committed during a failover is told only to whoever asks.
-                self._attach(world, world.peers[0])
+                self._attach(world, world.honest[0])
         if not advance(have_ended, QUIET_S):
             stuck = _stuck(world, self.open_tasks(world))
             runs = any(peer.workers is not None and peer.workers.handlings for peer in world.peers)
@@ -162,7 +162,7 @@ class Invariants:
             if not is_first and found is not None and found[1].parent:
                 continue  # An undo step has called it.
             self._number += 1
-            peer = world.peers[0] if found is None else found[0]
+            peer = world.honest[0] if found is None else found[0]
             world.observe(peer, CancelAsked(task))
             peer.submit(CancelTasks(self._number, task, "the mesh of a test ends", force=force))
         return not self.open_tasks(world)

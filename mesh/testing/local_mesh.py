@@ -17,12 +17,13 @@ from mesh.testing.client import LocalClient, VirtualTransport
 from mesh.testing.electorate import Voters, found_electorate
 from mesh.testing.faults import Deaths, Faults
 from mesh.testing.invariants import Invariants
+from mesh.testing.liars import Liars, adversaries_of, corrupt
 from mesh.testing.targets import Targets
 from protocols.machine import SECOND_NS
 from simulations.executor.executor import HandlerExecutor
 from simulations.executor.hosted_agents import HostedAgents, Hosts, LogLine, Takes
 from simulations.executor.recording import Recording
-from simulations.world.world import World
+from simulations.world.world import Layout, World
 
 SEEDS = 2**32
 READY_S = 3.0
@@ -59,6 +60,9 @@ class LocalMesh(Faults):
         patience: The longest wait, in virtual seconds, of a call without a timeout. Days in which
             workflows only wait are not counted.
         settings: Protocol parameters to use instead of the production defaults.
+        liars: The dishonest peers by name, each with a `FalseVoter` or the name of an adversary,
+            such as ``"turncoat"``. They run agents and vote, but store no tasks and serve no
+            clients.
     """
 
     def __init__(
@@ -73,6 +77,7 @@ class LocalMesh(Faults):
         recorded: Collection[SkillLike] | None = None,
         patience: float = PATIENCE_S,
         settings: CoreSettings | None = None,
+        liars: Liars | None = None,
     ) -> None:
         if peers < 1:
             raise ValueError("a mesh needs at least one peer")
@@ -83,6 +88,7 @@ class LocalMesh(Faults):
         self._targets = Targets()
         self._patience = patience
         names = [f"peer-{index + 1}" for index in range(peers)]
+        adversaries = adversaries_of(liars or {}, names)
         self._record = None if record is None else Recording(Path(record), [])
         self._agents = HostedAgents(
             names,
@@ -101,8 +107,11 @@ class LocalMesh(Faults):
             settings,
             checkers=(*self._invariants.checkers(), deaths, Voters(), self._targets),
             make_executor=partial(HandlerExecutor, self._agents),
+            layout=Layout(without=tuple(adversaries)),
         )
         super().__init__(world, deaths)
+        corrupt(world, adversaries)
+        self._had_faults = bool(adversaries)
         self._rng = random.Random(world.rng.getrandbits(64))
         found_electorate(world, self._rng)
         self._invariants.begin(world)
@@ -156,8 +165,8 @@ class LocalMesh(Faults):
 
         With a `token`, the client may do only what that token grants, as in a real mesh.
         """
-        if home:
-            self._named(home)
+        if home and self._named(home).liar is not None:
+            raise ValueError(f"{home} lies, and a client has to trust its peer: choose another")
         core = ClientCore(f"{self._rng.getrandbits(64):016x}", lambda: self.now, token)
         transport = VirtualTransport(core, self._world, self._advance, self._patience, home)
         client = LocalClient(core, transport)

@@ -35,5 +35,9 @@ class Adversary:
     def received(self, world: "World", peer: "SimulatedPeer", sender: bytes, frame: bytes) -> None:
         """A frame reached the lying peer; its core gets it too."""
 
+    def answering(self, value: bytes) -> bytes:
+        """The encoded answer that it casts in a ballot, given that of its real handler."""
+        return value
+
     def act(self, world: "World", peer: "SimulatedPeer") -> None:
         """Something to do now and then."""

@@ -95,12 +95,14 @@ class Layout(msgspec.Struct, frozen=True):
         founders: The first this many peers found them, or all peers if it is 0. The others start
             with empty stores.
         zones: The hosts are in this many zones, in turn.
+        without: The names of peers that found nothing, even if they are among the first.
     """
 
     count: int = PARTITIONS
     replication: int = 3
     founders: int = 0
     zones: int = 0
+    without: tuple[str, ...] = ()
 
 
 class World:
@@ -196,8 +198,9 @@ class World:
             zone = f"zone-{index % hosts % layout.zones}" if layout.zones else ""
             peer.labels = (ZONE_LABEL + zone,) if zone else ()
             sites.append(Site(peer.peer, host_of(peer.door), zone))
-        founders = sites[: layout.founders or None]
-        for peer in self.peers[: len(founders)]:
+        first = sites[: layout.founders or None]
+        founders = [site for site in first if self.by_id[site.peer].name not in layout.without]
+        for peer in (self.by_id[site.peer] for site in founders):
             peer.disk.store.apply(found(peer.peer, founders, layout.count, layout.replication))
 
     def listen(self, checker: Checker) -> None:
