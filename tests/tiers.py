@@ -49,6 +49,7 @@ FIRST_TIER_ONLY = {
     "unit/mesh/integrations/frameworks": "langgraph openai_agents pydantic_ai",
     "unit/mesh/models": "model",
     "unit/mesh/runtime": "driver partitions",
+    "unit/mesh/runtime/local_server/search": "against_a_scan",
     "unit/mesh/runtime/local_server": "blobs board local_server sql task_service",
     "unit/mesh/runtime/transport": "handshake links transport",
     "unit/mesh/runtime/workers": "retiring worker_host",

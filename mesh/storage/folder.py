@@ -91,6 +91,8 @@ class PeerFolder:
         self.activity = path / ACTIVITY_FILE
         self.recording = path / "recording"
         self.blobs = path / "blobs"
+        self.search = path / "search"
+        """The search index of the blackboard, which is rebuilt if it is lost."""
         self.revoked = path / REVOKED_FILE
         """Written by a peer that was revoked, with why: it is not started again."""
 

@@ -114,7 +114,9 @@ class Blackboard:
         )
         self.catch_up = CatchUp(self._me, store, anti_entropy, outbox, version)
         self.removed = store.removed
-        self._feed = ChangeFeed(store, rng.randbytes(8))
+        place = rng.randbytes(8)
+        self.replica.salt = int.from_bytes(place) >> 2
+        self._feed = ChangeFeed(store, place)
         self.key_versions = KeyVersions(store, clock, anti_entropy, self.catch_up)
         self._position = 0
         self.unread: list[tuple[msgspec.Struct, str]] = []
@@ -349,6 +351,14 @@ class Blackboard:
                 for each in found
             ]
         return found, seen, is_reset
+
+    def changed_after(self, position: int) -> Iterable[tuple[str, int]]:
+        """The keys that were changed or removed after a position of this boot, with theirs."""
+        return self._feed.changed_after(position, 0, "")
+
+    def tells_all_after(self, position: int) -> bool:
+        """Whether `changed_after` misses nothing for a position."""
+        return self._feed.tells_all_after(position)
 
     def begun(self, cursor: bytes) -> bytes:
         """A cursor for a reader that has seen as much; see `ChangeFeed.from_start`.

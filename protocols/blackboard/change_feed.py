@@ -85,7 +85,7 @@ class ChangeFeed:
         after = stopped if here is seen else 0
         is_new = None if here is seen or is_reset else prefixes_of(seen.vector)
         last, size = after, 0
-        for key, position in self._changed_after(after, here.began, prefix):
+        for key, position in self.changed_after(after, here.began, prefix):
             if len(found) >= limit or size >= CHANGES_BYTES:
                 return found, _encoded(here, last), is_reset
             last = position
@@ -105,6 +105,10 @@ class ChangeFeed:
         """
         return _encoded(self._resumed(*self._decoded(cursor))[0], 0)
 
+    def tells_all_after(self, position: int) -> bool:
+        """Whether `changed_after` still knows every key that was removed after a position."""
+        return self._store.removed.forgotten.absent_from <= position
+
     def _resumed(self, seen: Cursor, stopped: int) -> tuple[Cursor, bool]:
         """What a reader goes on from at this peer, and whether it has to start afresh."""
         store = self._store
@@ -119,7 +123,7 @@ class ChangeFeed:
                 return Cursor(seen.vector, self._place, store.replica.position, seen.ends_ms), False
         return Cursor((), self._place, store.replica.position), True
 
-    def _changed_after(self, after: int, began: int, prefix: Prefix) -> Iterable[tuple[str, int]]:
+    def changed_after(self, after: int, began: int, prefix: Prefix) -> Iterable[tuple[str, int]]:
         """The keys that changed after a position, with those of which nothing is left."""
         replica, position = self._store.replica, itemgetter(1)
         removed = [

@@ -20,19 +20,15 @@ from mesh.runtime.local_server.query.all_tasks import AllTasks
 from mesh.runtime.local_server.query.queries import (
     BoardFollower,
     Replica,
-    SearchAsked,
     SqlAsked,
     events_after,
     events_asked,
     names_of,
-    nearest,
     rows_of,
-    shown_hits,
     shown_rows,
-    vectors_of,
 )
 from mesh.runtime.local_server.query.sql import Question, SideDatabase
-from mesh.runtime.local_server.query.vectors import VectorIndex
+from mesh.runtime.local_server.search.service import InlineSearch
 from mesh.runtime.local_server.views.core_views import Views
 from mesh.runtime.local_server.waits import Waits
 from mesh.storage.event_reader import EventReader
@@ -49,6 +45,7 @@ class EventFiles:
         self._folder: TemporaryDirectory[str] | None = None
         self._logs: dict[str, EventLog] = {}
         self._databases: list[SideDatabase] = []
+        self._searches: dict[str, InlineSearch] = {}
 
     def path(self, peer: SimulatedPeer) -> Path:
         """Returns the path of a peer's event file."""
@@ -69,10 +66,20 @@ class EventFiles:
         self._databases.append(database)
         return database
 
+    def search(self, peer: SimulatedPeer, core: PeerCore, views: Views) -> InlineSearch:
+        """Creates the search service for one process lifetime of a peer. Its index outlasts it."""
+        if peer.name in self._searches:
+            self._searches[peer.name].close()
+        folder = self.path(peer).with_suffix(".search")
+        self._searches[peer.name] = InlineSearch(core.board, folder, peer.clock, views.name_of)
+        return self._searches[peer.name]
+
     def close(self) -> None:
         """Closes all databases and event files, and deletes their folder."""
         for database in self._databases:
             database.close()
+        for search in self._searches.values():
+            search.close()
         for log in self._logs.values():
             log.close()
         if self._folder is not None:
@@ -92,29 +99,26 @@ class VirtualQueries:
         driver: CommandSink,
     ) -> None:
         """Takes the core, its peer and its views, where events are, how to wait, and the driver."""
-        self._core = core
         self._views = views
         self._now: Callable[[], Now] = peer.clock
         self._waits = waits
         self._log = files.log(peer)
         self._database = files.database(peer)
-        self._index = VectorIndex()
+        self._search = files.search(peer, core, views)
         self._reader = EventReader(files.path(peer))
         board = Replica(core)
         self._for_sql = BoardFollower(board, self._wall_ms)
-        self._for_search = BoardFollower(board, self._wall_ms)
         self._noted = waits.event()
         self._all = AllTasks(driver, views.name_of, waits)
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """Returns the method that answers each query command of the local protocol, by its name."""
-        return {"board.sql": self.sql, "board.search": self.search, "board.events": self.events}
+        return {"board.sql": self.sql, **self._search.verbs(), "board.events": self.events}
 
     def notify(self, event: msgspec.Struct) -> None:
         """Logs an event of the peer's core, and wakes the queries that wait for one."""
         if isinstance(event, EntriesChanged):
             self._for_sql.changed(event)
-            self._for_search.changed(event)
         self._all.notify(event)
         self._log.note(event)
         self._noted.set()
@@ -134,13 +138,6 @@ class VirtualQueries:
             return shown_rows(self._database.answer(question))
         tasks, attempts, missing = told
         return {**shown_rows(self._database.answer_of_all(question, tasks, attempts)), **missing}
-
-    def search(self, arguments: Any) -> list[dict[str, Any]]:
-        """The entries whose embeddings are nearest to a vector."""
-        asked = checked(arguments, SearchAsked)
-        for changes in self._for_search.changes():
-            self._index.take(vectors_of(changes))
-        return shown_hits(nearest(self._index, asked), self._core, self._views, self._wall_ms())
 
     async def events(self, arguments: Any) -> dict[str, Any]:
         """The events of this peer after a cursor, waiting for one where there is none."""

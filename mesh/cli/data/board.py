@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Annotated, Any, NoReturn
 
 import typer
 
-from mesh.cli.inputs.arguments import STDIN, value_given, vector_given
+from mesh.cli.inputs.arguments import STDIN, json_given, value_given, vector_given
 from mesh.cli.terminal.options import DirOption, JsonOption, duration_option, finite
 from mesh.cli.terminal.output import (
     FAILED,
@@ -471,12 +471,21 @@ def sql(
 
 def search(
     wanted: Annotated[
-        str,
+        str | None,
         typer.Argument(
             metavar="TEXT",
-            help="The text to search for, or an embedding as a JSON list of numbers.",
+            help="Text to search for by its meaning, or an embedding as a JSON list of numbers.",
         ),
-    ],
+    ] = None,
+    text: Annotated[
+        str | None, typer.Option("--text", metavar="WORDS", help="Words to find in the values.")
+    ] = None,
+    where: Annotated[
+        str | None,
+        typer.Option(
+            "--where", metavar="JSON", help='A filter on the fields, such as {"team": "a"}.'
+        ),
+    ] = None,
     count: Annotated[
         int, typer.Option("-k", "--count", min=1, max=200, help="The number of results.")
     ] = 10,
@@ -486,18 +495,23 @@ def search(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Find the entries with the most similar embeddings, by cosine similarity.
+    """Find entries by their embeddings, their words, their fields, or several of these.
 
-    To search by text, set $MESH_EMBEDDER to a function that turns text into a vector, written as
-    package.module:function.
+    To search by the meaning of TEXT, set $MESH_EMBEDDER to a function that turns text into a
+    vector, written as package.module:function. --text needs no such function.
     """
     from mesh.client import Refused
+    from mesh.where import InvalidWhere
 
-    is_vector = wanted.lstrip().startswith("[")
-    meant = vector_given(wanted, "TEXT") if is_vector else wanted
+    if wanted is None and text is None and where is None:
+        fail("say what to search for: TEXT, --text or --where", USAGE)
+    meant = vector_given(wanted, "TEXT") if wanted and wanted.lstrip().startswith("[") else wanted
+    fields = None if where is None else json_given(where, "--where")
     with connect(at) as client:
         try:
-            found = client.board.search(meant, count, prefix)
+            found = client.board.search(meant, count, prefix, text=text, where=fields)
+        except InvalidWhere as error:
+            fail(str(error), USAGE)
         except Refused as error:
             _fail_query(error)
     rows = [

@@ -165,25 +165,39 @@ class AsyncBoard:
 
     async def search(
         self,
-        wanted: Vector | str,
+        wanted: Vector | str | None = None,
         k: int = 10,
         prefix: str = "",
         *,
         embed: Embedder | None = None,
+        text: str | None = None,
+        where: Mapping[str, Any] | None = None,
     ) -> list[Found]:
-        """Returns the entries whose embeddings have the highest cosine similarity, best first.
+        """Returns the entries that best match a vector, some words or both, best first.
 
         Args:
-            wanted: A query vector, or text that the embedder turns into one.
+            wanted: A query vector, or text that the embedder turns into one. It is compared with
+                the entries' embeddings by cosine similarity.
             k: The number of entries to return, up to 200.
             prefix: Restricts the search to keys with this prefix.
             embed: A function from text to a vector. The default is named by ``MESH_EMBEDDER``.
+            text: Words to find in the entries' values, ranked by BM25. This needs no embedder.
+            where: A filter on the values' fields, which applies before ranking, such as
+                ``{"team": "a", "year": {"$gte": 2020}}``. Alone, it finds entries in key order.
 
         Raises:
-            Refused: ``NoEmbedder``, ``BadVector``, or ``NotInstalled`` if the peer lacks numpy.
+            Refused: ``NoEmbedder``, ``BadVector``, ``NotInstalled`` if the peer lacks numpy, or
+                ``Busy`` if it is still building its index.
+            ValueError: `where` is not a valid filter.
         """
-        vector = await async_vector_of(wanted, embed)
-        found: list[Found] = await self._ask(search_asked(vector, k, prefix))
+        vector = None if wanted is None else await async_vector_of(wanted, embed)
+        try:
+            found: list[Found] = await self._ask(search_asked(vector, k, prefix, text, where))
+        except Refused as error:
+            if "missing required field `vector`" not in error.message:
+                raise
+            advice = "this peer runs an older release that searches only by vector; update it"
+            raise Refused("UnknownArgument", advice) from None
         return found
 
     async def events(

@@ -15,6 +15,8 @@ from mesh.local.requests.embedding import Vector, packed, unpacked
 from mesh.local.values.conversion import converter_of
 from mesh.local.values.differences import Changed, Comparison
 from mesh.local.values.repairs import without_zones
+from mesh.where import parse as parse_where
+from mesh.where import plain as plain_where
 
 T = TypeVar("T")
 
@@ -127,11 +129,12 @@ class Answer(msgspec.Struct, frozen=True):
 
 
 class Found(msgspec.Struct, frozen=True, kw_only=True):
-    """A blackboard entry that the similarity search `board.search` has found.
+    """A blackboard entry that `board.search` has found.
 
     Attributes:
         key: The entry's full key.
         score: The cosine similarity between the entry's embedding and the query, from -1 to 1.
+            A search by words gives a BM25 score, and one by both a sum of reciprocal ranks.
         type: The entry's data type, as in `Entry`.
         value: The entry's value.
         writer: The name of the peer that wrote to the key last.
@@ -312,9 +315,27 @@ def sql_asked(
     return BoardAsked("board.sql", arguments, read)
 
 
-def search_asked(vector: Vector, count: int, prefix: str) -> BoardAsked:
-    """A search by a vector."""
-    arguments = {"vector": packed(vector), "count": count, "prefix": prefix}
+def search_asked(
+    vector: Vector | None,
+    count: int,
+    prefix: str,
+    text: str | None = None,
+    where: Mapping[str, Any] | None = None,
+) -> BoardAsked:
+    """A search by a vector, by words, by fields, or by several of these.
+
+    Raises:
+        ValueError: `where` is not a valid filter.
+    """
+    arguments: dict[str, Any] = {}
+    if vector is not None:
+        # An older peer would ignore the words and the filter. Without `vector`, it refuses.
+        arguments["embedding" if text or where else "vector"] = packed(vector)
+    arguments |= {"count": count, "prefix": prefix}
+    if text is not None:
+        arguments["text"] = text
+    if where is not None:
+        arguments["where"] = plain_where(parse_where(where))
     return BoardAsked("board.search", arguments, lambda answer: [Found(**each) for each in answer])
 
 

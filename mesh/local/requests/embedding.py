@@ -88,7 +88,8 @@ def embedder_of(given: Embedder | None) -> Embedder:
     if not target:
         text = (
             f"searching by text needs an embedding function, and none is set: set {EMBEDDER} to "
-            "package.module:function, pass embed=, or pass a vector instead of text"
+            "package.module:function, pass embed=, or pass a vector instead of text; "
+            "to find the words themselves, use text= or --text"
         )
         raise Refused("NoEmbedder", text)
     return load_embedder(target)

@@ -71,6 +71,7 @@ from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.query.queries import QueryService
+from mesh.runtime.local_server.search.service import SearchService
 from mesh.runtime.local_server.server import LocalServer
 from mesh.runtime.local_server.tasks.ended_runs import EndedRunService
 from mesh.runtime.local_server.tasks.key_hints import until_partitions_are_known
@@ -412,6 +413,9 @@ class PeerProcess:
             self._place.blobs,
             self._serving.temporary_disk,
         )
+        self._search = SearchService(
+            self._core.board, self._place.search, self._clock.now, self._views.name_of
+        )
         self._queries = QueryService(
             self._core, self._views, self._events, self._place.events, self._clock.now,
             self._driver,
@@ -484,7 +488,7 @@ class PeerProcess:
             self._teller, self._leaderships, self._departures, self._surveys, self._reports,
             self._queue,
             self._activity, self._ended_runs, self._leaders, self._versions, self._reloads,
-            self._listing,
+            self._listing, self._search,
             self._backup_source, self._backups, self._blobs.copies,
         )  # fmt: skip
         self._driver.attach(self)
@@ -524,6 +528,7 @@ class PeerProcess:
                 )
                 nursery.start_soon(return_free_memory)
                 nursery.start_soon(self._events.run)
+                nursery.start_soon(self._search.keep_current)
                 nursery.start_soon(self._activity.run)
                 nursery.start_soon(self._renewal.run)
                 nursery.start_soon(self._appointments.run)
@@ -725,6 +730,7 @@ class PeerProcess:
                 **self._membership.verbs(),
                 **self._appointments.verbs(),
                 **self._queries.verbs(),
+                **self._search.verbs(),
                 **self._blobs.verbs(),
                 **self._reports.verbs(),
                 **self._ended_runs.verbs(),

@@ -204,6 +204,8 @@ class Replica:
         self._receipt_ops = KeyState()
         self.bytes = 0
         self.position = 0
+        self.salt = 0
+        """A random number for this boot, from which marks are made."""
         self.policies: dict[str, None] = {}
         self.mask: Callable[[str, int], Shown | None] = lambda key, wall_ms: None
         """Whose ops show at a key at a time; None for everybody's."""
@@ -391,6 +393,14 @@ class Replica:
     def keys_under(self, prefix: str, after: str, limit: int) -> list[str]:
         """The next keys with live ops that begin with a prefix, in their order."""
         return list(islice(self._sorted.under(prefix, after), limit))
+
+    def mark(self, key: str) -> int:
+        """A number for the present state of a key, which no other state has in any boot."""
+        return self.salt + self._keys[key].position
+
+    def marks(self, after: str, limit: int) -> list[tuple[str, int]]:
+        """The first keys after one, in their order, each with its mark."""
+        return [(key, self.mark(key)) for key in islice(self._sorted.under("", after), limit)]
 
     def changed_after(self, position: int) -> Iterable[tuple[str, int]]:
         """The keys that changed after a position, in that order, each with that of its change.

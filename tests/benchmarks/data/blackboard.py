@@ -9,14 +9,10 @@ import random
 import tempfile
 import threading
 import time
-from array import array
-from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 
 from mesh.client import Client
 from mesh.core.records import StepRecord, encode_entries
-from mesh.runtime.local_server.query.vectors import VectorIndex
 from mesh.runtime.process.peer import reading_back
 from mesh.runtime.process.prefork import calm_collector
 from mesh.storage.journal import Journal
@@ -37,8 +33,6 @@ BATCH = 500
 ENTRIES = 100_000
 DIFFERENCES = 100
 COMPARISONS = 100
-VECTORS, DIMENSIONS = 50_000, 384
-SEARCHES = 20
 WATCHED = 200
 OP_BYTES = 120
 
@@ -71,7 +65,6 @@ def run() -> list[Figure]:
         *_compared(),
         *_proved(),
         _started(),
-        *_searched(),
         _watched(),
     ]
 
@@ -219,31 +212,6 @@ def _started() -> Figure:
     spent = time.process_time() - begin
     assert len(alone.board.replica) == ENTRIES, "all are there"
     return Figure(f"start with {ENTRIES} entries, the blackboard's part", spent, "s", "< 2")
-
-
-def _searched() -> list[Figure]:
-    """The nearest of many vectors, of all and of a tenth of them."""
-    rng = random.Random(3)
-
-    def vector() -> bytes:
-        return array("f", (rng.random() - 0.5 for _ in range(DIMENSIONS))).tobytes()
-
-    index = VectorIndex()
-    index.take((f"notes/{each % 10}/{each}", vector()) for each in range(VECTORS))
-    wanted = [vector() for _ in range(SEARCHES)]
-    figures = []
-    for name, prefix in (("", ""), (", a tenth of them", "notes/7/")):
-        times = [_timed(partial(index.nearest, one, 10, prefix)) for one in wanted]
-        figures.append(
-            Figure(f"search of {VECTORS} × {DIMENSIONS}{name}", 1000 * median(times), "ms", "< 20")
-        )
-    return figures
-
-
-def _timed(call: Callable[[], object]) -> float:
-    begin = time.perf_counter()
-    call()
-    return time.perf_counter() - begin
 
 
 def _watched() -> Figure:

@@ -1,4 +1,4 @@
-"""Questions about what is known: SQL, nearest vectors, and the stream of events.
+"""Questions about what is known: SQL, and the stream of events.
 
 Reading the blackboard happens on the loop, in slices; everything else in threads, so that
 questions wait for each other and never the peer for them. A question in SQL that is not
@@ -19,12 +19,10 @@ import trio
 
 from mesh.core.peer import PeerCore
 from mesh.limits import UNDECODABLE
-from mesh.local.requests.embedding import packed
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.event_kinds import check_kind
 from mesh.runtime.event_log import EventLog
 from mesh.runtime.local_server.arguments import checked
-from mesh.runtime.local_server.data.board import spellings
 from mesh.runtime.local_server.query.all_tasks import AllTasks
 from mesh.runtime.local_server.query.sql import (
     NotYetAnswered,
@@ -33,12 +31,10 @@ from mesh.runtime.local_server.query.sql import (
     SideDatabase,
     too_late,
 )
-from mesh.runtime.local_server.query.vectors import Hit, VectorIndex, load_numpy
 from mesh.runtime.local_server.views.core_views import Views
-from mesh.runtime.local_server.views.step_masks import decoded
 from mesh.storage.event_reader import Cursor, CursorRefused, EventReader
 from protocols.blackboard.events import EntriesChanged
-from protocols.blackboard.keys import DEFAULT_SPACE, PHEROMONE
+from protocols.blackboard.keys import PHEROMONE
 from protocols.blackboard.values.crdts import Entry
 from protocols.errors import Refused
 from protocols.identity import text_id
@@ -56,8 +52,6 @@ ROWS = 10_000
 SECONDS_LIMIT = 20.0
 """Below what a client waits for any answer."""
 SECONDS = 5.0
-HITS_LIMIT = 200
-"""Their values together fit into one message."""
 SOON, LATER, OF_ALL = range(3)
 """Which reader of the side database answers at first, and which what takes longer."""
 SOON_S = 0.25
@@ -155,14 +149,6 @@ class SqlAsked(msgspec.Struct, frozen=True):
     """`tasks` and `attempts` are those of all peers."""
 
 
-class SearchAsked(msgspec.Struct, frozen=True):
-    """The arguments of the verb ``board.search``: `vector` is numbers, or float32 little-endian."""
-
-    vector: bytes | list[float]
-    count: Annotated[int, msgspec.Meta(ge=1, le=HITS_LIMIT)] = 10
-    prefix: str = ""
-
-
 class EventsAsked(msgspec.Struct, frozen=True):
     """The arguments of the verb ``board.events``."""
 
@@ -213,7 +199,7 @@ class Replica:
 
 
 class QueryService:
-    """Answers the verbs ``board.sql``, ``board.search`` and ``board.events``."""
+    """Answers the verbs ``board.sql`` and ``board.events``."""
 
     hears = (EntriesChanged, *AllTasks.hears)
 
@@ -232,24 +218,21 @@ class QueryService:
         self._log = log
         self._now = now
         self._database = SideDatabase(events, text_id(core.peer), readers=2)
-        self._index = VectorIndex()
         self._reader = EventReader(events)
         board = Replica(core)
         self._for_sql = BoardFollower(board, self._wall_ms)
-        self._for_search = BoardFollower(board, self._wall_ms)
-        self._filling, self._search_turns = _Turns(), _Turns()
+        self._filling = _Turns()
         self._all = AllTasks(driver, views.name_of)
         self._sql_turns = {SOON: _Turns(), LATER: _Turns(), OF_ALL: _Turns()}
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """What it answers, by verb."""
-        return {"board.sql": self.sql, "board.search": self.search, "board.events": self.events}
+        return {"board.sql": self.sql, "board.events": self.events}
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core."""
         if isinstance(event, EntriesChanged):
             self._for_sql.changed(event)
-            self._for_search.changed(event)
         self._all.notify(event)
 
     def end(self) -> None:
@@ -337,24 +320,6 @@ class QueryService:
             raise found
         return found
 
-    async def search(self, arguments: Any) -> list[dict[str, Any]]:
-        """The entries whose embeddings are nearest to a vector.
-
-        Raises:
-            Refused: InvalidInput, BadVector, NotInstalled, Busy.
-        """
-        asked = checked(arguments, SearchAsked)
-        await trio.to_thread.run_sync(load_numpy)
-        async with self._search_turns:
-            try:
-                for changes in self._for_search.changes():
-                    await trio.to_thread.run_sync(self._index.take, vectors_of(changes))
-            except BaseException:
-                self._for_search.forget()
-                raise
-            hits = await trio.to_thread.run_sync(nearest, self._index, asked)
-        return shown_hits(hits, self._core, self._views, self._wall_ms())
-
     async def events(self, arguments: Any) -> dict[str, Any]:
         """The events of this peer after a cursor, waiting for one where there is none.
 
@@ -398,11 +363,6 @@ def shown_rows(found: Rows) -> dict[str, Any]:
     }  # fmt: skip
 
 
-def full_prefix(text: str) -> str:
-    """A prefix as people write it, in full: without a slash it is one of the space default."""
-    return text if not text or "/" in text else f"{DEFAULT_SPACE}/{text}"
-
-
 def rows_of(changes: list[Change]) -> list[tuple[str, Entry | None, str]]:
     """Changes as the tables of SQL take them: with who wrote them."""
     return [
@@ -414,33 +374,6 @@ def rows_of(changes: list[Change]) -> list[tuple[str, Entry | None, str]]:
 def names_of(views: Views) -> dict[str, str]:
     """What peers are called, by their text ids."""
     return {str(each["id"]): str(each["name"]) for each in views.peers()}
-
-
-def vectors_of(changes: list[Change]) -> list[tuple[str, bytes]]:
-    """Changes as the index takes them: embeddings alone."""
-    return [(key, entry.embedding if entry else b"") for key, entry in changes]
-
-
-def nearest(index: VectorIndex, asked: SearchAsked) -> list[Hit]:
-    """What a search finds.
-
-    Raises:
-        Refused: BadVector, NotInstalled.
-    """
-    prefixes = spellings(full_prefix(asked.prefix.lstrip("/")))
-    return index.nearest(packed(asked.vector), asked.count, *prefixes)
-
-
-def shown_hits(hits: list[Hit], core: PeerCore, views: Views, wall_ms: int) -> list[dict[str, Any]]:
-    """What a search found, with what it reads as now."""
-    found = []
-    for hit in hits:
-        entry = core.board.read(hit.key, wall_ms)
-        if entry is not None:
-            value = decoded(msgspec.Raw(entry.value))
-            row = {"key": hit.key, "score": hit.score, "type": entry.type, "value": value}
-            found.append({**row, "writer": views.name_of(entry.writer)})
-    return found
 
 
 def events_asked(arguments: Any) -> tuple[EventsAsked, Cursor]:

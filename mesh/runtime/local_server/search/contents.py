@@ -1,0 +1,77 @@
+"""How a value is stored: as SQL shows it, and also as MessagePack if that loses something."""
+
+from math import isfinite
+from typing import Any
+
+import msgspec
+from xxhash import xxh3_64_intdigest
+
+from mesh.local.values.json_values import json_bytes
+from mesh.runtime.local_server.search.tables import Damaged
+from protocols.blackboard.keys import PHEROMONE
+from protocols.blackboard.values.crdts import Entry
+from protocols.identity import text_id
+
+MICRO = 1_000_000
+STORED = "c.digest, c.json, case when c.packed is null then c.value end, hex(c.packed)"
+"""The arguments of `restored`, from the table ``contents c``."""
+_UNREADABLE = (msgspec.MsgspecError, RecursionError, TypeError, ValueError, OverflowError)
+
+
+def checksum(data: bytes | memoryview) -> int:
+    """Returns a hash that fits into an integer of SQLite."""
+    return xxh3_64_intdigest(data) >> 1
+
+
+def unpacked(packed: bytes) -> Any:
+    """Decodes a value. What only a lying peer would write counts as None."""
+    try:
+        return msgspec.msgpack.decode(packed)
+    except _UNREADABLE:
+        return None
+
+
+def row_of(id: int, entry: Entry, value: Any) -> tuple[Any, ...]:
+    """Returns the row in ``contents`` for an entry and its decoded value."""
+    try:
+        shown, json = (value / MICRO, None) if entry.type == PHEROMONE else _shown(value)
+        is_exact = isinstance(shown, str) and _packed(json, shown) == entry.value
+    except _UNREADABLE:
+        shown, json, is_exact = None, None, False
+    return (
+        id, entry.type, text_id(entry.writer), entry.stamp_ms / 1000, entry.conflicts,
+        int(bool(entry.embedding)), checksum(entry.value), json, shown,
+        None if is_exact else entry.value,
+    )  # fmt: skip
+
+
+def restored(digest: int, json: str | None, shown: str | None, packed: str) -> bytes:
+    """Returns the MessagePack of a stored value.
+
+    Raises:
+        Damaged: It is not what was stored.
+    """
+    try:
+        value = bytes.fromhex(packed) if shown is None else _packed(json, shown)
+    except _UNREADABLE as error:
+        raise Damaged("a value cannot be decoded") from error
+    if checksum(value) != digest:
+        raise Damaged("a value does not match its checksum")
+    return value
+
+
+def _packed(json: str | None, shown: str) -> bytes:
+    return msgspec.msgpack.encode(msgspec.json.decode(shown) if json == "" else shown)
+
+
+def _shown(value: Any) -> tuple[str | int | float | None, str | None]:
+    """Returns a value for SQL, and its JSON: None if SQLite can derive that, "" if it is equal."""
+    if isinstance(value, bool):
+        return int(value), str(value).lower()
+    if isinstance(value, float) and not isfinite(value):
+        return value, json_bytes(value).decode()
+    if value is None or isinstance(value, str | float):
+        return value, None
+    if isinstance(value, int) and -(2**63) <= value < 2**63:
+        return value, None
+    return json_bytes(value).decode(), ""

@@ -1,0 +1,70 @@
+"""The arguments of a search, and their checks."""
+
+from typing import Annotated, Any
+
+import msgspec
+
+from mesh.local.requests.board_requests import full_prefix
+from mesh.local.requests.embedding import packed
+from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.data.board import spellings
+from mesh.where import InvalidWhere, Where, parse
+from protocols.errors import Refused
+
+HITS_LIMIT = 200
+"""Their values together fit into one message."""
+TEXT_LIMIT = 4096
+"""The most characters in the text of a query."""
+PREFIXES_LIMIT = 256
+
+
+class SearchAsked(msgspec.Struct, frozen=True):
+    """The arguments of ``board.search``.
+
+    Attributes:
+        vector: Numbers, or float32 little-endian.
+        embedding: Another name for `vector`. An older peer would ignore `text` and `where`, but
+            refuses a request that uses this name.
+        within: The prefixes of full keys that the caller may see, or None for all.
+    """
+
+    vector: bytes | list[float] | None = None
+    embedding: bytes | list[float] | None = None
+    text: Annotated[str, msgspec.Meta(max_length=TEXT_LIMIT)] | None = None
+    where: Any = None
+    count: Annotated[int, msgspec.Meta(ge=1, le=HITS_LIMIT)] = 10
+    prefix: str = ""
+    within: Annotated[list[str], msgspec.Meta(max_length=PREFIXES_LIMIT)] | None = None
+
+
+class Query(msgspec.Struct, frozen=True):
+    """A valid search. It finds only keys that begin with one of `prefixes`."""
+
+    vector: bytes | None
+    text: str | None
+    where: Where
+    count: int
+    prefixes: tuple[str, ...]
+
+
+def query_of(arguments: Any) -> Query:
+    """Checks the arguments of ``board.search``.
+
+    Raises:
+        Refused: InvalidInput.
+    """
+    asked = checked(arguments, SearchAsked)
+    vector = asked.embedding if asked.vector is None else asked.vector
+    if vector is None and asked.text is None and asked.where is None:
+        raise Refused("InvalidInput", "a search needs at least one of `vector`, `text` and `where`")
+    try:
+        where = parse(asked.where)
+    except InvalidWhere as error:
+        raise Refused("InvalidInput", str(error)) from None
+    prefixes = spellings(full_prefix(asked.prefix.lstrip("/")))
+    if asked.within is not None:
+        pairs = (sorted((wanted, allowed)) for wanted in prefixes for allowed in asked.within)
+        prefixes = tuple(long for short, long in pairs if long.startswith(short))
+    embedding = None if vector is None else packed(vector)
+    text = asked.text if asked.where is None else asked.text or None
+    return Query(embedding, text, where, asked.count, prefixes)

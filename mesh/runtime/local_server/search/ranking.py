@@ -1,0 +1,106 @@
+"""Ranks the entries that a filter selects: by cosine, by BM25, by both, or by key.
+
+Equal scores are ordered by key, so peers with the same entries give the same answer.
+"""
+
+import sqlite3
+from typing import Any
+
+from mesh.runtime.local_server.search.filters import Filter
+from mesh.runtime.local_server.search.tables import as_json, select
+from mesh.runtime.local_server.search.vectors import Array, VectorFile, load_numpy
+from mesh.runtime.local_server.search.words import terms_of
+
+DIGITS = 6
+ROUNDING = 1e-4
+"""More than the difference between an estimated cosine and the precise one."""
+WIDER = 8
+"""If the filter rejects too many of the nearest vectors, this many times more are tried."""
+FUSION_OFFSET = 60
+"""The usual constant of reciprocal rank fusion."""
+
+Ranking = list[tuple[str, float]]
+"""Keys with their scores, best first."""
+
+_BY_SLOT = "json_each(:slots) j cross join keys k on k.dimensions = :dimensions and k.slot ="
+
+
+class Ranker:
+    """Ranks the best `count` of the entries that one filter selects."""
+
+    def __init__(self, connection: sqlite3.Connection, filter: Filter, count: int) -> None:
+        self._connection = connection
+        self._filter = filter
+        self._count = count
+
+    def by_key(self, start: str) -> Ranking:
+        """Returns the first entries in the order of keys. None of them comes before `start`."""
+        few, test = self._filter.few, self._filter.test
+        source = "k.key >= :start" if few is None else f"k.id in ({few})"
+        rows = f"(select key from keys k where {source} and {test} order by key limit :count)"
+        return [(key, 0.0) for key in sorted(self._select("key", rows, start=start))]
+
+    def by_vector(self, file: VectorFile, vector: bytes) -> Ranking:
+        """Returns the entries that are nearest to a unit vector. The search is exact."""
+        numpy, dimensions = load_numpy(), len(vector) // 4
+        if self._filter.few is None:
+            slots = file.slots()
+        else:
+            rows = f"keys where id in ({self._filter.few}) and +dimensions = :dimensions"
+            slots = numpy.array(sorted(self._select("slot", rows, dimensions=dimensions)), int)
+        if not len(slots) or not len(slots := self._nearest(file, vector, slots)):
+            return []
+        scores = file.cosines(vector, slots).round(DIGITS) + 0.0
+        scored = as_json(dict(zip(slots.tolist(), scores.tolist(), strict=True)))
+        rows = f"select k.key as key, j.value as score from {_BY_SLOT} cast(j.key as integer)"
+        return self._best(rows, slots=scored, dimensions=dimensions)
+
+    def _nearest(self, file: VectorFile, vector: bytes, slots: Array) -> Array:
+        """Returns selected slots among which are the best ones."""
+        numpy, scores = load_numpy(), file.estimates(vector, slots)
+        rows = f"{_BY_SLOT} j.value where {self._filter.test}"
+        tried = self._count
+        while True:
+            tried = min(tried, len(slots))
+            lowest = numpy.partition(scores, -tried)[-tried]
+            near = numpy.flatnonzero(scores >= lowest - ROUNDING)
+            listed = as_json(slots[near].tolist())
+            near = near[self._select("j.key", rows, slots=listed, dimensions=len(vector) // 4)]
+            if tried == len(slots) or (scores[near] >= lowest).sum() >= self._count:
+                return slots[near]
+            tried *= WIDER
+
+    def by_words(self, text: str) -> Ranking:
+        """Returns the entries that have any word of a text, by their BM25 scores."""
+        terms = terms_of(text)
+        if not terms:
+            return []
+        few = "" if self._filter.few is None else f"and +words.rowid in ({self._filter.few})"
+        rows = (
+            "select key, round(-bm25(words), 6) as score "
+            "from words cross join keys k on k.id = words.rowid "
+            f"where words match :terms {few} and {self._filter.test}"
+        )
+        return self._best(rows, terms=" OR ".join(terms))
+
+    def _best(self, rows: str, **parameters: Any) -> Ranking:
+        best = f"({rows} order by score desc, key limit :count)"
+        return _ordered(dict(self._select("json_array(key, score)", best, **parameters)))
+
+    def _select(self, item: str, source: str, **more: Any) -> list[Any]:
+        parameters = {**self._filter.parameters, "count": self._count, **more}
+        return select(self._connection, item, source, parameters)
+
+
+def fused(*rankings: Ranking) -> Ranking:
+    """Merges rankings by reciprocal rank fusion. Equal scores share a rank."""
+    scores: dict[str, float] = {}
+    for ranking in rankings:
+        ranks: dict[float, int] = {}
+        for rank, (key, score) in enumerate(ranking, 1):
+            scores[key] = scores.get(key, 0) + 1 / (FUSION_OFFSET + ranks.setdefault(score, rank))
+    return _ordered(scores)
+
+
+def _ordered(scores: dict[str, float]) -> Ranking:
+    return sorted(scores.items(), key=lambda each: (-each[1], each[0]))

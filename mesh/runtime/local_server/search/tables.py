@@ -1,0 +1,69 @@
+"""The tables of the index, and ways to read and write many rows in one step.
+
+Python's sqlite3 gives up the interpreter's lock for each row, and beside a busy event loop it
+takes milliseconds to get it back. So rows go in as one statement, and come out as one JSON text.
+"""
+
+import sqlite3
+from collections.abc import Mapping, Sequence
+from itertools import chain
+from typing import Any
+
+import msgspec
+
+FORMAT = 1
+"""Raise this when the tables or the meaning of their rows change. Peers then rebuild the index."""
+STATEMENT_ROWS = (1024, 128, 16, 4, 1)
+"""Inserts have only these sizes, so that their prepared statements are reused."""
+
+SCHEMA = """
+create table keys (
+    id integer primary key, key text not null, mark integer, expires_ms integer,
+    sensed_ms integer, dimensions integer, slot integer, checksum integer);
+create unique index key_order on keys (key);
+create index expiring on keys (expires_ms) where expires_ms is not null;
+create index pheromones on keys (sensed_ms) where sensed_ms is not null;
+create index slots on keys (dimensions, slot) where dimensions is not null;
+create table contents (
+    id integer primary key, type text, writer text, updated real, conflicts integer,
+    has_embedding integer, digest integer, json text, value, packed blob);
+create table fields (id integer, path integer, value, primary key (id, path, value)) without rowid;
+create index field_values on fields (path, value);
+create virtual table words using fts5 (
+    text, content = '',
+    tokenize = "porter unicode61 remove_diacritics 2 categories 'L* N* Co M*'");
+create view _entries as select key, type, value, writer, updated, expires_ms / 1000.0 as expires,
+    conflicts, has_embedding, json from keys indexed by key_order join contents using (id);
+"""
+"""`sensed_ms` is when a pheromone was last read. SQL queries read the view."""
+
+
+class Damaged(Exception):
+    """The files of the index do not hold what was written to them."""
+
+
+def insert(connection: sqlite3.Connection, into: str, rows: Sequence[Sequence[Any]]) -> None:
+    """Runs a statement that ends in a list of values, such as ``replace into keys``."""
+    start = 0
+    for size in STATEMENT_ROWS:
+        while len(rows) - start >= size:
+            places = ",".join([f"({','.join('?' * len(rows[0]))})"] * size)
+            values = list(chain.from_iterable(rows[start : start + size]))
+            connection.execute(f"{into} values {places}", values)
+            start += size
+
+
+def select(
+    connection: sqlite3.Connection,
+    item: str,
+    source: str,
+    parameters: Sequence[Any] | Mapping[str, Any] = (),
+) -> list[Any]:
+    """Returns the expression `item` for all rows of `source`, in no particular order."""
+    statement = f"select json_group_array({item}) from {source}"
+    return msgspec.json.decode(connection.execute(statement, parameters).fetchone()[0], type=list)
+
+
+def as_json(value: Any) -> str:
+    """Returns a parameter for ``json_each``."""
+    return msgspec.json.encode(value).decode()

@@ -1,0 +1,184 @@
+"""Files of unit vectors, one for each length, which numpy scans through a memory map.
+
+The pages belong to the operating system's cache, and the peer itself keeps one byte for each
+vector. Writes do not go through the map, where a full disk would kill the process. Nothing is
+synced: the index has a checksum for each vector, and compares them all when it is opened.
+"""
+
+import mmap
+import os
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from itertools import groupby
+from pathlib import Path
+from typing import Any
+
+from mesh.runtime.local_server.search.contents import checksum
+from protocols.errors import Refused
+
+DIMENSIONS_LIMIT = 4096
+COPIED_BYTES = 1024 * 1024
+"""How much of a file is copied into private memory at a time."""
+SCAN_SHARE = 4
+"""If more than one vector in this many is wanted, a scan of all is quicker than picking them."""
+
+Array = Any
+"""An array of numpy, which is optional and only imported when there are vectors."""
+
+
+def load_numpy() -> Any:
+    """Returns the module numpy.
+
+    Raises:
+        Refused: It is not installed.
+    """
+    try:
+        import numpy
+    except ImportError:
+        text = (
+            "a search by vector needs numpy, which this peer's Python does not have: "
+            "pip install 'stigmesh[vectors]', and start the peer again"
+        )
+        raise Refused("NotInstalled", text) from None
+    return numpy
+
+
+def unit_vectors(embeddings: Iterable[bytes]) -> dict[bytes, bytes]:
+    """Scales embeddings to the length 1. Those that are no vectors, or are zero, are left out."""
+    found = {}
+    for size, group in groupby(sorted(embeddings, key=len), key=len):
+        if not size or size % 4 or size > 4 * DIMENSIONS_LIMIT:
+            continue
+        numpy, given = load_numpy(), list(group)
+        with numpy.errstate(all="ignore"):
+            rows = numpy.frombuffer(b"".join(given), "<f4").reshape(len(given), -1).astype("f8")
+            rows /= numpy.sqrt((rows * rows).sum(axis=1, keepdims=True))
+            scaled = rows.astype("<f4").tobytes()
+        for row in numpy.flatnonzero(numpy.isfinite(rows).all(axis=1)).tolist():
+            found[given[row]] = scaled[row * size : (row + 1) * size]
+    return found
+
+
+class VectorFile:
+    """The vectors of one length, each in a numbered slot. The lowest free slot is used first."""
+
+    def __init__(self, folder: Path, dimensions: int) -> None:
+        self._path = folder / f"{dimensions}.vectors"
+        self._dimensions = dimensions
+        self._size = 4 * dimensions
+        self._used = bytearray()
+        self._free_from = 0
+        self._unwritten: dict[int, bytes] = {}
+        self._matrix: Array = None
+        self._stamp = self._read_stamp()
+
+    def is_untouched(self) -> bool:
+        """Returns whether nobody else has changed or deleted the file."""
+        return self._stamp == self._read_stamp()
+
+    def adopt(self, checksums: list[tuple[int, int]]) -> list[int]:
+        """Takes the next used slots with their checksums, and returns those that do not match."""
+        first, last, size = checksums[0][0], checksums[-1][0], self._size
+        with self._opened() as file:
+            data = memoryview(os.pread(file, (last + 1 - first) * size, first * size))
+        lost = []
+        for slot, expected in checksums:
+            start = (slot - first) * size
+            if checksum(data[start : start + size]) == expected:
+                self._used += bytes(slot - len(self._used)) + b"\1"
+            else:
+                lost.append(slot)
+        return lost
+
+    def add(self, vector: bytes) -> int:
+        """Returns the slot to which `flush` will write a vector."""
+        slot = self._used.find(0, self._free_from)
+        if slot < 0:
+            slot = len(self._used)
+        self._used[slot : slot + 1] = b"\1"
+        self._free_from = slot + 1
+        self._unwritten[slot] = vector
+        return slot
+
+    def remove(self, slot: int) -> None:
+        """Frees a slot, which `flush` will overwrite."""
+        self._used[slot] = 0
+        self._free_from = min(self._free_from, slot)
+        self._unwritten[slot] = bytes(self._size)
+
+    def flush(self) -> None:
+        """Writes the changes, and gives back the free space at the end of the file."""
+        if not self._unwritten:
+            return
+        del self._used[self._used.rfind(1) + 1 :]
+        slots = sorted(slot for slot in self._unwritten if slot < len(self._used))
+        if self._matrix is not None and len(self._matrix) != self._capacity():
+            self.unmap()
+        with self._opened() as file:
+            os.ftruncate(file, self._capacity() * self._size)
+            for _, pairs in groupby(enumerate(slots), key=lambda pair: pair[1] - pair[0]):
+                run = [slot for _, slot in pairs]
+                data, offset = b"".join(map(self._unwritten.__getitem__, run)), run[0] * self._size
+                while data:
+                    written = os.pwrite(file, data, offset)
+                    data, offset = data[written:], offset + written
+        self._unwritten.clear()
+
+    def slots(self) -> Array:
+        """Returns the slots that are in use."""
+        numpy = load_numpy()
+        return numpy.flatnonzero(numpy.frombuffer(bytes(self._used), bool))
+
+    def estimates(self, vector: bytes, slots: Array) -> Array:
+        """Returns cosines in single precision, whose rounding depends on a vector's slot."""
+        numpy = load_numpy()
+        wanted = numpy.frombuffer(vector, "<f4")
+        if len(slots) * SCAN_SHARE < len(self._used):
+            return numpy.concatenate([rows @ wanted for rows in self._copies(slots)])
+        with numpy.errstate(all="ignore"):  # A free slot may hold anything.
+            return (self._mapped()[: len(self._used)] @ wanted)[slots]
+
+    def cosines(self, vector: bytes, slots: Array) -> Array:
+        """Returns cosines in double precision, which are the same at every peer."""
+        numpy = load_numpy()
+        wanted = numpy.frombuffer(vector, "<f4").astype("f8")
+        return numpy.concatenate([(rows * wanted).sum(axis=1) for rows in self._copies(slots)])
+
+    def unmap(self) -> None:
+        """Gives up the map and its file descriptor until the next search."""
+        self._matrix = None
+
+    def _capacity(self) -> int:
+        """The file grows in steps, because a new map has to fault in all of its pages again."""
+        step = COPIED_BYTES // self._size
+        return -(-len(self._used) // step) * step
+
+    def _copies(self, slots: Array) -> Iterator[Array]:
+        step = COPIED_BYTES // self._size
+        return (self._mapped()[slots[at : at + step]] for at in range(0, len(slots), step))
+
+    def _mapped(self) -> Array:
+        if self._matrix is None:
+            with self._opened() as file:
+                size = os.fstat(file).st_size // self._size * self._size
+                pages = mmap.mmap(file, size, access=mmap.ACCESS_READ)
+            self._matrix = load_numpy().frombuffer(pages, "<f4").reshape(-1, self._dimensions)
+        return self._matrix
+
+    @contextmanager
+    def _opened(self) -> Iterator[int]:
+        was_untouched = self.is_untouched()
+        file = os.open(self._path, os.O_RDWR | os.O_CREAT, 0o600)
+        try:
+            yield file
+        finally:
+            os.close(file)
+            if was_untouched:
+                self._stamp = self._read_stamp()
+
+    def _read_stamp(self) -> tuple[int, ...]:
+        try:
+            status = self._path.stat()
+        except FileNotFoundError:
+            return ()
+        return status.st_ino, status.st_size, status.st_mtime_ns

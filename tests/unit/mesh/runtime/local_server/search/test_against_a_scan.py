@@ -1,0 +1,193 @@
+"""Searches equal a plain scan, under random writes, deletes, expiry, kills and lost files."""
+
+import math
+import random
+import re
+import shutil
+
+import msgspec
+import pytest
+
+from mesh.local.requests.embedding import unpacked
+from mesh.runtime.local_server.search import filters
+from mesh.runtime.local_server.search.vectors import VectorFile
+from mesh.where import OPERATORS, RANGES, matches, parse
+from protocols.blackboard import removed_keys
+from protocols.blackboard.commands import Edit
+from protocols.wire import encode
+from tests.unit.mesh.runtime.local_server.search.searched_board import put
+
+WORDS = [f"w{number}" for number in range(12)]
+LONG = "x" * filters.TEXT_LIMIT
+ORDERED = [
+    0,
+    1,
+    1.0,
+    -2.5,
+    2**53 + 1,
+    2.0**53,
+    2.0**63,
+    "",
+    "1",
+    "x\0",
+    LONG,
+    LONG + "1",
+    LONG + "2",
+]
+SCALARS = [*ORDERED, None, True, False]
+
+
+def some_words(rng, most):
+    return " ".join(rng.choices(WORDS, [1 / n for n in range(1, 13)], k=rng.randint(1, most)))
+
+
+def some_vector(rng):
+    return [1, 1, 1] if rng.random() < 0.2 else [rng.gauss(0, 1) for _ in range(3)]
+
+
+def some_value(rng, depth=2):
+    kind = rng.random() if depth else 1
+    if kind < 0.4 * depth:
+        fields = {name: some_value(rng, depth - 1) for name in "ab" if rng.random() < 0.8}
+        return {**fields, "text": some_words(rng, 9)}
+    if kind < 0.3 + 0.3 * depth:
+        return [some_value(rng, 0) for _ in range(rng.randrange(9))]
+    return rng.choice([*SCALARS, math.nan, math.inf, 2**63, b"w1", {1: 2}])
+
+
+def some_edit(rng):
+    key, ttl_ms = f"{rng.choice('pq')}/{rng.randrange(40)}", rng.choice([0, 0, 2000, 9000])
+    return rng.choice(
+        [
+            *[put(key, some_value(rng), some_vector(rng), ttl_ms=ttl_ms)] * 5,
+            put(key, some_words(rng, 5)),
+            Edit(key, "delete"),
+            Edit("p/map", "set", encode(some_value(rng, 1)), rng.choice("ab")),
+            Edit("p/log", "append", encode(some_words(rng, 2)), ttl_ms=3000),
+            Edit("q/count", "increment", encode(1)),
+        ]
+    )
+
+
+def some_query(rng):
+    where = {}
+    for test in rng.choices(OPERATORS, k=rng.choice([0, 1, 1, 2])):
+        operand = rng.choice(ORDERED if test in RANGES else SCALARS)
+        many = rng.sample(SCALARS, rng.randrange(8))
+        field = rng.choice(["a", "a", "b", "a.b", ""])
+        tests = where.setdefault(field, {}) if field else where
+        tests[test] = {"$in": many, "$nin": many, "$exists": bool(operand)}.get(test, operand)
+    return {
+        "vector": rng.choice([None, some_vector(rng)]),
+        "text": rng.choice([None, some_words(rng, 4)]),
+        "where": where,
+        "count": rng.choice([1, 3, 200]),
+        "prefix": rng.choice(["", "", "p/", "q/1"]),
+        "within": rng.choice([None] * 6 + [[], ["q/", "p/2", "q/3"]]),
+    }
+
+
+def strings(value):
+    if isinstance(value, dict | list):
+        parts = value.values() if isinstance(value, dict) else value
+        return [text for part in parts for text in strings(part)]
+    return [value] if isinstance(value, str) else []
+
+
+def bm25(values, text):
+    texts = {key: " ".join(strings(value)) for key, value in values.items()}
+    documents = {key: re.findall(r"\w+", each) for key, each in texts.items() if each}
+    scores, total = {}, sum(map(len, documents.values()))
+    for word in dict.fromkeys(text.split()):
+        having = {key: words.count(word) for key, words in documents.items() if word in words}
+        weight = max(1e-6, math.log((len(documents) - len(having) + 0.5) / (len(having) + 0.5)))
+        for key, count in having.items():
+            length = 0.25 + 0.75 * len(documents[key]) / (total / len(documents))
+            scores[key] = scores.get(key, 0) + weight * (count * 2.2 / (count + 1.2 * length))
+    return {key: round(score, 6) for key, score in scores.items()}
+
+
+def cosine(one, other):
+    product = sum(x * y for x, y in zip(one, other, strict=True))
+    return round(product / math.hypot(*one) / math.hypot(*other), 6)
+
+
+def scanned(entries, vector, text, where, count, prefix, within):
+    values = {each.key: msgspec.msgpack.decode(each.value) for each in entries}
+    where, within = parse(where), ("",) if within is None else tuple(within)
+    keys = {key for key in values if key.startswith(prefix) and key.startswith(within)}
+    keys = {key for key in keys if matches(where, values[key])}
+    rankings = [bm25(values, text)] if text else []
+    if vector:
+        rankings += [{e.key: cosine(unpacked(e.embedding), vector) for e in entries if e.embedding}]
+    rankings = [{key: each[key] for key in keys & each.keys()} for each in rankings]
+    scores = rankings[0] if rankings else dict.fromkeys(keys, 0)
+    if len(rankings) == 2:
+        scores = {}
+        for ranking in rankings:
+            for key, score in ranking.items():
+                better = sum(other > score for other in ranking.values())
+                scores[key] = scores.get(key, 0) + 1 / (61 + better)
+    best = sorted(scores, key=lambda key: (-scores[key], key))[:count]
+    return [(key, pytest.approx(scores[key], abs=2e-6), encode(values[key])) for key in best]
+
+
+class Killed(BaseException):
+    pass
+
+
+def kill_before_a_commit(board, monkeypatch):
+    def flush_and_die(file, flush=VectorFile.flush):
+        flush(file)
+        raise Killed
+
+    board.write(put("p/0", "w1", [1, 2, 3]))
+    with monkeypatch.context() as patch:
+        patch.setattr(VectorFile, "flush", flush_and_die)
+        with pytest.raises(Killed):
+            board.search(where={})
+
+
+def damage(board, rng):
+    file = board.folder / rng.choice(["index.db", "index.db-wal", "3.vectors"])
+    if file.exists() and rng.random() < 0.7:
+        kept = rng.randrange(file.stat().st_size + 1) if "wal" in file.name else rng.randrange(99)
+        file.write_bytes(file.read_bytes()[:kept] + rng.randbytes(200))
+    else:
+        file.unlink(missing_ok=True)
+
+
+@pytest.mark.sweep(3)
+@pytest.mark.parametrize("seed", range(24))
+@pytest.mark.usefixtures("small_portions")
+def test_a_search_finds_what_a_scan_finds(board, monkeypatch, seed):
+    rng = random.Random(seed)
+    monkeypatch.setattr(filters, "FIELDS_LIMIT", rng.choice([8, 256]))
+    monkeypatch.setattr(filters, "FEW", rng.choice([0, 20]))
+    monkeypatch.setattr(removed_keys, "REMOVED_LIMIT", rng.choice([1, 100]))
+    older_disk, hits = [], 0
+    for _ in range(40):
+        for _ in range(rng.randrange(25)):
+            board.write(some_edit(rng))
+        board.boards.wait(rng.choice([0, 0, 1, 5, 40]))
+        fault = rng.choice(["restart", "restore", "kill", "damage", "delete", *[""] * 8])
+        if fault == "delete":
+            shutil.rmtree(board.folder, ignore_errors=True)
+        elif fault:
+            if fault == "kill":
+                kill_before_a_commit(board, monkeypatch)
+            board.kill()
+            if fault == "damage":
+                damage(board, rng)
+            elif fault != "kill":  # Otherwise the marks stay, and only the index can notice.
+                board.peer.restart(board.boards.now, older_disk if fault == "restore" else None)
+                older_disk = list(board.peer.disk)
+                board.boards.wait(10)  # Until then it takes no writes.
+            board.start()
+        entries = board.peer.board.scan("", board.boards.wall_ms)
+        for _ in range(8):
+            query = some_query(rng)
+            found = [(e["key"], e["score"], encode(e["value"])) for e in board.search(**query)]
+            assert found == scanned(entries, **query), query
+            hits += len(found)
+    assert hits > 200

@@ -1,0 +1,38 @@
+"""Searches by words."""
+
+import pytest
+
+from tests.unit.mesh.runtime.local_server.search.searched_board import put
+
+TEXTS = {
+    "en": {"title": "Refunds", "parts": [{"body": "a customer's order ❤️arrived"}]},
+    "de": "Café an der Straße",
+    "ru": "Возврат денег",
+    "zh": "我想申请iPhone退款。猫很好",
+    "ja": "東京でコーヒーを飲む",
+    "ko": "환불을 원합니다",
+    "th": "ฉันต้องการคืนเงิน",
+    "hi": "किताब वापस",
+    "syntax": "this or that, not near",
+}
+
+
+@pytest.mark.parametrize(
+    ("name", "queries"),
+    [
+        ("en", ["refunded", "ARRIVE", 'order" AND "x', "text:order", "-order", "order\0x"]),
+        ("de", ["cafe", "cafe\u0301", "STRASSE"]),
+        ("ru", ["возврат"]),
+        ("zh", ["退款", "猫", "iphone", "如何申请退款"]),
+        ("ja", ["東京", "ｺｰﾋｰ"]),
+        ("ko", ["환불"]),
+        ("th", ["คืนเงิน"]),
+        ("hi", ["किताब"]),
+        ("syntax", ["OR", "NOT", "NEAR(x y)"]),
+        (None, ["", '"', "*", "ref*", "title", "京東", "कातिब", "\u0301", "'; drop table keys"]),
+    ],
+)
+def test_words_are_found_in_any_script_and_are_never_syntax(board, name, queries):
+    board.write(*(put(f"t/{key}", text) for key, text in TEXTS.items()))
+    for query in queries:
+        assert board.keys(text=query) == ([f"t/{name}"] if name else []), query
