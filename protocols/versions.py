@@ -31,6 +31,7 @@ INTRODUCED: dict[str, int] = {
     "blobs.take-copy:is_routine": 9,
     "board.receipts": 9,
     "board.resets": 9,
+    "tokens for the blackboard": 9,
     "protocols.blackboard.values.resets.Reset": 9,
     "board.passed-vectors": 9,
     "voting.renew-with-vector": 9,

@@ -226,6 +226,12 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls):
         return "" if welcome is None else welcome.name
 
     @property
+    def mesh_id(self) -> str:
+        """The id of the mesh that this client is connected to."""
+        welcome = self._transport.welcome
+        return "" if welcome is None else welcome.mesh
+
+    @property
     def grant(self) -> Grant | None:
         """The permissions of this client's access token, or None if it has no token.
 
@@ -235,7 +241,7 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls):
         if self._core.denial:
             raise Unauthorized(self._core.denial)
         welcome = self._transport.welcome
-        return None if welcome is None else welcome.grant
+        return None if welcome is None else welcome.whole_grant or welcome.grant
 
     @property
     def key_prefix(self) -> str:

@@ -15,6 +15,7 @@ from mesh.client.homes import PathLike
 from mesh.client.served_calls import ServedCall
 from mesh.local.errors import MeshError, Refused, Unauthorized, with_unknown_outcome
 from mesh.local.messages import Ask
+from mesh.local.requests.board_requests import BoardAsked
 
 CLIENTS_LIMIT = 384
 """Tokens that have a connection. The one that has been idle for longest makes room."""
@@ -33,6 +34,10 @@ class PooledClient(AsyncClient):
         """Raises `Unauthorized` if the token has ended, or `ConnectionLost` if the client has."""
         if denial := self._transport.usable().core.denial:
             raise Unauthorized(denial)
+
+    async def ask_board(self, asked: BoardAsked) -> Any:
+        """Makes one request of the blackboard, for a server that hands out single pages."""
+        return await self._ask_board(asked)
 
     def starting(self, skill: str, inputs: Mapping[str, Any], *, waits: bool = False) -> ServedCall:
         """Returns a context manager that submits a task, and forgets it at the end of the block.

@@ -38,7 +38,7 @@ def application(gateway: Gateway) -> ASGIApp:
     return CORSMiddleware(
         app,
         allow_origins=gateway.settings.origins,
-        allow_methods=("GET", "POST"),
+        allow_methods=("GET", "POST", "PUT", "DELETE"),
         allow_headers=("*",),
         expose_headers=EXPOSED_HEADERS,
     )

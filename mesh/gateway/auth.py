@@ -117,6 +117,8 @@ class Authenticated:
 
     may_be_in_url = False
     """Whether the token may be a query parameter, which proxies write to their logs."""
+    only_reads = False
+    """Whether it changes nothing, whatever its method is."""
 
     def __init__(self, handler: Callable[[Caller], Awaitable[ASGIApp]]) -> None:
         self._handler = handler
@@ -130,7 +132,7 @@ class Authenticated:
                 token = token_of(request, may_be_in_url=self.may_be_in_url)
                 client = await stack.enter_async_context(gateway.pool.client(token))
                 stack.enter_context(gateway.requests.hold(token))
-                may_have_acted = scope["method"] not in ("GET", "HEAD")
+                may_have_acted = not (self.only_reads or scope["method"] in ("GET", "HEAD"))
                 if not may_have_acted:
                     gateway.reads.charge(token)
                 response = await self._handler(Caller(request, token, client, stack))

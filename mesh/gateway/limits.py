@@ -37,6 +37,8 @@ ANSWER_S = 45.0
 """How long the mesh may take over a request, apart from waiting for a task."""
 WAIT_S, WAIT_LIMIT_S = 55, 3600
 """How long a call waits for its task. The default is below the usual timeout of a proxy."""
+WATCH_S = 30
+"""How long a request may wait for a change of the blackboard."""
 PING_S = 15
 DRAIN_S = 10
 """How long calls keep waiting for their tasks once the gateway has been told to stop."""

@@ -15,7 +15,17 @@ from mesh.gateway.auth import Caller
 from mesh.gateway.components import PREFIX, Components, class_name
 from mesh.gateway.operations import KEY, KEY_PATTERN, LAST_EVENT, PREFER, TRACE, Operation
 from mesh.gateway.problems import JSON, PROBLEM, json_response
-from mesh.gateway.routes import backlog, blobs, questions, queue, skills, streams, tasks, topics
+from mesh.gateway.routes import (
+    backlog,
+    blobs,
+    board,
+    questions,
+    queue,
+    skills,
+    streams,
+    tasks,
+    topics,
+)
 from mesh.local.values.sensitive import is_internal
 
 TEXT = {"type": "string"}
@@ -52,6 +62,7 @@ OPERATIONS = (
     *backlog.OPERATIONS,
     *queue.OPERATIONS,
     *blobs.OPERATIONS,
+    *board.OPERATIONS,
     Operation("GET", "/openapi.json", get_openapi, {200: dict[str, Any]}),
 )
 
@@ -137,7 +148,7 @@ def _described(operation: Operation, components: Components) -> dict[str, Any]:
     if operation.body is not None:
         content = _content(operation.body, components)
         described["requestBody"] = {
-            "required": operation.body is questions.Answer,
+            "required": operation.body in (questions.Answer, *board.BODIES),
             "content": content,
         }
     return described

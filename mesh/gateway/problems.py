@@ -29,13 +29,14 @@ _KINDS = {
     "UnknownSubscription",
     405: "MethodNotAllowed",
     408: "RequestTimeout",
-    409: "ActorBusy AnsweredAlready Conflict Ended MailboxClosed NotRedrivable QuestionEnded",
+    409: "ActorBusy AnsweredAlready Conflict Ended MailboxClosed NotRedrivable QuestionEnded "
+    "WrongType",
     413: "TooLarge",
     415: "UnsupportedMediaType",
-    429: "Busy RateLimited",
+    429: "Busy OverFull RateLimited",
     431: "HeadersTooLarge",
     503: "Unavailable Unreachable Draining NoQuorum HolderAway OlderPeer Left Damaged DiskFault",
-    507: "NoSpace QuotaExceeded",
+    507: "NoSpace OverQuota QuotaExceeded",
 }
 STATUSES = {kind: status for status, kinds in _KINDS.items() for kind in kinds.split()}
 WORTH_A_RETRY = (429, 503, 504)

@@ -1,6 +1,7 @@
 """What the holder of an access token may do; see docs/protocols/tokens.md."""
 
 import re
+import unicodedata
 from typing import Any
 
 import msgspec
@@ -14,6 +15,7 @@ TOKEN_LIMIT = 4096
 """The characters of a token, which has to fit into an HTTP header."""
 NAME_LIMIT, PATTERN_LIMIT = 128, 512
 DEFAULT_LIFETIME, LIFETIME_LIMIT_S = "30d", 3650 * 86_400
+BOARD_FIELDS, BOARD_PREFIXES_LIMIT = ("board_read", "board_write"), 64
 _PATTERN = (r"[^*]*\*?", "a name, or a prefix followed by *")
 _FORMS = {
     "skills": _PATTERN,
@@ -47,6 +49,9 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         all_runs: Whether it may see and control the runs of every principal.
         workers: For a worker token, the limit on what its workers may host. An empty limit allows
             everything. It is unset for other tokens. Clients cannot use a worker token.
+        board_read: The prefixes of the blackboard under which it may read, watch and search. Each
+            ends with a slash. It is unset if there are none.
+        board_write: The same for writing and deleting, which does not include reading.
     """
 
     id: str = ""
@@ -64,6 +69,8 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
     read_only: bool = False
     all_runs: bool = False
     workers: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    board_read: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    board_write: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
 
     def __post_init__(self) -> None:
         """Fill in the principal and the person from the name."""
@@ -84,6 +91,8 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
                 _check_text(field, pattern, PATTERN_LIMIT)
                 if not re.fullmatch(form, pattern):
                     raise ValueError(f"{pattern!r} is not valid in a token's {field}: use {advice}")
+        for field in BOARD_FIELDS:
+            _check_prefixes(field, getattr(self, field) or ())
         if self.rate is not None and rate_of(self.rate).unit != REQUESTS:
             raise ValueError("a token's rate counts requests; use a budget to limit model tokens")
         limits = (0,) * len(UNITS) if self.budget is None else self.budget
@@ -105,6 +114,10 @@ class Grant(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=Tru
         halves = (pattern.partition(":") for pattern in self.actors)
         return any(_matches(types, actor_type) and _matches(keys, key) for types, _, keys in halves)
 
+    def without_board(self) -> "Grant":
+        """Returns the grant without its prefixes, as releases before mesh version 9 can read it."""
+        return msgspec.structs.replace(self, board_read=msgspec.UNSET, board_write=msgspec.UNSET)
+
     def described(self) -> dict[str, Any]:
         """Returns the grant as a JSON-compatible dict, with the budget in units such as dollars."""
         budget = None if self.budget is None else by_unit(self.budget)
@@ -125,6 +138,23 @@ class NewToken(msgspec.Struct, frozen=True):
 def _check_text(field: str, text: object, limit: int) -> None:
     if not (isinstance(text, str) and text.isprintable() and 0 < len(text) <= limit):
         raise ValueError(f"a token's {field} must be text of 1 to {limit} printable characters")
+
+
+def _check_prefixes(field: str, prefixes: tuple[str, ...]) -> None:
+    if len(prefixes) > BOARD_PREFIXES_LIMIT:
+        raise ValueError(f"a token's {field} can have at most {BOARD_PREFIXES_LIMIT} prefixes")
+    for prefix in prefixes:
+        _check_text(field, prefix, PATTERN_LIMIT)
+        if not re.fullmatch(r"([^*/]+/)+", prefix):
+            # Without the slash, a token for users/al would also cover users/alice.
+            advice = "use a prefix that ends with a slash, such as docs/ or users/alice/"
+        elif prefix.startswith("mesh/"):
+            advice = "the space mesh/ holds the mesh's own settings"
+        elif not unicodedata.is_normalized("NFC", prefix):
+            advice = "compose its characters (Unicode NFC), as the blackboard does"
+        else:
+            continue
+        raise ValueError(f"{prefix!r} is not valid in a token's {field}: {advice}")
 
 
 def _matches(pattern: str, name: str) -> bool:

@@ -78,6 +78,8 @@ class Welcome(LocalMessage, frozen=True, tag="welcome"):
     """It knows `Resize`."""
     limits: bool = False
     """It knows `concurrency`, `per` and `queue_age_ms` in a schema. An older peer ignores them."""
+    whole_grant: Grant | None = None
+    """The grant with its prefixes of the blackboard, which older clients refuse in `grant`."""
 
 
 class Refused(LocalMessage, frozen=True, tag="refused"):

@@ -79,7 +79,7 @@ class VirtualServices:
         )  # fmt: skip
         signer = (world.issuer, decode_chain(peer.credential)[0].issuer)
         self._people = QuestionService(driver, views, lambda: peer.credential, waits)
-        admin = TokenAdmin(self.tokens, lambda: signer, views.name_of(core.peer))
+        admin = TokenAdmin(self.tokens, lambda: signer, views.name_of(core.peer), core.version)
         self.queue = queue = QueueService(core, leaders, driver, views.name_of, waits)
         self._personal = self._people.verbs() | admin.verbs() | queue.verbs()
         self._verbs: dict[str, Callable[[Any], Any]] = {

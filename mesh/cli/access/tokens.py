@@ -44,6 +44,15 @@ def create(
     roles: Annotated[
         list[str] | None, _list_option("--roles", "The roles whose questions it may answer.")
     ] = None,
+    board_read: Annotated[
+        list[str] | None,
+        _list_option(
+            "--board-read", "The blackboard prefixes it may read and search, such as docs/."
+        ),
+    ] = None,
+    board_write: Annotated[
+        list[str] | None, _list_option("--board-write", "The blackboard prefixes it may write to.")
+    ] = None,
     principal: Annotated[
         str | None,
         typer.Option("--principal", help="Who owns its runs and pays for them. Defaults to NAME."),
@@ -79,7 +88,7 @@ def create(
             name, skills=_split(skills or [ANY]), topics=_split(topics), actors=_split(actors),
             roles=_split(roles), principal=principal, person=person, budget=limits, rate=rate,
             expires=DEFAULT_LIFETIME if expires is None else expires, read_only=read_only,
-            all_runs=all_runs,
+            all_runs=all_runs, board_read=_split(board_read), board_write=_split(board_write),
         )  # fmt: skip
     if as_json:
         print_json({"name": name, "token": made.token, **made.grant.described()})
@@ -144,8 +153,8 @@ def _time(seconds: int) -> str:
 def _permits(row: dict[str, Any]) -> str:
     if "workers" in row:
         return f"workers={','.join(row['workers']) or '*'}"
-    lists = ("skills", "topics", "actors", "roles")
-    words = [f"{field}={','.join(row[field])}" for field in lists if row[field]]
+    lists = ("skills", "topics", "actors", "roles", "board_read", "board_write")
+    words = [f"{field}={','.join(row[field])}" for field in lists if row.get(field)]
     words += [f"{unit}={amount}" for unit, amount in (row["budget"] or {}).items()]
     words += [f"rate={row['rate']}"] if row["rate"] else []
     words += [flag.replace("_", "-") for flag in ("read_only", "all_runs") if row[flag]]

@@ -192,6 +192,10 @@ def import_entries(
             metavar="FILE", help="A file written by `mesh board export`. Pass - to read stdin."
         ),
     ] = Path(STDIN),
+    resume: Annotated[
+        bool,
+        typer.Option("--resume", help="Skip what an unfinished import of this file has written."),
+    ] = False,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
@@ -200,18 +204,31 @@ def import_entries(
     Each line replaces the entry at its key. A line needs `key` and `value`, and may have `type`,
     `ttl` or `expires`, `embedding` and `half_life`. All lines are checked before any is written.
     """
-    from mesh.cli.data.board_files import checked_entries
+    from mesh.cli.data.board_import import BoardImport
     from mesh.cli.inputs.input_files import BadInput
+    from mesh.cli.terminal.interrupts import on_interrupt
+    from mesh.local.errors import MeshError, Refused
 
-    try:
-        with checked_entries(file) as entries:
-            written = _asked(at, lambda board: board.restore(entries))
-    except BadInput as error:
-        fail(f"{error}\nnothing was written", USAGE)
+    with connect(at) as client:
+        importing = BoardImport(client.board, client.mesh_id, file)
+        try:
+            with on_interrupt(importing.so_far):
+                importing.run(resume=resume)
+        except BadInput as error:
+            fail(f"{error}\n{importing.so_far()}", USAGE)
+        except (MeshError, TimeoutError) as error:
+            say(importing.so_far())
+            if isinstance(error, Refused):
+                _fail(error)
+            raise
+        except OSError as error:
+            advice = "set $TMPDIR to a folder with room for a copy of the entries"
+            fail(f"{error}: {advice}\n{importing.so_far()}", FAILED)
+    written, skipped = importing.written, importing.skipped
     if as_json:
-        print_json({"written": written})
+        print_json({"written": written} | ({"skipped": skipped} if resume else {}))
     else:
-        say(f"{written} entries")
+        say(f"{written} entries" + (f", after {skipped} from before" if skipped else ""))
 
 
 def copy(

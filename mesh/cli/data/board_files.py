@@ -1,18 +1,19 @@
 """The lines that `mesh board export` writes and `mesh board import` reads."""
 
 import difflib
+import hashlib
 import math
 import tempfile
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, NamedTuple
 
 import msgspec
 
 from mesh.cli.inputs.csv_inputs import Columns
-from mesh.cli.inputs.input_files import InputFile
+from mesh.cli.inputs.input_files import BadInput, InputFile
 from mesh.local.errors import Refused
 from mesh.local.ipc.codec import LENGTH_BYTES
 from mesh.local.parsing.durations import seconds_of
@@ -24,6 +25,8 @@ NOT_FINITE = "not_finite"
 """Lists the paths at which a line's value has NaN or an infinity, which JSON writes as text."""
 NUMBERS = ("expires", "half_life", "updated", "conflicts")
 SETTINGS = ("type", "ttl", "expires", "embedding", "half_life")
+BATCH_ENTRIES, BATCH_BYTES = 200, 512 * 1024
+"""A batch ends at about this size, so that it holds up a peer only briefly."""
 ALIKE = 0.8
 SHAPES: dict[str, Any] = {
     "multivalue": Annotated[list[Any], msgspec.Meta(min_length=1)],
@@ -54,28 +57,81 @@ def _not_finite(value: Any, path: Steps) -> Iterator[Steps]:
             yield from _not_finite(each, [*path, index])
 
 
+class Position(NamedTuple):
+    """A place in a file: the number of entries before it, and a digest of them."""
+
+    entries: int = 0
+    digest: bytes = b""
+
+
+class Batch(msgspec.Struct, frozen=True, array_like=True):
+    """Entries that are written together, and the position after them."""
+
+    entries: list[Entry]
+    end: Position
+
+
+START = Position()
+
+
 @contextmanager
-def checked_entries(path: Path) -> Iterator[Iterator[Entry]]:
+def checked_batches(
+    path: Path, after: Position = START, advance: Callable[[], None] = lambda: None
+) -> Iterator[tuple[int, Iterator[Batch]]]:
     """Checks a whole file or pipe, and only then gives its entries, from a temporary file.
 
+    Args:
+        path: The file.
+        after: The entries before this position are left out.
+        advance: Is called for each line.
+
+    Yields:
+        The number of all entries, and the batches.
+
     Raises:
-        BadInput: A line is not an entry that an empty blackboard would accept.
+        BadInput: A line is not an entry that an empty blackboard would accept, or the entries
+            before `after` are others than they were.
     """
-    kinds = {name: {"type": "number"} for name in NUMBERS}
-    kinds |= {"type": {}, "ttl": {}, "embedding": {"type": "array"}}
-    lines = InputFile(path, Columns({"properties": kinds}))
     with tempfile.TemporaryFile() as spool:
-        for line in lines.read():
-            try:
-                data = msgspec.msgpack.encode(_entry(line))
-            except (Refused, RefusedByPeer) as error:
-                raise lines.bad_line(f"not a valid entry: {error.message}") from None
-            except (msgspec.MsgspecError, ValueError, OverflowError, RecursionError) as error:
-                raise lines.bad_line(f"not a valid entry: {error}") from None
+        total = after.entries
+        for batch in _batches(path, after, advance):
+            data, total = msgspec.msgpack.encode(batch), batch.end.entries
             spool.write(len(data).to_bytes(LENGTH_BYTES) + data)
         spool.seek(0)
         sizes = iter(lambda: int.from_bytes(spool.read(LENGTH_BYTES)), 0)
-        yield (msgspec.msgpack.decode(spool.read(size), type=Entry) for size in sizes)
+        yield total, (msgspec.msgpack.decode(spool.read(size), type=Batch) for size in sizes)
+
+
+def _batches(path: Path, after: Position, advance: Callable[[], None]) -> Iterator[Batch]:
+    kinds = {name: {"type": "number"} for name in NUMBERS}
+    kinds |= {"type": {}, "ttl": {}, "embedding": {"type": "array"}}
+    lines = InputFile(path, Columns({"properties": kinds}))
+    entries: list[Entry] = []
+    position, size, is_past = START, 0, after == START
+    for line in lines.read():
+        try:
+            data = msgspec.msgpack.encode(line)
+            if is_past:
+                entries.append(_entry(line))
+                size += len(data)
+        except (Refused, RefusedByPeer) as error:
+            raise lines.bad_line(f"not a valid entry: {error.message}") from None
+        except (msgspec.MsgspecError, ValueError, OverflowError, RecursionError) as error:
+            raise lines.bad_line(f"not a valid entry: {error}") from None
+        advance()
+        position = Position(position.entries + 1, hashlib.sha256(position.digest + data).digest())
+        if position.entries == after.entries and not (is_past := position == after):
+            break
+        if len(entries) >= BATCH_ENTRIES or size >= BATCH_BYTES:
+            yield Batch(entries, position)
+            entries, size = [], 0
+    if not is_past:
+        raise BadInput(
+            f"the first {after.entries} entries are not those that were imported before: leave "
+            "out --resume to import them all"
+        )
+    if entries:
+        yield Batch(entries, position)
 
 
 def _entry(line: dict[str, Any]) -> Entry:

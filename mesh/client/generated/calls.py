@@ -219,6 +219,12 @@ class Calls(TopicCalls, QueueCalls):
         return "" if welcome is None else welcome.name
 
     @property
+    def mesh_id(self) -> str:
+        """The id of the mesh that this client is connected to."""
+        welcome = self._transport.welcome
+        return "" if welcome is None else welcome.mesh
+
+    @property
     def grant(self) -> Grant | None:
         """The permissions of this client's access token, or None if it has no token.
 
@@ -228,7 +234,7 @@ class Calls(TopicCalls, QueueCalls):
         if self._core.denial:
             raise Unauthorized(self._core.denial)
         welcome = self._transport.welcome
-        return None if welcome is None else welcome.grant
+        return None if welcome is None else welcome.whole_grant or welcome.grant
 
     @property
     def key_prefix(self) -> str:

@@ -39,6 +39,8 @@ class AsyncTokens:
         expires: float | str | timedelta = DEFAULT_LIFETIME,
         read_only: bool = False,
         all_runs: bool = False,
+        board_read: Iterable[str] = (),
+        board_write: Iterable[str] = (),
     ) -> NewToken:
         """Creates a token, which works at every peer as soon as this returns.
 
@@ -56,6 +58,9 @@ class AsyncTokens:
             expires: How long it is valid: seconds, a `timedelta`, or a text such as ``"8h"``.
             read_only: Whether it may only read.
             all_runs: Whether it can see and control the runs of every principal.
+            board_read: The prefixes of the blackboard, such as ``docs/``, under which it may read,
+                watch and search.
+            board_write: The prefixes under which it may write and delete.
 
         Returns:
             The secret text as `token`, which cannot be shown again, and its `grant`.
@@ -78,7 +83,8 @@ class AsyncTokens:
             name=name, principal=name if principal is None else principal,
             person=name if person is None else person, skills=_names(skills), topics=_names(topics),
             actors=_names(actors), roles=_names(roles), budget=limits, budget_asks=asks, rate=rate,
-            read_only=read_only, all_runs=all_runs,
+            read_only=read_only, all_runs=all_runs, board_read=_names(board_read) or msgspec.UNSET,
+            board_write=_names(board_write) or msgspec.UNSET,
         )  # fmt: skip
         grant.check()
         wanted = {"grant": msgspec.to_builtins(grant), "expires_s": seconds}

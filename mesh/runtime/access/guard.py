@@ -114,7 +114,9 @@ class Guard:
         access.connections[use.grant.id] += 1
         link = TokenLink(self._connection, use.grant, self._take_reply)
         self.caller = Caller(access, self._services, use, link)
-        self._connection.send(replace(self._services.greeting(link), grant=use.grant))
+        known, welcome = use.grant.without_board(), self._services.greeting(link)
+        whole = None if known == use.grant else use.grant
+        self._connection.send(replace(welcome, grant=known, whole_grant=whole))
         for message in self._take_early():
             self.receive(message)
         self._services.flush()

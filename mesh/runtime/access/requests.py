@@ -31,6 +31,7 @@ LONG_POLLS = frozenset({"outcome", "parts", "blob.fetch", "board.changes"})
 """The verbs that mostly wait, and so do not count as being worked on."""
 LARGE_READS = frozenset(
     {"outcome", "parts", "task", "why", "steps", "tasks", "questions", "actors.show", "blob.read"}
+    | {"board.get", "board.scan", "board.search"}
 )
 """The verbs whose answer is dropped if its connection has no room, and is asked for again later.
 
@@ -94,6 +95,7 @@ class Access:
         log: Writes an event to the peer's event log.
         scanning: Held while all blobs are counted, so that other work runs between two counts.
         connections: How many there are by token id. `connection_count` adds those being checked.
+        watches: How many requests wait for changes of the blackboard, by principal.
         known: The tasks that tokens were found to see, by token id and task id.
     """
 
@@ -111,6 +113,7 @@ class Access:
         self.waits = waits
         self.slots = Slots(ALL_ACTIVE_LIMIT, waits)
         self.connections = Counter[str]()
+        self.watches = Counter[str]()
         self.connection_count = self.pending_bytes = 0
         self.known = OrderedDict[tuple[str, str], KnownTask]()
         self.uploads: list[Upload] = []
@@ -160,6 +163,7 @@ class Request:
 
     Attributes:
         outlives_caller: It is carried out even if the connection closes meanwhile.
+        about: What its rule adds to the logged record of a change.
     """
 
     def __init__(self, caller: Caller) -> None:
@@ -168,6 +172,7 @@ class Request:
         self.grant = caller.grant
         self.verb = ""
         self.arguments: dict[str, Any] = {}
+        self.about: dict[str, Any] = {}
         self.outlives_caller = self._is_withdrawn = False
         self._forwarded = self._answer_bytes = 0
 

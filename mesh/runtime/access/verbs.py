@@ -8,7 +8,7 @@ import msgspec
 from mesh.limits import NotAValue, check_value
 from mesh.local.ipc.codec import ARGUMENTS_DEPTH, encode_value
 from mesh.local.messages import Answer, Ask
-from mesh.runtime.access import blobs, masking, questions, runs
+from mesh.runtime.access import blobs, board, masking, questions, runs
 from mesh.runtime.access.requests import Request, forbidden
 from mesh.runtime.access.scopes import scoped
 from mesh.runtime.access.submissions import require_writer
@@ -133,7 +133,7 @@ class Rule(NamedTuple):
 
 OPERATORS_VIEWS = (
     "status", "peers", "partitions", "replication", "topics", "reactions", "electorate",
-    "board.get", "board.scan", "board.changes", "board.search", "board.sql", "board.events",
+    "board.sql", "board.events",
     "workers",
 )  # fmt: skip
 RULES = {
@@ -154,6 +154,11 @@ RULES = {
     "publish": Rule(_publish, "topic events traceparent", writes=True, has_values=True),
     "actors.list": Rule(_actors, "actor limit after without"),
     "actors.show": Rule(_actor, "actor key space after"),
+    "board.get": Rule(board.get, None),
+    "board.scan": Rule(board.scan, None),
+    "board.changes": Rule(board.changes, None),
+    "board.search": Rule(board.search, None),
+    "board.write": Rule(board.write, "edits durability once", writes=True),
     "blob.put": Rule(blobs.put, "upload offset data size last", writes=True),
     "blob.fetch": Rule(blobs.read, "blob at wait_ms"),
     "blob.read": Rule(blobs.read, "blob offset bytes"),
@@ -215,7 +220,7 @@ def _log_change(request: Request, told: dict[str, Any]) -> None:
     if "upload" in told or known.get("dry_run"):
         return
     who = {"person": grant.person, "principal": grant.principal, "token_id": grant.id}
-    about = {name: known[name] for name in LOGGED if name in known}
+    about = {name: known[name] for name in LOGGED if name in known} | request.about
     request.access.log({"event": "access.changed", "verb": request.verb, **who, "about": about})
 
 

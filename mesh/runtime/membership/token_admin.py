@@ -28,6 +28,7 @@ from protocols.tasks.tokens import requests
 from protocols.tasks.tokens.proofs import Description, read_description, sign_proof, verify_proof
 from protocols.tasks.tokens.requests import ResumeTokens, RevokeTokens, Standings, TokenPage
 from protocols.tasks.tokens.rows import ID_PATTERN, REVOKED, partition_of_token, prefix_of_name
+from protocols.versions import ActiveVersion
 from protocols.wire import NAME_LIMIT, NameField, encode
 
 Signer = Callable[[], tuple[Keyring, SignedCredential] | None]
@@ -51,7 +52,10 @@ class _Change(msgspec.Struct, forbid_unknown_fields=True):
 class TokenAdmin:
     """Signs tokens, and passes requests about them to the leaders of their partitions."""
 
-    def __init__(self, tokens: TokenService, signer: Signer, peer_name: str) -> None:
+    def __init__(
+        self, tokens: TokenService, signer: Signer, peer_name: str, version: ActiveVersion
+    ) -> None:
+        self._version = version
         self._peer_name = peer_name
         self._tokens = tokens
         self._host = tokens.host
@@ -96,6 +100,9 @@ class TokenAdmin:
             grant.check()
         except ValueError as error:
             raise Refused("InvalidInput", str(error)) from None
+        if grant != grant.without_board() and not self._version.allows("tokens for the blackboard"):
+            text = "a token for the blackboard needs mesh version 9: run `mesh upgrade finalize`"
+            raise Refused("OlderPeer", text)
         if re.match(ID_PATTERN, grant.name) or grant.name.startswith((TOKEN_PREFIX, PREFIX)):
             raise Refused("InvalidInput", "a token's name must not look like a token or its id")
         if (signer := self._signer()) is None:

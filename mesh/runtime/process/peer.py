@@ -706,7 +706,12 @@ class PeerProcess:
             labels=list(self._entry.labels),
             terms=True,
         )
-        tokens = TokenAdmin(self._tokens, self._issuer.signer, self._views.name_of(self._core.peer))
+        tokens = TokenAdmin(
+            self._tokens,
+            self._issuer.signer,
+            self._views.name_of(self._core.peer),
+            self._core.version,
+        )
         rejoining = Rejoining(self._core.gossip)
         return LocalServer(
             self._driver,

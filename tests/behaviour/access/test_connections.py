@@ -19,7 +19,7 @@ NEVER = {
     "backup.cut", "backup.end", "backup.keep", "backup.read",
     "appoint", "appointments", "clones",
     "invite-workers", "backlog.forget",
-    "abstention", "board.write", "connect", "decide", "departure", "drain", "erase", "evacuate",
+    "abstention", "connect", "decide", "departure", "drain", "erase", "evacuate",
     "history.ends", "history.mesh", "invite", "move", "proclaim", "propose-electorate", "reach",
     "ready",
     "recover", "reload", "renew", "replay", "revocation", "schedule.owner", "stop", "strong",
@@ -82,7 +82,7 @@ def test_what_is_not_allowed_is_forbidden(connect, alice, talk):
     operator = connect("op", all_runs=True)
     viewer = connect("viewer", all_runs=True, read_only=True)
     assert {kind(operator.ask, verb) for verb in (*NEVER, "new")} == {"Forbidden"}
-    changes = "redrive send answer publish blob.put blob.rm fork actors.delete"
+    changes = "redrive send answer publish blob.put blob.rm board.write fork actors.delete"
     assert {kind(viewer.ask, verb) for verb in changes.split()} == {"Forbidden"}
     assert {kind(alice.ask, verb) for verb in verbs.OPERATORS_VIEWS} == {"Forbidden"}
     assert kind(alice.ask, "certificates") == "Forbidden"

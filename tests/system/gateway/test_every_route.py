@@ -16,10 +16,15 @@ from tests.system.gateway.events import ASYNC, go, open_question, refusal, start
 
 OF_NOBODY = {
     "task": "a" * 20, "question": "a" * 12, "blob": "a" * 64,
-    "name": "go", "skill": "charge", "topic": "orders",
+    "name": "go", "skill": "charge", "topic": "orders", "key": "docs/a",
 }  # fmt: skip
-FOR_OPERATORS = "/v1/queue/"
-"""These routes need a token for all runs."""
+RESTRICTED = ("/v1/queue/", "/v1/board/")
+"""These routes need a token for all runs, or one with prefixes of the blackboard."""
+BODIES = {
+    "put_entry": {"value": 1},
+    "edit_entries": {"edits": [{"action": "delete", "key": "docs/a"}]},
+    "search_entries": {"text": "a"},
+}
 
 
 @pytest.fixture(scope="module")
@@ -31,8 +36,9 @@ def gateway(mesh):
 def request(http, operation, names):
     path = re.sub(r"\{(\w+)(:path)?\}", lambda found: names[found[1]], operation.path)
     body = {"value": "yes"} if path.endswith(("/answer", "/go")) else None
-    if path.startswith(FOR_OPERATORS) and operation.method == "POST":
+    if path.startswith("/v1/queue/") and operation.method == "POST":
         body = {"task": names["task"]} | ({"priority": 1} if path.endswith("priority") else {})
+    body = BODIES.get(operation.handler.__name__, body)
     return http.request(operation.method, path, json=body, headers=ASYNC)
 
 
@@ -82,7 +88,7 @@ def test_what_is_another_callers_looks_as_if_it_did_not_exist(http, connect, min
         if re.search(r"\{(task|question|blob)\}", operation.path):
             absent = request(other, operation, OF_NOBODY)
             assert refusal(response) == (404, refusal(absent)[1]), operation.path
-        elif "{" in operation.path or operation.path.startswith(FOR_OPERATORS):
+        elif "{" in operation.path or operation.path.startswith(RESTRICTED):
             assert refusal(response) == (403, "Forbidden"), operation.path
         else:
             text = response.raise_for_status().text
@@ -102,7 +108,7 @@ def test_a_read_only_token_reads_and_changes_nothing(connect, mint):
     names = belongings(connect(mint("writer")))
     reader = connect(mint(principal="writer", read_only=True))
     for operation in OPERATIONS:
-        if operation.method == "POST" or operation.path.startswith(FOR_OPERATORS):
+        if operation.method == "POST" or operation.path.startswith(RESTRICTED):
             assert refusal(request(reader, operation, names)) == (403, "Forbidden"), operation.path
         elif not operation.path.endswith("/stream"):
             request(reader, operation, names).raise_for_status()

@@ -8,7 +8,7 @@ a question waits for a change; so nothing piles up here for those that are slow.
 import base64
 import binascii
 import unicodedata
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Annotated, Any, Literal, Protocol
 
 import msgspec
@@ -86,6 +86,7 @@ class _Scan(msgspec.Struct):
     limit: Annotated[int, msgspec.Meta(ge=1, le=ENTRIES_LIMIT)] = 1000
     paged: bool = False
     embeddings: bool = False
+    within: list[str] | None = None
 
 
 class _Follow(msgspec.Struct):
@@ -93,6 +94,7 @@ class _Follow(msgspec.Struct):
     since: str | None = None
     limit: Annotated[int, msgspec.Meta(ge=1, le=ENTRIES_LIMIT)] = 1000
     wait_ms: Annotated[int, msgspec.Meta(ge=0, le=WAIT_LIMIT_MS)] = 0
+    within: list[str] | None = None
 
 
 class _Wanted(msgspec.Struct, forbid_unknown_fields=True):
@@ -185,21 +187,15 @@ class BoardService:
         """Answers ``board.scan``."""
         wanted = checked(arguments, _Scan)
         wall_ms, size = self._wall_ms(), PAGE_BYTES if wanted.paged else 0
-        pages = [
-            self._board.scan(prefix, wall_ms, wanted.after, wanted.limit, size)
-            for prefix in spellings(wanted.prefix.lstrip("/"))
-        ]
-        found = sorted((entry for page in pages for entry in page), key=lambda entry: entry.key)
-        # After the last of a page that is full there may be more, before what another page has.
-        ends = [
-            page[-1].key
-            for page in pages
-            if len(page) >= wanted.limit or (size and sum(each.size for each in page) >= size)
-        ]
-        if ends:
-            found = [entry for entry in found if entry.key <= min(ends)]
-        is_more = bool(ends) or len(found) > wanted.limit
-        found = found[: wanted.limit]
+        found: list[Entry] = []
+        used, is_more = 0, False
+        for prefix in narrowed(wanted.prefix.lstrip("/"), wanted.within):
+            left = wanted.limit - len(found)
+            page = self._board.scan(prefix, wall_ms, wanted.after, left, size and size - used)
+            found += page
+            used += sum(entry.size for entry in page)
+            if is_more := len(found) >= wanted.limit or 0 < size <= used:
+                break
         shown = [self.shown(entry, wanted.embeddings) for entry in found]
         return {"entries": shown, "more": is_more} if wanted.paged else shown
 
@@ -222,7 +218,7 @@ class BoardService:
     async def changes(self, arguments: Any) -> dict[str, Any]:
         """Answers ``board.changes``, when there are some or the time is up."""
         wanted = checked(arguments, _Follow)
-        prefix = spellings(wanted.prefix.lstrip("/"))
+        prefix = narrowed(wanted.prefix.lstrip("/"), wanted.within)
         cursor = self._board.cursor() if wanted.since is None else _cursor(wanted.since)
         ends = self._waits.time() + wanted.wait_ms / 1000
         while True:
@@ -242,7 +238,7 @@ class BoardService:
             await self._waits.at_most(changed, left)
         if is_reset and wanted.since and not found:
             # A watcher learns of a reset only from a change, so an empty snapshot needs one too.
-            found = [Change(prefix[0], None, int.from_bytes(cursor[-POSITION_BYTES:]))]
+            found = [Change(wanted.prefix, None, int.from_bytes(cursor[-POSITION_BYTES:]))]
         return {
             "changes": [self._change(each) for each in found],
             "begun": _text(begun),
@@ -301,6 +297,17 @@ def spellings(text: str) -> tuple[str, ...]:
     if text.isascii():
         return (text,)
     return tuple(dict.fromkeys(unicodedata.normalize(form, text) for form in ("NFC", "NFD")))
+
+
+def narrowed(prefix: str, within: Sequence[str] | None) -> tuple[str, ...]:
+    """Prefixes for the keys under `prefix` and one of `within`, sorted and without overlaps."""
+    allowed = ("",) if within is None else within
+    pairs = (sorted((wanted, each)) for wanted in spellings(prefix) for each in allowed)
+    found: list[str] = []
+    for each in sorted(long for short, long in pairs if long.startswith(short)):
+        if not (found and each.startswith(found[-1])):
+            found.append(each)
+    return tuple(found)
 
 
 def check_write(requests: list[list[dict[str, Any]]], wall_ms: int) -> None:

@@ -7,7 +7,7 @@ import msgspec
 from mesh.local.requests.board_requests import full_prefix
 from mesh.local.requests.embedding import packed
 from mesh.runtime.local_server.arguments import checked
-from mesh.runtime.local_server.data.board import spellings
+from mesh.runtime.local_server.data.board import narrowed
 from mesh.where import InvalidWhere, Where, parse
 from protocols.errors import Refused
 
@@ -61,10 +61,7 @@ def query_of(arguments: Any) -> Query:
         where = parse(asked.where)
     except InvalidWhere as error:
         raise Refused("InvalidInput", str(error)) from None
-    prefixes = spellings(full_prefix(asked.prefix.lstrip("/")))
-    if asked.within is not None:
-        pairs = (sorted((wanted, allowed)) for wanted in prefixes for allowed in asked.within)
-        prefixes = tuple(long for short, long in pairs if long.startswith(short))
+    prefixes = narrowed(full_prefix(asked.prefix.lstrip("/")), asked.within)
     embedding = None if vector is None else packed(vector)
     text = asked.text if asked.where is None else asked.text or None
     return Query(embedding, text, where, asked.count, prefixes)

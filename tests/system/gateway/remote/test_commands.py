@@ -77,6 +77,15 @@ def test_each_remote_command_presents_the_token(said, command, monkeypatch):
     assert (status, "Unauthorized" in text) == (1, True), text
 
 
+def test_a_token_with_prefixes_imports_and_exports(run, mint, monkeypatch):
+    monkeypatch.setenv("MESH_TOKEN", mint(board_read="in/", board_write="in/"))
+    Path("own.csv").write_text("key,value\nin/a,one\n")
+    Path("other.csv").write_text("key,value\nout/a,one\n")
+    assert json.loads(run("board import own.csv --json")) == {"written": 1}
+    assert "stopped after 0 of 1" in run("board import other.csv", 1)
+    assert json.loads(run("board export"))["value"] == "one"
+
+
 def test_a_token_for_all_runs_reads_the_blackboard(run, operator, mint, monkeypatch):
     operator.board.put("remote", "seen")
     assert "--all-runs" in run("board get remote", 1)

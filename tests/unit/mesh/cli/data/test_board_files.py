@@ -5,7 +5,7 @@ import math
 
 import pytest
 
-from mesh.cli.data.board_files import checked_entries, exported
+from mesh.cli.data.board_files import checked_batches, exported
 from mesh.cli.inputs.input_files import BadInput
 from mesh.cli.terminal.output import json_text, print_line
 from mesh.local.requests.board_requests import Entry
@@ -13,8 +13,8 @@ from mesh.local.requests.board_requests import Entry
 
 def read(tmp_path, text):
     (tmp_path / "entries").write_text(text)
-    with checked_entries(tmp_path / "entries") as entries:
-        return list(entries)
+    with checked_batches(tmp_path / "entries") as (_, batches):
+        return [entry for batch in batches for entry in batch.entries]
 
 
 @pytest.mark.parametrize(
@@ -38,7 +38,7 @@ def read(tmp_path, text):
 def test_a_bad_line_is_named_before_any_entry_is_given(tmp_path, fields, words):
     path = tmp_path / "entries"
     path.write_text('{"key": "a", "value": 1}\n' + json.dumps({"key": "b"} | fields))
-    with pytest.raises(BadInput, match=f"line 2: .*{words}"), checked_entries(path):
+    with pytest.raises(BadInput, match=f"line 2: .*{words}"), checked_batches(path):
         pass
 
 

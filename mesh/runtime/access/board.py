@@ -1,0 +1,134 @@
+"""Which entries of the blackboard a token may read, watch, search and write.
+
+The services apply the token's prefixes before they page or rank, so other entries take no place
+in an answer.
+"""
+
+from typing import Any
+
+import msgspec
+
+from mesh.local.ipc.codec import encode_value
+from mesh.local.requests.board_requests import PAGE, full_prefix
+from mesh.runtime.access import blobs
+from mesh.runtime.access.requests import Request, busy, forbidden
+from mesh.runtime.access.scopes import scoped
+from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.data.board import narrowed, spellings
+from protocols.blackboard.commands import Once
+from protocols.blackboard.keys import full_key
+from protocols.blackboard.writes.local_writes import EDITS_LIMIT
+from protocols.errors import Refused
+from protocols.machine import MILLISECOND_NS
+
+WATCHES_LIMIT, ALL_WATCHES_LIMIT = 64, 512
+"""The requests that wait for changes at a peer, of one principal and of all."""
+ID_LIMIT = 256
+LOGGED_KEYS = 8
+
+
+class _Edit(msgspec.Struct):
+    key: str
+    field: str = ""
+    value: Any = None
+
+
+class _Write(msgspec.Struct):
+    edits: list[_Edit]
+    once: Once | None = None
+
+
+def _allowed(request: Request, action: str) -> tuple[str, ...]:
+    """Return the prefixes under which a token may ``read`` or ``write``, in all spellings."""
+    grant = request.grant
+    if not (prefixes := grant.board_write if action == "write" else grant.board_read):
+        flag = "--board-write PREFIX" if action == "write" else "--board-read PREFIX or --all-runs"
+        raise forbidden(f"{action} the blackboard", f"use a token that was created with {flag}")
+    return tuple(each for prefix in prefixes for each in spellings(prefix))
+
+
+def _outside(action: str, what: str, allowed: tuple[str, ...]) -> Refused:
+    return forbidden(f"{action} {what[:80]!r}", f"it may {action} under {', '.join(allowed)}")
+
+
+async def _read(request: Request, **changes: Any) -> msgspec.Raw:
+    answer = await request.ask_raw(request.verb, request.arguments | changes)
+    await blobs.hand_over(request.caller, answer)
+    return answer
+
+
+def _within(request: Request, is_full: bool = True) -> tuple[str, ...]:
+    """Return the readable prefixes. A request that lies outside all of them is refused."""
+    allowed = _allowed(request, "read")
+    prefix = request.argument("prefix", str, "").lstrip("/")
+    if not narrowed(prefix if is_full else full_prefix(prefix), allowed):
+        raise _outside("read", prefix, allowed)
+    return allowed
+
+
+def _limit(request: Request) -> int:
+    return min(request.argument("limit", int, PAGE), PAGE)
+
+
+async def get(request: Request) -> Any:
+    """Answer ``board.get``."""
+    if not request.grant.all_runs:
+        allowed = _allowed(request, "read")
+        if not (key := full_key(request.argument("key", str))).startswith(allowed):
+            raise _outside("read", key, allowed)
+    return await _read(request)
+
+
+async def scan(request: Request) -> Any:
+    """Answer ``board.scan``."""
+    if request.grant.all_runs:
+        return await _read(request)
+    within = _within(request)
+    if not request.argument("paged", bool, False):
+        raise forbidden("list entries without pages", "pass `paged`")
+    return await _read(request, within=within, limit=_limit(request))
+
+
+async def search(request: Request) -> Any:
+    """Answer ``board.search``."""
+    if request.grant.all_runs:
+        return await _read(request)
+    return await _read(request, within=_within(request, is_full=False))
+
+
+async def changes(request: Request) -> Any:
+    """Answer ``board.changes``. Every write wakes all that wait, so their number is limited."""
+    if request.grant.all_runs:
+        return await _read(request)
+    within, watches, principal = _within(request), request.access.watches, request.grant.principal
+    if watches[principal] >= WATCHES_LIMIT or watches.total() >= ALL_WATCHES_LIMIT:
+        raise busy("too many requests are watching the blackboard")
+    watches[principal] += 1
+    try:
+        return await _read(request, within=within, limit=_limit(request))
+    finally:
+        watches[principal] -= 1
+        if not watches[principal]:
+            del watches[principal]
+
+
+async def write(request: Request) -> Any:
+    """Answer ``board.write``. If one edit is forbidden, none is made."""
+    allowed = _allowed(request, "write")
+    if len(request.argument("edits", list)) > EDITS_LIMIT:
+        raise Refused("TooLarge", f"one request must make 1 to {EDITS_LIMIT} changes")
+    asked = checked(request.arguments, _Write)
+    keys = list(dict.fromkeys(full_key(edit.key) for edit in asked.edits))
+    for key in keys:
+        if not key.startswith(allowed):
+            raise _outside("write", key, allowed)
+    # A reference to a blob can also be put together as a map, one field at a time.
+    values = encode_value([{edit.field: edit.value} for edit in asked.edits])
+    await blobs.require_readable(request.caller, blobs.references_in([values]))
+    once = asked.once
+    if once is not None:
+        wall_ms = request.access.tokens.host.clock().wall_ns // MILLISECOND_NS
+        once = Once(scoped(request.grant.principal, once.id, ID_LIMIT), min(once.begun_ms, wall_ms))
+    request.caller.use.charge(1)
+    request.about = {"keys": keys[:LOGGED_KEYS], "edits": len(asked.edits)}
+    return await request.pass_on(once=once)

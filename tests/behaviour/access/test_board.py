@@ -1,0 +1,82 @@
+"""A token reads, searches and writes the blackboard only under its prefixes."""
+
+import msgspec
+import pytest
+
+from mesh import Edits, Refused
+from mesh.runtime.access import board as rules
+from protocols.versions import INTRODUCED, NEWEST_VERSION
+from tests.behaviour.access.refusals import kind
+
+OWN = ["docs/a/1", "docs/b", "users/al/1", "users/al/2"]
+
+
+def test_every_way_of_reading_shows_only_what_is_under_the_prefixes(mesh, connect):
+    for key in (*OWN, "users/alice/1", "users/al", "docs2/a", "docs"):
+        mesh.client.board.put(key, "refund", embedding=[1, key in OWN])
+    client = connect("al", board_read=["users/al/", "docs/", "docs/a/"])
+    board, wider = client.board, {"within": [""]}
+    assert [each.key for each in board.ls()] == OWN
+    assert [each.key for each in board.ls("users/al")] == OWN[2:]
+    page = client.ask("board.scan", {"paged": True, "limit": 2, "after": OWN[0]} | wider)
+    assert ([each["key"] for each in page["entries"]], page["more"]) == (OWN[1:3], True)
+    changes = client.ask("board.changes", {"since": ""} | wider)["changes"]
+    assert [each["key"] for each in changes] == OWN
+    assert sorted(each.key for each in board.search([1, 0], k=4)) == OWN
+    assert len(client.ask("board.search", {"text": "refund"} | wider)) == len(OWN)
+    assert board.get("docs/b") == "refund"
+    assert {
+        *(kind(board.get, key) for key in ("users/alice/1", "users/al", "docs", "absent/a")),
+        kind(list, board.ls("users/alice/")),
+        kind(board.sql, "select * from entries"),
+        kind(board.strong.get, "docs/b"),
+        kind(board.put, "docs/b", 1),
+    } == {"Forbidden"}
+
+
+def test_writing_is_a_right_of_its_own(mesh, connect, alice):
+    client = connect("form", board_write="café/", rate="2/h")
+    client.board.put("cafe\u0301/a", 1)
+    assert {
+        kind(client.board.write, Edits().put("café/b", 1).delete("mesh/policies/café")),
+        kind(client.ask, "board.write", {"edits": [], "cause": b"x"}),
+        kind(client.board.get, "café/a"),
+        kind(connect("op", all_runs=True).board.put, "café/b", 1),
+        kind(connect("viewer", board_write="café/", read_only=True).board.put, "café/b", 1),
+        *(
+            kind(alice.ask, f"board.{verb}")
+            for verb in ("get", "scan", "changes", "search", "write")
+        ),
+    } == {"Forbidden"}
+    assert [each.key for each in mesh.client.board.ls("café/")] == ["café/a"]
+    assert kind(lambda: [client.board.delete("café/a") for _ in range(3)]) == "RateLimited"
+
+
+def test_an_entry_hands_over_its_blobs_and_cannot_name_anothers(mesh, connect):
+    blob = mesh.client.blobs.put(b"secret")
+    name = msgspec.to_builtins(blob)["blob"]
+    client = connect("al", board_read="al/", board_write="al/")
+    assert kind(client.board.put, "al/a", [blob]) == "UnknownBlob"
+    assert kind(client.board.set, "al/a", "blob", name) == "UnknownBlob"
+    mesh.client.board.put("al/gift", blob)
+    client.board.get("al/gift")
+    assert client.blobs.get(blob) == b"secret"
+
+
+def test_only_waiting_watches_count_towards_their_limit(connect, monkeypatch):
+    client = connect("al", board_read="al/")
+    monkeypatch.setattr(rules, "WATCHES_LIMIT", 1)
+    assert client.ask("board.changes")["changes"] == client.ask("board.changes")["changes"] == []
+    monkeypatch.setattr(rules, "WATCHES_LIMIT", 0)
+    assert kind(client.ask, "board.changes") == "Busy"
+
+
+def test_prefixes_are_checked_and_need_a_finalised_upgrade(mesh, monkeypatch):
+    many = [f"{number}/" for number in range(65)]
+    for prefixes in ("", "/", "*", "users/al", "users//", "mesh/policies/", "\u212a/", many):
+        with pytest.raises(ValueError, match="board_write"):
+            mesh.client.tokens.create("al", board_write=prefixes)
+    monkeypatch.setitem(INTRODUCED, "tokens for the blackboard", NEWEST_VERSION + 1)
+    assert b"board" not in msgspec.json.encode(mesh.client.tokens.create("al").grant)
+    with pytest.raises(Refused, match="mesh upgrade finalize"):
+        mesh.client.tokens.create("al", board_read="al/")
