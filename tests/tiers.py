@@ -33,6 +33,7 @@ FIRST_TIER_ONLY = {
     "behaviour/access": "real_peer",
     "behaviour/actors": "actors",
     "behaviour/queue": "priority_and_age",
+    "behaviour/reactions": "reactions",
     "behaviour/tokens": "registry",
     "behaviour/topics": "topics",
     "behaviour/undo_and_redrive": "undo_steps",

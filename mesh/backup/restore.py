@@ -46,6 +46,7 @@ from protocols.partitions.routes import Generation
 from protocols.partitions.storage.layout import read_replicas
 from protocols.partitions.storage.store import Change, ChangeRows, Write
 from protocols.tasks.placement.pause import PAUSED
+from protocols.tasks.reactions.share import restored_row
 from protocols.tasks.rows.tables import Row, register_row
 from protocols.tasks.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
 from protocols.voting.blocks import TOKENS_PER_MS
@@ -72,6 +73,7 @@ class Restore:
         self._now_ms = self._checked_time_ms()
         self._local = restore_journal.LocalStores(backup)
         self._board = OldBoard(backup)
+        self._board_vector = self._board.vector()
         self._survey = Survey(self._local.tasks.values())
 
     def _checked_time_ms(self) -> int:
@@ -130,7 +132,7 @@ class Restore:
         rows = ((row.key, row.value) for row in self._backup.rows(partition))
         for key, value in self._survey.watch(rows):
             if key != _PAUSE_ROW[0] and not key.startswith((STATUSES, DESCRIPTIONS, EXPIRIES)):
-                yield key, value
+                yield key, restored_row(key, value, self._board_vector)
         if self._is_paused:
             yield _PAUSE_ROW
 

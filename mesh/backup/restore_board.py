@@ -6,6 +6,7 @@ way, and what a policy hid stays hidden.
 """
 
 import os
+from collections import Counter
 from collections.abc import Iterable, Iterator
 from itertools import groupby
 from operator import attrgetter
@@ -29,7 +30,7 @@ from protocols.blackboard.log.segments import (
     read_part,
     write_segment,
 )
-from protocols.blackboard.log.version_vectors import Chain, prefixes_of
+from protocols.blackboard.log.version_vectors import Chain, encode_vector, prefixes_of
 from protocols.blackboard.records import FloorKept, SegmentKept, WriterKnown
 from protocols.blackboard.values.receipts import is_receipt
 from protocols.blackboard.values.replica import Replica, Rights
@@ -93,6 +94,11 @@ class OldBoard:
 
         read = (op for op, _ in replica.live() if not op.is_tombstone or is_reset(op))
         self._ops = sorted((op for op in read if not is_deleted(op)), key=attrgetter("dot"))
+        writers = sorted({op.writer for op in self._ops})
+        seeds = [os.urandom(SEED_BYTES) for _ in writers]
+        seeds.sort(key=lambda seed: Ed25519Keyring(seed, mesh).peer)
+        self._seeds = dict(zip(writers, seeds, strict=True))
+        """The key of each writer's substitute."""
 
     def _merge(self, records: Iterable[msgspec.Struct], replica: Replica) -> _PeerBoard:
         board = _PeerBoard()
@@ -127,11 +133,14 @@ class OldBoard:
         """Return how many keys have a value."""
         return len({op.key for op in self._ops if not (is_receipt(op) or is_reset(op))})
 
+    def vector(self) -> bytes:
+        """Return the encoded version vector that the new blackboard starts with."""
+        new = {old: Ed25519Keyring(seed, self._mesh).peer for old, seed in self._seeds.items()}
+        return encode_vector(Counter((new[op.writer], op.generation) for op in self._ops))
+
     def records_for(self, folder: MeshFolder, mesh: bytes) -> Iterator[msgspec.Struct]:
         """Yield the journal records that give a peer of a new mesh this blackboard."""
-        writers = sorted({op.writer for op in self._ops})
-        keyrings = [Ed25519Keyring(os.urandom(SEED_BYTES), mesh) for _ in writers]
-        substitutes = dict(zip(writers, sorted(keyrings, key=attrgetter("peer")), strict=True))
+        substitutes = {old: Ed25519Keyring(seed, mesh) for old, seed in self._seeds.items()}
         for writer, keyring in substitutes.items():
             unused_curve = os.urandom(len(keyring.peer))
             for roles in self._credentials.get(writer) or [(ROLE_PEER,)]:

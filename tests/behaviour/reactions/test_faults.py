@@ -1,0 +1,229 @@
+"""Reactions while leaders change, copies lag, agents are away, and backlogs are long."""
+
+from collections import Counter
+from functools import partial
+
+import pytest
+
+from mesh import Agent, Context, Refused
+from mesh.core.commands import ShowSoftware
+from mesh.core.settings import CoreSettings
+from mesh.testing import local_mesh
+from protocols.blackboard.blackboard import Blackboard
+from protocols.blackboard.key_versions import KeyVersions
+from protocols.blackboard.messages import Delta, Push
+from protocols.machine import SECOND_NS
+from protocols.tasks.lifecycle import feeder
+from protocols.tasks.reactions import reactions, share
+from protocols.versions import Software
+from simulations.world.replica_disks import image_of, replicas_in
+from simulations.world.world import World
+from tests.behaviour.reactions.watchers import settled, watching
+from tests.support.local_mesh.token_mesh import TokenMesh
+
+KEYS = "abcdefghijkl"
+
+
+def put(mesh, value, peer="peer-2", keys=KEYS):
+    mesh.connect(peer).board.put_many({f"jobs/{key}": value for key in keys})
+
+
+def values(seen):
+    return Counter(value for _, value in seen)
+
+
+def rows(mesh, table=b""):
+    keys = [key for each in replicas_in(image_of(mesh.world.peers[0])) for key in each.rows]
+    return sum(key.startswith(share.SHARES) and key[18:].startswith(table) for key in keys)
+
+
+@pytest.fixture
+def dropped(monkeypatch):
+    """The kinds of messages that no blackboard receives."""
+    kinds, receive = set(), Blackboard.receive
+
+    def filtered(self, link, author, message, now):
+        return () if type(message) in kinds else receive(self, link, author, message, now)
+
+    monkeypatch.setattr(Blackboard, "receive", filtered)
+    return kinds
+
+
+def test_a_reaction_and_its_open_question_outlive_many_crashes():
+    agent = Agent("a")
+
+    @agent.on("jobs/", strict=True)
+    async def approve(ctx: Context, key: str) -> str:
+        return await ctx.ask(f"Go on with {key}?")
+
+    with TokenMesh(agents=agent) as mesh:
+        put(mesh, 1, keys="a")
+        for peer in mesh.peers * 4:
+            mesh.kill(peer)
+            mesh.run(4)
+            mesh.restart(peer)
+            mesh.run(3)
+        put(mesh, 1, keys="b")
+        settled(mesh, pending=2)
+        for question in mesh.questions():
+            mesh.answer(question["id"], "yes")
+        assert settled(mesh)["done"] == 2
+
+
+def test_what_happened_while_no_agent_ran_is_handled_even_after_tombstones_are_gone():
+    agent, seen = watching(deletes=True)
+    with TokenMesh(agents={"peer-3": agent}) as mesh:
+        put(mesh, 1, keys="abc")
+        settled(mesh)
+        mesh.kill("peer-3")
+        mesh.run(10)
+        mesh.client.pause(reaction="watch", force=True)
+        put(mesh, 2, keys="bd")
+        mesh.client.board.delete("jobs/a")
+        settled(mesh, pending=3)
+        mesh.restart("peer-3")
+        copies = [peer.core.board.replica for peer in mesh.world.peers]
+        mesh.run_until(lambda: all(each.state("jobs/a") is None for each in copies), 600)
+        mesh.client.resume(reaction="watch")
+        settled(mesh)
+        assert rows(mesh, b"k") == 3
+    assert sorted(seen[3:]) == [("a", None), ("b", 2), ("d", 2)]
+
+
+def test_a_lagging_leader_neither_goes_back_nor_sees_deletes_nor_waits_for_ever(
+    dropped, monkeypatch
+):
+    monkeypatch.setattr(reactions, "AWAY_NS", 60 * SECOND_NS)
+    agent, seen = watching(deletes=True)
+    with TokenMesh(agents=agent) as mesh:
+        put(mesh, 1, keys=KEYS)
+        settled(mesh)
+        dropped.update((Push, Delta))
+        put(mesh, 2, "peer-3", KEYS + KEYS.upper())
+        settled(mesh)
+        ahead = [key for key, value in seen if value == 2]
+        assert {key.isupper() for key in ahead} == {True, False}
+        mesh.kill("peer-3")
+        dropped.clear()
+        assert "lacks writes" in settled(mesh, pending=len(ahead))["stalled"]
+        put(mesh, 3, keys=ahead[:1])
+        settled(mesh, pending=len(ahead) - 1)
+        settled(mesh)
+        assert values(seen) == {1: 12, 2: len(ahead), 3: 1}
+        mesh.restart("peer-3")
+        mesh.run(30)
+    assert values(seen) == {1: 12, 2: 24, 3: 1}
+
+
+@pytest.mark.parametrize("is_lost", [False, True])
+def test_a_handler_waits_for_its_entry_unless_that_is_lost(dropped, monkeypatch, is_lost):
+    monkeypatch.setattr(reactions, "AWAY_NS", 30 * SECOND_NS)
+    agent, seen = Agent("a"), []
+
+    @agent.on("jobs/", retries=0)
+    async def read(ctx: Context, key: str, value: int) -> None:
+        seen.append((value, await ctx.board.get(key)))
+
+    with TokenMesh(agents={"peer-1": agent}) as mesh:
+        dropped.update((Push, Delta))
+        put(mesh, 1, "peer-3")
+        mesh.run(20)
+        assert not seen
+        if is_lost:
+            mesh.kill("peer-3")
+        dropped.clear()
+        assert settled(mesh)["failed"] == 0
+        assert set(seen) == {(1, None if is_lost else 1)}
+
+
+def test_a_long_backlog_is_handled_once_in_portions_and_then_costs_nothing(monkeypatch):
+    for name, value in {"NOTED_LIMIT": 2, "SCAN_KEYS": 7}.items():
+        monkeypatch.setattr(share, name, value)
+    for name, value in {"EVENTS_PER_WAKE": 4, "WINDOW": 2}.items():
+        monkeypatch.setattr(feeder, name, value)
+    agent, seen = watching(seconds=0.2)
+    with TokenMesh(agents=agent) as mesh:
+        put(mesh, 1, keys=range(120))
+        mesh.run(0.5)
+        assert 0 < len(seen) < 120
+        mesh.kill("peer-3")
+        assert settled(mesh)["done"] == 120
+        mesh.restart("peer-3")
+        mesh.run(60)
+        assert (rows(mesh, b"k"), rows(mesh, b"q")) == (120, 0)
+        monkeypatch.delattr(KeyVersions, "version")
+        mesh.run(30)
+    assert sorted(int(key) for key, _ in seen) == list(range(120))
+
+
+def test_a_write_that_a_policy_hides_starts_nothing_until_it_shows(monkeypatch):
+    monkeypatch.setattr(local_mesh, "World", partial(World, curators=3))
+    agent, seen = watching()
+    with TokenMesh(agents={"peer-1": agent}) as mesh:
+        put(mesh, 1, keys="a")
+        settled(mesh)
+        mesh.client.pause(reaction="watch")
+        put(mesh, 1, keys="b")
+        mesh.client.board.put("mesh/policies/jobs", {"roles": ["auditor"]})
+        mesh.run(1)
+        mesh.client.resume(reaction="watch")
+        assert settled(mesh)["done"] == 1
+        mesh.client.board.delete("mesh/policies/jobs")
+        settled(mesh)
+    assert seen == [("a", 1), ("b", 1)]
+
+
+def test_a_new_version_with_a_wider_filter_gets_only_what_was_not_handled():
+    (old, before), (new, after) = watching(where={"$gt": 1}), watching(version="2")
+    with TokenMesh(agents={"peer-2": old, "peer-3": new}) as mesh:
+        mesh.kill("peer-3")
+        mesh.run(10)
+        mesh.client.board.put_many({"jobs/a": 1, "jobs/b": 2})
+        settled(mesh)
+        mesh.restart("peer-3")
+        mesh.run(10)
+    assert (before, after) == ([("b", 2)], [("a", 1)])
+
+
+def test_agents_that_declare_one_reaction_differently_are_reported():
+    agents = {"peer-1": watching()[0], "peer-2": watching(where={"$gt": 1})[0]}
+    with TokenMesh(agents=agents) as mesh:
+        assert "different ways" in settled(mesh)["stalled"]
+
+
+def test_a_removed_reaction_leaves_no_rows_and_begins_anew_if_it_is_declared_again():
+    agent, seen = watching()
+    with TokenMesh(agents={"peer-3": agent}) as mesh:
+        put(mesh, 1)
+        settled(mesh)
+        with pytest.raises(Refused, match="InUse"):
+            mesh.client.remove_reaction("watch")
+        mesh.kill("peer-3")
+        mesh.run(10)
+        assert "no live peer" in mesh.client.remove_reaction("watch")["stalled"]
+        mesh.run(5)
+        assert (mesh.client.reactions(), rows(mesh)) == ([], 0)
+        with pytest.raises(Refused, match="UnknownReaction"):
+            mesh.client.remove_reaction("watch")
+        mesh.restart("peer-3")
+        mesh.run(10)
+    assert values(seen) == {1: 24}
+
+
+def test_a_reaction_beyond_the_limit_says_so(monkeypatch):
+    monkeypatch.setattr(reactions, "REACTIONS_LIMIT", 1)
+    with TokenMesh(peers=1, agents=[watching("a")[0], watching("b")[0]]) as mesh:
+        first, second = mesh.client.reactions()
+    assert first["stalled"] is None
+    assert "reactions already" in second["stalled"]
+
+
+def test_nothing_is_stored_or_run_until_the_upgrade_is_finalised():
+    agent, seen = watching()
+    settings = CoreSettings(software=Software(active=8))
+    with TokenMesh(peers=1, agents=agent, settings=settings) as mesh:
+        put(mesh, 1, "peer-1")
+        mesh.run(5)
+        assert (seen, rows(mesh), mesh.client.reactions()) == ([], 0, [])
+        mesh.world.peers[0].submit(ShowSoftware(Software()))
+        assert settled(mesh)["done"] == 12
