@@ -30,6 +30,8 @@ LATEST_MS = 4_102_444_800_000
 BUDGETS_PREFIX, RATES_PREFIX, SCHEDULES_PREFIX = "mesh/budgets/", "mesh/rates/", "mesh/schedules/"
 """How the keys of registers begin: principals' budgets, rate limits, and names of schedules."""
 REGISTER_PREFIXES = (BUDGETS_PREFIX, RATES_PREFIX, SCHEDULES_PREFIX)
+STORES_PREFIX = "mesh/stores/"
+"""The entries that frameworks' stores derive are found only by a search under this prefix."""
 PERMITS_PREFIX = "mesh/permits/"
 """How the registers of concurrency limits begin. Clients cannot reach these."""
 CONCURRENCY_LIMIT = 10_000

@@ -21,6 +21,7 @@ from protocols.blackboard.change_feed import Change, ChangeFeed, Prefix
 from protocols.blackboard.commands import WriteBoard
 from protocols.blackboard.events import EntriesChanged
 from protocols.blackboard.key_versions import KeyVersions
+from protocols.blackboard.log.partial_groups import Group, partial_group
 from protocols.blackboard.log.segments import Segment
 from protocols.blackboard.log.version_vectors import Chain, prefixes_of
 from protocols.blackboard.messages import (
@@ -331,6 +332,10 @@ class Blackboard:
             stamp_ms=max(0, entry.stamp_ms - ahead_ms),
             expires_ms=entry.expires_ms and max(1, entry.expires_ms - ahead_ms),
         )
+
+    def partial_group(self) -> Group | None:
+        """Return a group of edits of which this replica has applied only a part, if any."""
+        return partial_group(self._store.chains)
 
     def cursor(self) -> bytes:
         """A cursor for a reader that has seen all that is here now."""

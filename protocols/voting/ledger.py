@@ -201,6 +201,10 @@ class Ledger:
         """The number of the last order of a submitter; no order up to it is applied again."""
         return self._applied.get(submitter, 0)
 
+    def entries(self) -> dict[str, tuple[bytes, int]]:
+        """Return a copy of each key's value and version."""
+        return self._entries.copy()
+
     def lease(self, name: str) -> HeldLease | None:
         """Who holds a lease, as far as the blocks applied here tell."""
         return self._leases.get(name)

@@ -151,6 +151,10 @@ class Log:
         """The ledger as it is here, for checkers: not a linearisable read."""
         return self._chain.ledger.state()
 
+    def strong_keys(self) -> dict[str, tuple[bytes, int]]:
+        """Return a copy of each key's value and version, as of the last block applied here."""
+        return self._chain.ledger.entries()
+
     # The interface of a machine.
 
     def submit(self, command: msgspec.Struct, now: Now) -> tuple[Effect, ...]:

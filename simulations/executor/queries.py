@@ -4,7 +4,6 @@ It uses no threads, and answers a query at one instant of virtual time. A query'
 time, because nothing else could end a query that never finishes.
 """
 
-import time
 from collections.abc import Callable
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -15,26 +14,14 @@ import msgspec
 from mesh.core.peer import PeerCore
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.event_log import EventLog
-from mesh.runtime.local_server.arguments import checked
-from mesh.runtime.local_server.query.all_tasks import AllTasks
-from mesh.runtime.local_server.query.queries import (
-    BoardFollower,
-    Replica,
-    SqlAsked,
-    events_after,
-    events_asked,
-    names_of,
-    rows_of,
-    shown_rows,
-)
-from mesh.runtime.local_server.query.sql import Question, SideDatabase
+from mesh.runtime.local_server.query.events import events_after, events_asked
+from mesh.runtime.local_server.query.sql import SideDatabase
+from mesh.runtime.local_server.query.sql_service import InlineSql
 from mesh.runtime.local_server.search.service import InlineSearch
 from mesh.runtime.local_server.views.core_views import Views
 from mesh.runtime.local_server.waits import Waits
 from mesh.storage.event_reader import EventReader
-from protocols.blackboard.events import EntriesChanged
 from protocols.identity import text_id
-from protocols.machine import MILLISECOND_NS, Now
 from simulations.world.peer import SimulatedPeer
 
 
@@ -62,7 +49,7 @@ class EventFiles:
 
     def database(self, peer: SimulatedPeer) -> SideDatabase:
         """Creates the SQL database for one process lifetime of a peer."""
-        database = SideDatabase(self.path(peer), text_id(peer.peer))
+        database = SideDatabase(self.path(peer), text_id(peer.peer), readers=2)
         self._databases.append(database)
         return database
 
@@ -97,47 +84,28 @@ class VirtualQueries:
         files: EventFiles,
         waits: Waits,
         driver: CommandSink,
+        strong: Callable[[Any], Any],
     ) -> None:
         """Takes the core, its peer and its views, where events are, how to wait, and the driver."""
-        self._views = views
-        self._now: Callable[[], Now] = peer.clock
         self._waits = waits
         self._log = files.log(peer)
-        self._database = files.database(peer)
         self._search = files.search(peer, core, views)
         self._reader = EventReader(files.path(peer))
-        board = Replica(core)
-        self._for_sql = BoardFollower(board, self._wall_ms)
         self._noted = waits.event()
-        self._all = AllTasks(driver, views.name_of, waits)
+        self._sql = InlineSql(
+            core, views, self._log, files.database(peer), self._search, strong, driver, waits
+        )
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """Returns the method that answers each query command of the local protocol, by its name."""
-        return {"board.sql": self.sql, **self._search.verbs(), "board.events": self.events}
+        return {**self._sql.verbs(), **self._search.verbs(), "board.events": self.events}
 
     def notify(self, event: msgspec.Struct) -> None:
         """Logs an event of the peer's core, and wakes the queries that wait for one."""
-        if isinstance(event, EntriesChanged):
-            self._for_sql.changed(event)
-        self._all.notify(event)
+        self._sql.notify(event)
         self._log.note(event)
         self._noted.set()
         self._noted = self._waits.event()
-
-    async def sql(self, arguments: Any) -> dict[str, Any]:
-        """Runs a SQL query and returns its rows."""
-        asked = checked(arguments, SqlAsked)
-        told = await self._all.told() if asked.everywhere else None
-        for changes in self._for_sql.changes():
-            self._database.take_entries(rows_of(changes))
-        self._log.write_noted()
-        self._database.take_events(names_of(self._views))
-        ends = time.monotonic() + asked.seconds
-        question = Question(asked.sql, asked.params, asked.limit, ends)
-        if told is None:
-            return shown_rows(self._database.answer(question))
-        tasks, attempts, missing = told
-        return {**shown_rows(self._database.answer_of_all(question, tasks, attempts)), **missing}
 
     async def events(self, arguments: Any) -> dict[str, Any]:
         """The events of this peer after a cursor, waiting for one where there is none."""
@@ -160,6 +128,3 @@ class VirtualQueries:
         return {
             "events": found.events, "cursor": str(cursor), "gap": found.is_gap, "more": more
         }  # fmt: skip
-
-    def _wall_ms(self) -> int:
-        return self._now().wall_ns // MILLISECOND_NS

@@ -101,7 +101,7 @@ class VirtualServices:
         blobs = VirtualBlobs(peer, driver.submit, views.find_peer, after)
         outcomes = OutcomeService(driver, views.name_of, waits)
         runs = RunService(driver, views.name_of, waits)
-        queries = VirtualQueries(core, peer, views, files, waits, driver)
+        queries = VirtualQueries(core, peer, views, files, waits, driver, board.verbs()["strong"])
         self._verbs |= {
             **self._ballots.verbs(),
             **board.verbs(),

@@ -453,10 +453,19 @@ def sql(
             "--everywhere", help="Include the rows of all peers in the tables tasks and attempts."
         ),
     ] = False,
+    search: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--search",
+            metavar="NAME=WORDS",
+            help="Search for these words, and offer the results as the table NAME. NAME:=JSON "
+            "takes an object with vector, text, where, prefix and k. Can be repeated.",
+        ),
+    ] = None,
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Run a read-only SQL query on entries, tasks, attempts, awards and events.
+    """Run a read-only SQL query on entries, strong keys, search results, tasks and events.
 
     Exits with status 2 if the statement is not a valid read-only query, and 4 if it timed out.
     """
@@ -465,13 +474,24 @@ def sql(
     from mesh.local.requests.partition_status import unheard
 
     params = parse_inputs(param or [])
+    searches = {
+        name: {"text": each} if isinstance(each, str) else each
+        for name, each in parse_inputs(search or []).items()
+    }
     with connect(at) as client:
         try:
             answer = client.board.sql(
-                statement, params, limit=limit, seconds=seconds, everywhere=everywhere
+                statement,
+                params,
+                limit=limit,
+                seconds=seconds,
+                everywhere=everywhere,
+                searches=searches,
             )
         except Refused as error:
             _fail_query(error)
+        except (TypeError, ValueError) as error:
+            fail(str(error), USAGE)
     rows = list(answer)
     if as_json:
         for row in rows:
@@ -482,6 +502,8 @@ def sql(
         say(f"cut at {limit} rows; --limit allows more")
     for name in unheard({"silent": answer.silent, "unavailable": answer.unavailable}):
         say(f"mesh: {name} did not answer: tasks that are stored there are left out")
+    if answer.is_partial:
+        say("mesh: this peer is catching up, and may have shown only a part of a group of edits")
     if answer.left:
         say(f"mesh: {answer.left} older tasks are left out")
 

@@ -142,10 +142,11 @@ class AsyncBoard:
         limit: int = ROWS,
         seconds: float = SECONDS,
         everywhere: bool = False,
+        searches: Mapping[str, Mapping[str, Any]] | None = None,
     ) -> Answer:
         """Runs a read-only SQL query on the blackboard and on the mesh's records of its work.
 
-        The query can use the views ``entries``, ``tasks``, ``attempts``, ``awards`` and ``events``.
+        Its views are ``entries``, ``strong``, ``tasks``, ``attempts``, ``awards`` and ``events``.
 
         Args:
             sql: One read-only statement.
@@ -156,11 +157,17 @@ class AsyncBoard:
             everywhere: If true, the views `tasks` and `attempts` cover the newest 10,000 tasks of
                 all peers, and name each task's leader in ``custodian``. Otherwise they cover only
                 the home peer's work.
+            searches: Searches whose results become tables with the columns ``key``, ``score`` and
+                ``rank``, such as ``{"hits": {"text": "refund"}}``. Each takes a ``vector``, and
+                ``text``, ``where``, ``prefix`` and ``k`` as `search` does. ``k`` may be 10,000.
 
         Raises:
-            Refused: The kind is ``InvalidSql``, ``TimedOut``, ``TooLarge`` or ``Busy``.
+            Refused: The kind is ``InvalidSql``, ``TimedOut``, ``TooLarge`` or ``Busy``. Reading
+                ``strong`` can also be refused as ``NoQuorum`` or ``NotElector``.
         """
-        answer: Answer = await self._ask(sql_asked(sql, params, limit, seconds, everywhere))
+        answer: Answer = await self._ask(
+            sql_asked(sql, params, limit, seconds, everywhere, searches)
+        )
         return answer
 
     async def search(

@@ -127,6 +127,15 @@ class Answer(msgspec.Struct, frozen=True):
         """Returns the number of rows."""
         return len(self.rows)
 
+    @property
+    def is_partial(self) -> bool:
+        """Whether the peer was catching up, and may have had only a part of a group of edits."""
+        return isinstance(self, _PartialAnswer)
+
+
+class _PartialAnswer(Answer, frozen=True):
+    """A further field of `Answer` would change the fingerprints of recorded calls that pass one."""
+
 
 class Found(msgspec.Struct, frozen=True, kw_only=True):
     """A blackboard entry that `board.search` has found.
@@ -289,12 +298,17 @@ def changes_of(answer: Mapping[str, Any]) -> Iterator[Change]:
 
 
 def sql_asked(
-    sql: str, params: Parameters, limit: int, seconds: float, everywhere: bool
+    sql: str,
+    params: Parameters,
+    limit: int,
+    seconds: float,
+    everywhere: bool,
+    searches: Mapping[str, Mapping[str, Any]] | None = None,
 ) -> BoardAsked:
     """A question in SQL.
 
     Raises:
-        TypeError: the parameters are neither a list nor named.
+        TypeError: the parameters are neither a list nor named, or a search has an unknown key.
     """
     if isinstance(params, str | bytes):
         raise TypeError(f"parameters must be a list, as in board.sql(sql, [{params!r}])")
@@ -305,14 +319,27 @@ def sql_asked(
             text = "this peer runs an older release that cannot query other peers; update it"
             raise Refused("UnknownArgument", text)
         missing = answer.get("silent", []), answer.get("left", 0), answer.get("unavailable", [])
-        return Answer(answer["columns"], answer["rows"], answer["cut"], *missing)
+        kind = _PartialAnswer if answer.get("partial") else Answer
+        return kind(answer["columns"], answer["rows"], answer["cut"], *missing)
 
     arguments: dict[str, Any] = {
         "sql": sql, "params": made_plain(given), "limit": limit, "seconds": seconds,
     }  # fmt: skip
     if everywhere:
         arguments["everywhere"] = True
+    if searches:
+        arguments["searches"] = {name: _search_in_sql(each) for name, each in searches.items()}
     return BoardAsked("board.sql", arguments, read)
+
+
+def _search_in_sql(search: Any) -> dict[str, Any]:
+    defaults: dict[str, Any] = {"vector": None, "k": 10, "prefix": "", "text": None, "where": None}
+    if not isinstance(search, Mapping) or not search.keys() <= defaults.keys():
+        raise TypeError(
+            "a search in a query is a dict with some of the keys vector, text, where, prefix and "
+            'k, such as {"text": "refund", "k": 50}'
+        )
+    return search_asked(*{**defaults, **search}.values()).arguments
 
 
 def search_asked(

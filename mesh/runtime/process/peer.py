@@ -70,7 +70,9 @@ from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
-from mesh.runtime.local_server.query.queries import QueryService
+from mesh.runtime.local_server.query.events import EventService
+from mesh.runtime.local_server.query.sql import SideDatabase
+from mesh.runtime.local_server.query.sql_service import SqlService
 from mesh.runtime.local_server.search.service import SearchService
 from mesh.runtime.local_server.server import LocalServer
 from mesh.runtime.local_server.tasks.ended_runs import EndedRunService
@@ -416,9 +418,10 @@ class PeerProcess:
         self._search = SearchService(
             self._core.board, self._place.search, self._clock.now, self._views.name_of
         )
-        self._queries = QueryService(
-            self._core, self._views, self._events, self._place.events, self._clock.now,
-            self._driver,
+        database = SideDatabase(self._place.events, text_id(self._core.peer), readers=2)
+        self._queries = SqlService(
+            self._core, self._views, self._events, database, self._search,
+            self._board.verbs()["strong"], self._driver, TrioWaits(),
         )  # fmt: skip
         self._reports = PartitionService(self._core, self._driver, self._views)
         self._ended_runs = EndedRunService(self._core, self._driver, self._views)
@@ -735,6 +738,7 @@ class PeerProcess:
                 **self._membership.verbs(),
                 **self._appointments.verbs(),
                 **self._queries.verbs(),
+                **EventService(self._events, self._place.events).verbs(),
                 **self._search.verbs(),
                 **self._blobs.verbs(),
                 **self._reports.verbs(),

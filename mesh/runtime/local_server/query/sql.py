@@ -1,19 +1,21 @@
-"""Answers questions in SQL from tables beside the peer, in threads beside its loop.
+"""Runs SQL statements on the peer's events, and on the other sources that each one is given.
 
-The database is a file without a name, which no other process can open and which is gone
-with the peer: nothing in it is worth keeping, all of it comes from the events' file and the
-blackboard. Nothing is done until the first question; from then on each question first takes
-in what has come since the last one. One thread at a time writes, and others read meanwhile.
+The events are in a file without a name, which no other process can open and which is gone with the
+peer. Nothing is done until a statement reads them; from then on each one first takes in what is
+new. One thread at a time writes, and others read meanwhile. Entries are not copied: a statement
+attaches the search index, and reads it in a transaction.
 
 A question can read and nothing else: SQLite's authorizer refuses everything but
 reading tables and calling functions. It is ended at its time limit, or when nobody waits
 for it; its answer is cut at its row limit and refused above its limit of bytes.
 """
 
+import re
 import sqlite3
 import threading
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
@@ -22,8 +24,8 @@ import msgspec
 
 from mesh.local.values.json_values import json_bytes
 from mesh.runtime.local_server.query import sql_tables
+from mesh.runtime.local_server.search.tables import Damaged
 from mesh.storage.event_reader import Cursor, EventReader
-from protocols.blackboard.values.crdts import Entry
 from protocols.errors import Refused
 
 LINES_PER_TURN = 2_000
@@ -39,6 +41,8 @@ ANSWER_BYTES_LIMIT = 16 * 1024 * 1024
 COLUMNS_LIMIT = 200
 CACHE_KIB = 8 * 1024
 """Memory for pages, of each connection; what does not fit is in the file."""
+TEMPORARY_KIB = 32 * 1024
+"""The same for the temporary tables of a statement."""
 PARAMETERS_LIMIT = 1000
 
 READS = frozenset(
@@ -49,11 +53,11 @@ READS = frozenset(
         sqlite3.SQLITE_RECURSIVE,
     }
 )
-VIEWS = "entries, tasks, attempts, awards, events"
+VIEWS = ", ".join(sql_tables.VIEWS)
+REPEATED_SCAN = re.compile("SCAN k .*LEFT-JOIN")
+"""The step of a plan that reads all entries again for each row of another table."""
+_ERRORS = (sqlite3.Error, sqlite3.Warning, OverflowError, UnicodeError)
 BANNED_FUNCTIONS = frozenset({"load_extension", "fts3_tokenizer", "randomblob", "zeroblob"})
-
-Change = tuple[str, Entry | None, str]
-"""A key, what it reads as, and its writer's text id."""
 
 
 class Rows(msgspec.Struct, frozen=True):
@@ -119,17 +123,36 @@ class SideDatabase:
         self._writer: sqlite3.Connection | None = None
         self._readers: list[sqlite3.Connection] = []
         self._count = readers
-        self._teller: sqlite3.Connection | None = None
-        """Reads the same, but for the tasks and attempts that all peers have told."""
+        self._planner: sqlite3.Connection | None = None
+        self._planning = threading.Lock()
         self._ends = False
 
-    def take_entries(self, changes: list[Change]) -> None:
-        """Takes in what keys of the blackboard read as now."""
-        with self._open() as connection:
-            sql_tables.take_entries(connection, changes)
+    def tables_of(self, question: Question, sources: sql_tables.Sources) -> set[str]:
+        """Returns the tables that a statement reads, without running it. Any thread may call it."""
+        tables: set[str] = set()
+
+        def note(action: int, first: str | None, *rest: str | None) -> int:
+            if action == sqlite3.SQLITE_READ and first:
+                tables.add(first)
+            return _authorise(action, first, *rest)
+
+        with self._planning, _faults():
+            self._open()
+            assert self._planner is not None, "it is opened with the others"
+            try:
+                sql_tables.provide(self._planner, sources)
+                self._planner.set_authorizer(note)
+                _plan(self._planner, question)
+            finally:
+                _finish(self._planner)
+        return tables
 
     def take_events(self, names: dict[str, str]) -> None:
         """Takes in the events up to now, and what peers are called, by their text ids."""
+        with _faults():
+            self._take_events(names)
+
+    def _take_events(self, names: dict[str, str]) -> None:
         connection = self._open()
         with connection:
             sql_tables.name_peers(connection, names)
@@ -141,26 +164,29 @@ class SideDatabase:
             if batch.is_end:
                 break
 
-    def answer_of_all(
-        self,
-        question: Question,
-        tasks: Sequence[tuple[Any, ...]],
-        attempts: Sequence[tuple[Any, ...]],
-        given_up: threading.Event | None = None,
-    ) -> Rows:
-        """Answers a question in which `tasks` and `attempts` are what all peers have told.
+    def begin(self, question: Question, sources: sql_tables.Sources, reader: int = 0) -> None:
+        """Gives a reader its sources as they are now, until `finish`.
 
         Raises:
-            Refused: as `answer`.
-            NotYetAnswered: it was given up.
+            Refused: DiskFault.
+            Damaged: The search index cannot be read.
         """
-        self._open()
-        assert self._teller is not None, "it is opened with the others"
-        _fill(self._teller, tasks, attempts)
-        try:
-            return self._answered(self._teller, question, question.ends, given_up)
-        finally:
-            _fill(self._teller, (), ())
+        with _faults():
+            self._open()
+            connection = self._readers[reader]
+            connection.set_authorizer(None)
+            sql_tables.provide(connection, sources)
+            connection.set_authorizer(_authorise)
+            if sources.index and any(map(REPEATED_SCAN.match, _plan(connection, question))):
+                connection.set_authorizer(None)
+                sql_tables.materialise_entries(connection)
+                connection.set_authorizer(_authorise)
+
+    def finish(self, reader: int = 0) -> None:
+        """Drops a reader's sources, if it has any."""
+        if self._readers:
+            _finish(self._readers[reader])
+            self._readers[reader].set_authorizer(_authorise)
 
     def answer(
         self,
@@ -198,19 +224,22 @@ class SideDatabase:
         connection.set_progress_handler(
             lambda: int(self._ends or given_up.is_set() or time.monotonic() > ends), STEPS_PER_LOOK
         )
+        cursor = connection.cursor()
         try:
-            cursor = connection.execute(question.sql, question.parameters)
+            cursor.execute(question.sql, question.parameters)
             if cursor.description is None:
                 raise Refused("InvalidSql", "a query must be one statement: select …")
             columns = [each[0] for each in cursor.description]
             rows, is_cut = _fetch(cursor, question.limit)
-        except (sqlite3.Error, sqlite3.Warning, OverflowError, UnicodeError) as error:
+        except _ERRORS as error:
+            _check_damage(error)
             if time.monotonic() > question.ends:
                 raise too_late() from None
             if given_up.is_set() or time.monotonic() > ends:
                 raise NotYetAnswered from None
             raise Refused("InvalidSql", _explained(str(error))) from None
         finally:
+            cursor.close()
             connection.set_progress_handler(None, 0)
         return Rows(columns, rows, is_cut, cursor_then)
 
@@ -220,10 +249,10 @@ class SideDatabase:
 
     def close(self) -> None:
         """Lets the file go."""
-        for connection in (*self._readers, self._teller, self._writer):
+        for connection in (*self._readers, self._planner, self._writer):
             if connection is not None:
                 connection.close()
-        self._writer, self._teller, self._readers = None, None, []
+        self._writer, self._planner, self._readers = None, None, []
 
     def _open(self) -> sqlite3.Connection:
         if self._writer is None:
@@ -232,27 +261,48 @@ class SideDatabase:
                 writer = _connected(path)
                 writer.execute("pragma journal_mode = wal")
                 sql_tables.make(writer)
-                teller, *readers = [_connected(path) for _ in range(self._count + 1)]
-                teller.execute("pragma temp_store = memory")
-                teller.executescript(sql_tables.TOLD_SCHEMA)
-                for reader in (teller, *readers):
+                planner, *readers = [_connected(path) for _ in range(self._count + 1)]
+                for reader in (planner, *readers):
+                    reader.execute(f"pragma temp.cache_size = -{TEMPORARY_KIB}")
                     # Its tables are known from here on, and those that are functions too: to make
                     # them is more than a question may do.
                     reader.execute("select * from entries, json_each('[]'), json_tree('[]')")
+                for reader in readers:
                     reader.set_authorizer(_authorise)
-            self._writer, self._teller, self._readers = writer, teller, readers
+            self._writer, self._planner, self._readers = writer, planner, readers
         return self._writer
 
 
-def _fill(
-    teller: sqlite3.Connection,
-    tasks: Sequence[tuple[Any, ...]],
-    attempts: Sequence[tuple[Any, ...]],
-) -> None:
-    teller.set_authorizer(None)
-    with teller:
-        sql_tables.tell(teller, tasks, attempts)
-    teller.set_authorizer(_authorise)
+def _plan(connection: sqlite3.Connection, question: Question) -> list[str]:
+    """Returns the steps of a statement's plan. Its errors are reported when it runs."""
+    try:
+        steps = connection.execute(f"explain query plan {question.sql}", question.parameters)
+        return [step[-1] for step in steps]
+    except _ERRORS:
+        return []
+
+
+def _finish(connection: sqlite3.Connection) -> None:
+    connection.set_authorizer(None)
+    connection.rollback()
+    with suppress(sqlite3.OperationalError):  # It may not have been attached.
+        connection.execute("detach board")
+
+
+def _check_damage(error: Exception) -> None:
+    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+    if code in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB):
+        raise Damaged(str(error)) from None
+
+
+@contextmanager
+def _faults() -> Iterator[None]:
+    try:
+        yield
+    except (sqlite3.Error, OSError) as error:
+        _check_damage(error)
+        text = f"cannot write the tables that SQL queries read: {error}"
+        raise Refused("DiskFault", text) from None
 
 
 def too_late() -> Refused:
@@ -265,13 +315,15 @@ def too_late() -> Refused:
 
 
 def _connected(path: Path) -> sqlite3.Connection:
-    connection = sqlite3.connect(path, check_same_thread=False, cached_statements=32)
+    connection = sqlite3.connect(
+        path.absolute().as_uri(), uri=True, check_same_thread=False, cached_statements=32
+    )
     connection.execute("pragma synchronous = off")
     connection.execute(f"pragma cache_size = -{CACHE_KIB}")
     connection.setlimit(sqlite3.SQLITE_LIMIT_LENGTH, VALUE_BYTES_LIMIT)
     connection.setlimit(sqlite3.SQLITE_LIMIT_LIKE_PATTERN_LENGTH, PATTERN_BYTES_LIMIT)
     connection.setlimit(sqlite3.SQLITE_LIMIT_COLUMN, COLUMNS_LIMIT)
-    connection.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 0)
+    connection.setlimit(sqlite3.SQLITE_LIMIT_ATTACHED, 1)
     return connection
 
 

@@ -4,18 +4,20 @@ Each table has a view in front of it in which ids of peers are names; a question
 names the views. `docs/how-to/ask-in-sql.md` describes their columns.
 """
 
+import re
 import sqlite3
-from collections.abc import Iterable
-from math import isfinite
+from collections.abc import Iterable, Sequence
+from pathlib import Path
 from typing import Any
 
 import msgspec
 
 from mesh.limits import UNDECODABLE
-from mesh.local.values.json_values import json_bytes
-from protocols.blackboard.keys import PHEROMONE
-from protocols.blackboard.values.crdts import Entry
+from mesh.runtime.local_server.search.contents import sql_value, unpacked
+from mesh.runtime.local_server.search.tables import insert
+from protocols.errors import Refused
 
+VIEWS = ("entries", "tasks", "attempts", "awards", "events", "strong")
 MICRO = 1_000_000
 ROWS_LIMIT = 400_000
 """Rows of each table that events fill; the oldest make room."""
@@ -41,6 +43,7 @@ create table _awards (
 create table _entries (
     key text primary key, type text, value, writer text, updated real, expires real,
     conflicts integer, has_embedding integer, json text) without rowid;
+create table _strong (key text primary key, value, version integer, json text);
 
 create view events as select number, time, event, coalesce(name, peer) as peer, data
     from _events left join _names on id = peer;
@@ -52,22 +55,29 @@ create view attempts as select task, attempt, coalesce(name, peer) as peer, lot,
 create view awards as select lot, skill, version, units, awarded, opened, cleared,
     coalesce(name, bidder) as bidder, bid_units, completion_ms, cost, confidence, multiplier,
     slots, outcome from _awards left join _names on id = bidder;
-create view entries as select key, type, value, coalesce(name, writer) as writer, updated,
-    expires, conflicts, has_embedding,
-    case when json is null then json_quote(value) when json = '' then value else json end as json
-    from _entries left join _names on id = writer;
+create view entries as select * from _entries;
+create view strong as select * from _strong;
 """
-TOLD_SCHEMA = """
-create temp table tasks (
-    task, skill, trace, parent, accepted, settled, state, attempts, error, bytes, elapsed_ms,
-    custodian);
-create temp table attempts (
-    task, attempt, peer, lot, skill, started, ended, status, message, retried, waited_ms, held_ms,
-    elapsed_ms, custodian);
-"""
-"""What stands in place of the views of these names where all peers are asked."""
-BOUNDED = ("_events", "_tasks", "_attempts", "_awards")
+"""`_entries` and `_strong` stay empty. `provide` hides their views behind temporary ones."""
+_AS_JSON = "case when json is null then json_quote(value) when json = '' then value else json end"
+_CONTENT = "(select {} from board.contents c where c.id = k.id)".format
+_WRITER = "coalesce((select name from temp._writers w where w.id = c.writer), writer)"
+_ENTRIES = f"""create temp view entries as select key, {_CONTENT("type")} as type,
+    {_CONTENT("value")} as value, {_CONTENT(_WRITER)} as writer, {_CONTENT("updated")} as updated,
+    cast(expires_ms / 1000.0 as real) as expires, {_CONTENT("conflicts")} as conflicts,
+    {_CONTENT("has_embedding")} as has_embedding, {_CONTENT(_AS_JSON)} as json
+    from board.keys k indexed by key_order"""  # noqa: S608  # our own text
+"""Rows come in the order of their keys, and a value is only read if the statement uses it."""
+_STRONG = f"create temp view strong as select key, value, version, {_AS_JSON} as json from _strong"  # noqa: S608
+_TOLD = {
+    "tasks": "task, skill, trace, parent, accepted, settled, state, attempts, error, bytes, "
+    "elapsed_ms, custodian",
+    "attempts": "task, attempt, peer, lot, skill, started, ended, status, message, retried, "
+    "waited_ms, held_ms, elapsed_ms, custodian",
+}
+FROM_EVENTS = ("_events", "_tasks", "_attempts", "_awards")
 
+Row = tuple[Any, ...]
 Event = dict[str, Any]
 
 _ACCEPTED = """insert into _tasks (task, skill, trace, parent, accepted) values (?, ?, ?, ?, ?)
@@ -90,7 +100,6 @@ _FAILED = """insert into _attempts (task, attempt, peer, ended, status, message,
     retried = excluded.retried"""
 _ENDED = """update _attempts set ended = ?, status = ? where task = ? and ended is null"""
 _AWARD = "insert into _awards values (null, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)"
-_ENTRY = "insert or replace into _entries values (?, ?, ?, ?, ?, ?, ?, ?, ?)"
 
 _decoder = msgspec.json.Decoder(dict[str, Any])
 
@@ -100,16 +109,69 @@ def make(connection: sqlite3.Connection) -> None:
     connection.executescript(SCHEMA)
 
 
-def tell(
-    connection: sqlite3.Connection,
-    tasks: Iterable[tuple[Any, ...]],
-    attempts: Iterable[tuple[Any, ...]],
-) -> None:
-    """Replaces the tasks and attempts that all peers have told."""
-    for table, rows in (("tasks", tasks), ("attempts", attempts)):
-        connection.execute(f"delete from temp.{table}")  # noqa: S608  # a table of ours
-        places = "?, " * (11 if table == "tasks" else 13) + "?"
-        connection.executemany(f"insert into temp.{table} values ({places})", rows)  # noqa: S608
+class Sources(msgspec.Struct):
+    """What one statement reads besides this peer's events.
+
+    Attributes:
+        index: The database of the search index, which has the entries.
+        names: The names of peers, by their text ids.
+        hits: The keys and scores that each search has found, best first.
+        strong: The value and the version of each strong key.
+        told: The tasks and the attempts of all peers.
+    """
+
+    index: Path | None = None
+    names: dict[str, str] = {}
+    hits: dict[str, list[tuple[str, float]]] = {}
+    strong: dict[str, tuple[bytes, int]] = {}
+    told: tuple[Sequence[Row], Sequence[Row]] | None = None
+
+
+def check_search_name(name: str) -> str:
+    """Returns the name of a table of search results.
+
+    Raises:
+        Refused: InvalidInput.
+    """
+    if name in VIEWS or not re.fullmatch("(?!sqlite_)[a-z][a-z0-9_]{0,63}", name):
+        raise Refused(
+            "InvalidInput",
+            f"{name[:64]!r} cannot name a search's table: use lower-case letters, digits and "
+            f"underscores, as in hits, and none of {', '.join(VIEWS)}",
+        )
+    return name
+
+
+def provide(connection: sqlite3.Connection, sources: Sources) -> None:
+    """Begins a transaction in which the sources are temporary tables and views."""
+
+    def table(name: str, columns: str, rows: Sequence[Row]) -> None:
+        connection.execute(f'create temp table "{name}" ({columns})')
+        insert(connection, f'insert into temp."{name}"', rows)
+
+    if sources.index is not None:
+        connection.execute("attach ? as board", [f"{sources.index.absolute().as_uri()}?mode=ro"])
+    connection.execute("begin")
+    if sources.index is not None:
+        connection.execute("select max(id) from board.keys").fetchall()  # This takes the snapshot.
+        table("_writers", "id text primary key, name text", list(sources.names.items()))
+        connection.execute(_ENTRIES)
+    for name, hits in sources.hits.items():
+        ranked = [(*hit, rank) for rank, hit in enumerate(hits, 1)]
+        table(name, "key text, score real, rank integer primary key", ranked)
+    if sources.strong:
+        strong = sorted(sources.strong.items())
+        rows = [(key, version, *sql_value(unpacked(value))) for key, (value, version) in strong]
+        table("_strong", "key text primary key, version integer, value, json text", rows)
+        connection.execute(_STRONG)
+    for (name, columns), told in zip(_TOLD.items(), sources.told or (), strict=False):
+        table(name, columns, told)
+
+
+def materialise_entries(connection: sqlite3.Connection) -> None:
+    """Has SQLite copy the entries for a join, so that it can index another column than the key."""
+    connection.execute("drop view temp.entries")
+    connection.execute(f"{_ENTRIES} limit -1")
 
 
 def name_peers(connection: sqlite3.Connection, names: dict[str, str]) -> None:
@@ -135,25 +197,11 @@ def take_events(connection: sqlite3.Connection, lines: Iterable[bytes], own: str
         except (KeyError, TypeError, ValueError, *UNDECODABLE):
             continue
     connection.executemany("insert into _events values (null, ?, ?, ?, ?)", rows)
-    for table in BOUNDED:
+    for table in FROM_EVENTS:
         connection.execute(
             f"delete from {table} where number <= (select max(number) from {table}) - ?",  # noqa: S608  # a table of ours
             (ROWS_LIMIT,),
         )
-
-
-def take_entries(
-    connection: sqlite3.Connection, changes: Iterable[tuple[str, Entry | None, str]]
-) -> None:
-    """Replaces the rows of keys: each with what it reads as, and who its writer is."""
-    gone, rows = [], []
-    for key, entry, writer in changes:
-        if entry is None:
-            gone.append((key,))
-        else:
-            rows.append(_entry_row(entry, writer))
-    connection.executemany("delete from _entries where key = ?", gone)
-    connection.executemany(_ENTRY, rows)
 
 
 def _kept(line: bytes) -> str | None:
@@ -219,34 +267,3 @@ def _awards(event: Event) -> list[tuple[Any, ...]]:
         )
         for bid in event["bids"]
     ]  # fmt: skip
-
-
-def _entry_row(entry: Entry, writer: str) -> tuple[Any, ...]:
-    expires = entry.expires_ms / 1000 if entry.expires_ms else None
-    value, as_json = shown(entry)
-    return (
-        entry.key, entry.type, value, writer, entry.stamp_ms / 1000, expires, entry.conflicts,
-        int(bool(entry.embedding)), as_json,
-    )  # fmt: skip
-
-
-def shown(entry: Entry) -> tuple[str | int | float | None, str | None]:
-    """A value as SQL has it: text and numbers as they are, lists and maps as JSON text.
-
-    And beside it the value as JSON: None where SQLite makes that of it, "" where it is JSON.
-    """
-    try:
-        value = msgspec.msgpack.decode(entry.value)
-        if entry.type == PHEROMONE:
-            return float(value) / MICRO, None
-        if isinstance(value, bool):
-            return int(value), str(value).lower()
-        if isinstance(value, float) and not isfinite(value):
-            return value, json_bytes(value).decode()
-        if value is None or isinstance(value, str | float):
-            return value, None
-        if isinstance(value, int) and -(2**63) <= value < 2**63:
-            return value, None
-        return json_bytes(value).decode(), ""
-    except (msgspec.MsgspecError, UnicodeError, RecursionError, TypeError, ValueError):
-        return None, None

@@ -34,7 +34,7 @@ def unpacked(packed: bytes) -> Any:
 def row_of(id: int, entry: Entry, value: Any) -> tuple[Any, ...]:
     """Returns the row in ``contents`` for an entry and its decoded value."""
     try:
-        shown, json = (value / MICRO, None) if entry.type == PHEROMONE else _shown(value)
+        shown, json = (value / MICRO, None) if entry.type == PHEROMONE else sql_value(value)
         is_exact = isinstance(shown, str) and _packed(json, shown) == entry.value
     except _UNREADABLE:
         shown, json, is_exact = None, None, False
@@ -64,7 +64,7 @@ def _packed(json: str | None, shown: str) -> bytes:
     return msgspec.msgpack.encode(msgspec.json.decode(shown) if json == "" else shown)
 
 
-def _shown(value: Any) -> tuple[str | int | float | None, str | None]:
+def sql_value(value: Any) -> tuple[str | int | float | None, str | None]:
     """Returns a value for SQL, and its JSON: None if SQLite can derive that, "" if it is equal."""
     if isinstance(value, bool):
         return int(value), str(value).lower()

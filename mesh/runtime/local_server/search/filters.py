@@ -14,6 +14,7 @@ from itertools import groupby
 from math import isnan
 from typing import Any
 
+from mesh.limits import STORES_PREFIX
 from mesh.runtime.local_server.search.contents import STORED, restored, unpacked
 from mesh.where import DEPTH_LIMIT, Condition, Where, matches
 
@@ -23,8 +24,6 @@ TEXT_LIMIT = 48
 """A longer text is stored as this many characters and a hash."""
 FEW, FEW_SHARE = 64, 20
 """A filter is selective if it leaves at most `FEW` entries, plus one in `FEW_SHARE`."""
-STORES_PREFIX = "mesh/stores/"
-"""The entries that frameworks' stores derive are found only by a search under this prefix."""
 SKIPPED, OTHER = b"?", b"o"
 
 _CONSTANTS = {None: b"n", False: b"f", True: b"t"}

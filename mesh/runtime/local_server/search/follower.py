@@ -13,6 +13,7 @@ from typing import Protocol, TypeVar
 
 from mesh.runtime.local_server.search.index import Change, SearchIndex
 from protocols.blackboard.blackboard import Blackboard
+from protocols.blackboard.log.partial_groups import Group
 
 T = TypeVar("T")
 
@@ -54,6 +55,7 @@ class Follower:
         """Keys to read although the order of changes may not name them."""
         self._read: dict[str, Change] = {}
         self._slices = 0
+        self.partial_group: Group | None = None
 
     async def settle(self, pheromones: bool) -> None:
         """Makes the index equal to the blackboard as it is at one instant during this call."""
@@ -117,6 +119,8 @@ class Follower:
         count = self._read_slice(key for key, _ in changed)
         is_complete = count == len(changed)
         self._position = self._board.replica.position if is_complete else changed[count - 1][1]
+        if is_complete:
+            self.partial_group = self._board.partial_group()
         return is_complete
 
     def _read_slice(self, keys: Iterable[str]) -> int:

@@ -32,7 +32,7 @@ class SearchAsked(msgspec.Struct, frozen=True):
     embedding: bytes | list[float] | None = None
     text: Annotated[str, msgspec.Meta(max_length=TEXT_LIMIT)] | None = None
     where: Any = None
-    count: Annotated[int, msgspec.Meta(ge=1, le=HITS_LIMIT)] = 10
+    count: Annotated[int, msgspec.Meta(ge=1)] = 10
     prefix: str = ""
     within: Annotated[list[str], msgspec.Meta(max_length=PREFIXES_LIMIT)] | None = None
 
@@ -47,13 +47,16 @@ class Query(msgspec.Struct, frozen=True):
     prefixes: tuple[str, ...]
 
 
-def query_of(arguments: Any) -> Query:
+def query_of(arguments: Any, hits_limit: int = HITS_LIMIT) -> Query:
     """Checks the arguments of ``board.search``.
 
     Raises:
         Refused: InvalidInput.
     """
     asked = checked(arguments, SearchAsked)
+    if asked.count > hits_limit:
+        text = f"a search returns at most {hits_limit} results: lower `k` (`count` in the request)"
+        raise Refused("InvalidInput", text)
     vector = asked.embedding if asked.vector is None else asked.vector
     if vector is None and asked.text is None and asked.where is None:
         raise Refused("InvalidInput", "a search needs at least one of `vector`, `text` and `where`")

@@ -21,6 +21,7 @@ from mesh.runtime.local_server.views.step_masks import decoded
 from mesh.runtime.log import get_logger
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blackboard.events import EntriesChanged
+from protocols.blackboard.log.partial_groups import Group
 from protocols.errors import Refused
 from protocols.identity import peer_of_text
 from protocols.machine import MILLISECOND_NS, Now
@@ -99,6 +100,11 @@ class InlineSearch:
             except Damaged as error:
                 self.discard(str(error))
                 raise _busy("is being rebuilt") from None
+
+    @property
+    def partial_group(self) -> Group | None:
+        """A group of edits of which the settled index has only a part, if there is one."""
+        return self._follower.partial_group
 
     def discard(self, reason: str = "a query could not read it") -> None:
         """Has the index rebuilt before it is used again."""

@@ -32,10 +32,8 @@ create index field_values on fields (path, value);
 create virtual table words using fts5 (
     text, content = '',
     tokenize = "porter unicode61 remove_diacritics 2 categories 'L* N* Co M*'");
-create view _entries as select key, type, value, writer, updated, expires_ms / 1000.0 as expires,
-    conflicts, has_embedding, json from keys indexed by key_order join contents using (id);
 """
-"""`sensed_ms` is when a pheromone was last read. SQL queries read the view."""
+"""`sensed_ms` is when a pheromone was last read. SQL queries read `keys` and `contents` too."""
 
 
 class Damaged(Exception):

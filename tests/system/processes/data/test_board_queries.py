@@ -2,6 +2,7 @@
 
 import threading
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
@@ -50,6 +51,36 @@ def test_sql_sees_entries_of_others_and_tasks_of_its_own(mesh: LocalMesh) -> Non
         assert near.board.sql("select * from entries", limit=2).is_cut
         with pytest.raises(Refused, match="InvalidSql"):
             near.board.sql("delete from entries")
+
+
+def test_a_statement_sees_each_group_whole_in_entries_and_in_searches(mesh: LocalMesh) -> None:
+    def write(rounds: range) -> None:
+        with mesh.client("peer-1") as writer:
+            for at in rounds:
+                writer.board.put_many({f"group/{n}": at for n in range(1200)})
+
+    statement = """select min(value), max(value), (select count(*) from odd) from entries
+        where key glob 'group/*'"""
+    odd = {"prefix": "group/", "where": {"$in": [1, 3, 5, 7]}, "k": 2000}
+    write(range(1))
+    with ThreadPoolExecutor(1) as thread, mesh.client("peer-1") as client:
+        writing = thread.submit(write, range(1, 9))
+        while not writing.done():
+            ((low, high, found),) = client.board.sql(statement, searches={"odd": odd}).rows
+            assert (high, found) == (low, 1200 * (low % 2))
+        writing.result()
+
+
+def test_the_shell_joins_a_search_with_strong_keys_at_an_elector(mesh: LocalMesh) -> None:
+    statement = "select value from hits join strong using (key)"
+    with mesh.client("peer-1") as client:
+        client.board.put("cases/1", "a refund")
+        client.board.strong.compare_and_set("cases/1", None, "ann")
+    assert "ann" in mesh.cli("board", "sql", statement, "--search", "hits=refund").out
+    assert "prefix and k" in mesh.cli("board", "sql", statement, "--search", "a:=1", expect=2).err
+    mesh.cli("electors", "remove", "peer-3")
+    with mesh.client("peer-3") as client, pytest.raises(Refused, match="one of peer-1, peer-2,"):
+        client.board.sql("select * from strong")
 
 
 def test_a_short_question_does_not_wait_for_long_ones(mesh: LocalMesh) -> None:

@@ -4,6 +4,7 @@ import json
 import threading
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,12 +19,17 @@ from mesh.runtime.local_server.query.sql import (
     Rows,
     SideDatabase,
 )
+from mesh.runtime.local_server.query.sql_tables import Sources
+from mesh.runtime.local_server.search.index import Change, SearchIndex
+from mesh.runtime.local_server.search.tables import Damaged
 from protocols.blackboard.keys import PHEROMONE, REGISTER, SET
 from protocols.blackboard.values.crdts import Entry
 from protocols.errors import Refused
+from protocols.identity import text_id
 
 OWN = "me"
-NAMES = {"me": "peer-1", "other": "peer-2"}
+WRITER = bytes(32)
+NAMES = {text_id(WRITER): "peer-2", "me": "peer-1", "other": "peer-2"}
 ENDLESS = "with recursive r(x) as (select 1 union all select x+1 from r) select count(*) from r"
 
 
@@ -56,12 +62,29 @@ def life_of(task: str, peer: str, time: float, *, ok: bool = True) -> list[dict[
     ]  # fmt: skip
 
 
+@pytest.fixture
+def index(tmp_path: Path) -> Iterator[SearchIndex]:
+    made = SearchIndex(tmp_path / "search?#")
+    made.open()
+    yield made
+    made.close()
+
+
 def ask(
-    database: SideDatabase, sql: str, limit: int = 100, seconds: float = 5, params: Parameters = ()
+    database: SideDatabase,
+    sql: str,
+    limit: int = 100,
+    seconds: float = 5,
+    params: Parameters = (),
+    **sources: Any,
 ) -> Rows:
     question = Question(sql, params, limit, time.monotonic() + seconds)
     database.take_events(NAMES)
-    return database.answer(question)
+    database.begin(question, Sources(names=NAMES, **sources))
+    try:
+        return database.answer(question)
+    finally:
+        database.finish()
 
 
 def test_the_success_rate_of_each_peer_by_minute_is_one_statement(
@@ -124,6 +147,7 @@ def test_lines_that_are_no_events_are_passed_over(database: SideDatabase, tmp_pa
         "attach 'elsewhere' as x",
         "vacuum into 'elsewhere'",
         "begin",
+        "commit",
         "select 1; delete from _tasks",
         "select load_extension('x')",
         "select randomblob(1000000000)",
@@ -217,10 +241,10 @@ def test_the_oldest_rows_make_room(
 
 
 def entry(key: str, value: Any, type: str = REGISTER) -> Entry:
-    return Entry(key, type, msgspec.msgpack.encode(value), b"", 2000)
+    return Entry(key, type, msgspec.msgpack.encode(value), WRITER, 2000)
 
 
-def test_entries_are_text_numbers_and_json(database: SideDatabase, tmp_path: Path) -> None:
+def test_entries_are_text_numbers_and_json(database: SideDatabase, index: SearchIndex) -> None:
     put = [
         entry("default/text", "words"),
         entry("default/number", 7),
@@ -229,10 +253,10 @@ def test_entries_are_text_numbers_and_json(database: SideDatabase, tmp_path: Pat
         entry("default/marks", 1_500_000, PHEROMONE),
         entry("default/none", None),
         entry("default/large", 2**63),
-        Entry("default/torn", REGISTER, b"\xc1", b"", 0),
+        Entry("default/torn", REGISTER, b"\xc1", WRITER, 0),
     ]
-    database.take_entries([(each.key, each, "other") for each in put])
-    found = dict(ask(database, "select substr(key, 9), value from entries").rows)
+    index.take([Change(each.key, each) for each in put])
+    found = dict(ask(database, "select substr(key, 9), value from entries", index=index.path).rows)
     assert found == {
         "text": "words", "number": 7, "map": '{"a":[1,2]}', "set": '["x","y"]', "marks": 1.5,
         "none": None, "large": "9223372036854775808", "torn": None,
@@ -240,32 +264,60 @@ def test_entries_are_text_numbers_and_json(database: SideDatabase, tmp_path: Pat
     assert ask(
         database,
         "select writer, updated, json_extract(value, '$.a[1]') from entries where key like '%map'",
+        index=index.path,
     ).rows == [["peer-2", 2.0, 2]]
-    database.take_entries([("default/text", None, ""), ("default/absent", None, "")])
-    assert ask(database, "select count(*) from entries where key = 'default/text'").rows == [[0]]
+    index.take([Change("default/text", None), Change("default/absent", None)])
+    assert ask(
+        database, "select count(*) from entries where key = 'default/text'", index=index.path
+    ).rows == [[0]]
 
 
 @pytest.fixture
-def entries(database: SideDatabase) -> SideDatabase:
+def entries(database: SideDatabase, index: SearchIndex):
     """A text, a map, a set and a truth."""
     values = [(REGISTER, "O'Brien"), (REGISTER, {"a": [1, 2]}), (SET, ["x", "y"]), (REGISTER, True)]
-    database.take_entries(
+    index.take(
         [
-            (f"e/{at}", Entry(f"e/{at}", type_, msgspec.msgpack.encode(value), b"", 0), "me")
-            for at, (type_, value) in enumerate(values)
+            Change(f"e/{at}", entry(f"e/{at}", value, type_))
+            for at, (type_, value) in reversed(list(enumerate(values)))
         ]
     )
-    return database
+    return partial(ask, database, index=index.path)
 
 
-def test_sets_logs_and_arrays_can_be_taken_apart(entries: SideDatabase) -> None:
+def test_a_statement_sees_the_entries_as_they_were_when_it_began(database, index, entries) -> None:
+    question = Question("select count(*) from entries", (), 1, time.monotonic() + 60)
+    database.begin(question, Sources(index.path))
+    index.take([Change("e/0", None)])
+    assert database.answer(question).rows == [[4]]
+    database.finish()
+    assert entries(question.sql).rows == [[3]]
+
+
+def test_a_left_join_looks_entries_up_by_key_or_else_indexes_them(entries, monkeypatch) -> None:
+    copies, materialise = [], sql_tables.materialise_entries
+    monkeypatch.setattr(
+        sql_tables, "materialise_entries", lambda it: copies.append(materialise(it))
+    )
+    joined = "select b.key from entries a left join entries b using ({}) limit 1"
+    assert (entries(joined.format("key")).rows, len(copies)) == ([["e/0"]], 0)
+    assert (entries(joined.format("value")).rows, len(copies)) == ([["e/0"]], 1)
+
+
+def test_an_index_that_cannot_be_read_is_reported_as_damaged(database, tmp_path) -> None:
+    (tmp_path / "index").write_bytes(b"x" * 4096)
+    with pytest.raises(Damaged):
+        ask(database, "select * from entries", index=tmp_path / "index")
+
+
+def test_sets_logs_and_arrays_can_be_taken_apart(entries) -> None:
     sql = "select e.key, j.value from entries e, json_each(e.json) j where e.type = 'set'"
-    assert ask(entries, sql).rows == [["e/2", "x"], ["e/2", "y"]]
-    assert ask(entries, "select max(fullkey) from json_tree('[[7]]')").rows == [["$[0][0]"]]
+    assert entries(sql).rows == [["e/2", "x"], ["e/2", "y"]]
+    assert entries("select max(fullkey) from json_tree('[[7]]')").rows == [["$[0][0]"]]
 
 
-def test_every_value_has_its_json(entries: SideDatabase) -> None:
-    rows = ask(entries, "select value, json, json_extract(json, '$.a[1]') from entries").rows
+def test_every_value_has_its_json(entries) -> None:
+    rows = entries("select value, json, json_extract(json, '$.a[1]') from entries").rows
     assert rows == [
         ["O'Brien", '"O\'Brien"', None],
         ['{"a":[1,2]}', '{"a":[1,2]}', 2],
@@ -282,15 +334,13 @@ def test_every_value_has_its_json(entries: SideDatabase) -> None:
         ("key in (select value from json_each(?))", [["e/0", "e/9"]]),
     ],
 )
-def test_values_are_given_beside_the_question(
-    entries: SideDatabase, where: str, params: Parameters
-) -> None:
-    assert ask(entries, f"select key from entries where {where}", params=params).rows == [["e/0"]]
+def test_values_are_given_beside_the_question(entries, where: str, params: Parameters) -> None:
+    assert entries(f"select key from entries where {where}", params=params).rows == [["e/0"]]
 
 
-def test_a_question_without_its_parameters_is_refused(entries: SideDatabase) -> None:
+def test_a_question_without_its_parameters_is_refused(entries) -> None:
     with pytest.raises(Refused, match="InvalidSql"):
-        ask(entries, "select ?")
+        entries("select ?")
 
 
 def test_a_short_question_is_answered_beside_a_long_one_that_is_then_given_up(
@@ -332,7 +382,7 @@ def test_tasks_and_attempts_may_be_those_that_all_peers_have_told(
     attempts = [("b", 1, "peer-3", None, "s", 1.0, None, "running", *(None,) * 5, "peer-2")]
 
     def asked(sql: str) -> Rows:
-        return database.answer_of_all(Question(sql, (), 9, time.monotonic() + 5), tasks, attempts)
+        return ask(database, sql, told=(tasks, attempts))
 
     database.take_events(NAMES)
     joined = "select custodian, peer from tasks left join attempts using (task, custodian)"
