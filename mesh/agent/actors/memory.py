@@ -116,16 +116,23 @@ class Memory:
             items += more
         return items
 
-    async def names(self, prefix: str = "") -> list[str]:
-        """Returns the sorted names of the values and lists that start with `prefix`."""
+    async def names(
+        self, prefix: str = "", *, after: str = "", limit: int | None = None
+    ) -> list[str]:
+        """Returns the sorted names of the values and lists that start with `prefix`.
+
+        To read them in pages, give a `limit`, and the last name of the previous page as `after`.
+        """
         prefix = prefix if prefix == "" else _name(prefix)
+        last = [] if after == "" else [_name(after)]
+        wanted, pages = INDEX_LIMIT if limit is None else _count(limit), count_from()
         names: list[str] = []
-        for page in count_from():
-            after = [Value.of(each, is_sensitive=False) for each in names[-1:]]
-            operation = _Operation("names", prefix, after, 0, PAGE_ITEMS)
-            (more,) = await _apply(self._steps, [operation], page=page)
+        while (most := min(wanted - len(names), PAGE_ITEMS)) > 0:
+            start = [Value.of(each, is_sensitive=False) for each in names[-1:] or last]
+            operation = _Operation("names", prefix, start, 0, most)
+            (more,) = await _apply(self._steps, [operation], page=next(pages))
             names += more
-            if len(more) < PAGE_ITEMS:
+            if len(more) < most:
                 break
         return names
 

@@ -36,14 +36,14 @@ from mesh.agent.masking.redaction import redactor
 from mesh.integrations.durable import units
 from mesh.integrations.langgraph import store_actor
 from mesh.integrations.langgraph.history.log import LOG, is_on_loop
-from mesh.integrations.langgraph.store_actor import Get, Namespaces, Search, Stored, packed_vector
+from mesh.integrations.langgraph.store_items import Get, Namespaces, Search, Stored, packed_vector
 
 
 class MeshStore(BaseStore):
     """A LangGraph store on the mesh. A write has been committed when it returns.
 
     Args:
-        agent: The agent that gets the store's two skills.
+        agent: The agent that gets the store's three skills.
         name: The type of the store's actor. Stores with the same name have the same items.
         index: How items are embedded for a search by meaning, as for ``InMemoryStore``.
     """
@@ -57,6 +57,7 @@ class MeshStore(BaseStore):
         actor = agent.actor(name, key="store")
         actor.query(name=f"{name}.read_items")(store_actor.read)
         actor.handler(name=f"{name}.write_items", retention=QUERY_RETENTION_S)(store_actor.write)
+        actor.handler(name=f"{name}.index_items", retention=QUERY_RETENTION_S)(store_actor.index)
 
     async def abatch(self, ops: Iterable[Op]) -> list[Result]:
         """Runs a batch of store operations: first the reads, then the writes, as LangGraph does."""

@@ -51,9 +51,11 @@ class OwnMemory:
                 raise
             return []
 
-    async def names(self, prefix: str) -> list[str]:
-        """Returns the names that start with a prefix."""
-        return [each.removeprefix(PREFIX) for each in await self._memory.names(PREFIX + prefix)]
+    async def names(self, prefix: str, after: str = "", limit: int | None = None) -> list[str]:
+        """Returns the names that start with a prefix; see `Memory.names`."""
+        after = after and PREFIX + after
+        names = await self._memory.names(PREFIX + prefix, after=after, limit=limit)
+        return [each.removeprefix(PREFIX) for each in names]
 
     async def write(
         self,

@@ -12,7 +12,8 @@ import mesh
 from mesh.agent import Refused
 from mesh.agent.masking.redaction import Redactor
 from mesh.client import TaskFailed
-from mesh.integrations.langgraph import MeshStore, store_actor
+from mesh.integrations.langgraph import MeshStore, store_actor, store_search
+from mesh.local.api.async_board import AsyncBoard
 from tests.support.frameworks.attempts import AWAY, Workflow
 from tests.support.frameworks.graphs import beside, workflow_of
 from tests.support.frameworks.turns import Turn
@@ -22,7 +23,13 @@ SPACE = ("users", "ada")
 
 
 @pytest.fixture
-def skills():
+def skills(monkeypatch):
+    async def refuse(*_, **__):
+        raise Refused("DiskFault", "these turns have no blackboard")
+
+    monkeypatch.setattr(AsyncBoard, "write", refuse)
+    monkeypatch.setattr(AsyncBoard, "sql", refuse)
+
     def call(handler, **inputs):
         turns.append(Turn(partial(handler, **inputs), turns[-1]))
         future = thread.submit(turns[-1].run)
@@ -63,7 +70,7 @@ def test_a_large_batch_is_written_whole_and_a_search_has_a_limit(skills, monkeyp
     puts = [PutOp((*SPACE, str(number)), "key", {}) for number in range(count)]
     Workflow(lambda ctx: STORE.abatch(puts), **skills).run()
     assert len(Workflow(lambda ctx: STORE.asearch(SPACE, limit=1000), **skills).run()) == count
-    monkeypatch.setattr(store_actor, "SEARCHED_LIMIT", count - 1)
+    monkeypatch.setattr(store_search, "SEARCHED_LIMIT", count - 1)
     with pytest.raises(TaskFailed, match="a longer prefix"):
         Workflow(lambda ctx: STORE.asearch(SPACE), **skills).run()
 
