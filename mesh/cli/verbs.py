@@ -96,6 +96,11 @@ _TOPICS = _group(
     },
     default="ls",
 )
+_REACTIONS = _group(
+    "List and remove reactions. `mesh reactions` is short for `mesh reactions ls`.",
+    {"ls": Verb("data.reactions:ls", remote=True), "rm": Verb("data.reactions:rm")},
+    default="ls",
+)
 _TOKEN = _group(
     "Manage the access tokens with which callers use a gateway, the web UI or MCP.",
     {
@@ -275,6 +280,7 @@ MESH = Group(
             "actors": _ACTORS,
             "publish": Verb("data.topics:publish", remote=True),
             "topics": _TOPICS,
+            "reactions": _REACTIONS,
             "schedule": _SCHEDULE,
             "history": _HISTORY,
         },

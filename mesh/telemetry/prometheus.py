@@ -84,6 +84,12 @@ SUBSCRIPTIONS = (
     ("failed", "mesh_subscription_failed_total", "Number of deliveries that did not succeed."),
     ("missed", "mesh_subscription_missed_total", "Number of events deleted before their delivery."),
 )
+REACTIONS = (
+    ("pending", "mesh_reaction_pending", "Number of keys that the reaction has yet to handle."),
+    ("in_flight", "mesh_reaction_in_flight", "Number of the reaction's runs that have not ended."),
+    ("done", "mesh_reaction_done_total", "Number of the reaction's runs that succeeded."),
+    ("failed", "mesh_reaction_failed_total", "Number of the reaction's runs that did not succeed."),
+)
 COUNTERS = (
     ("accepted", "mesh_tasks_accepted", "Number of tasks that the peer accepted as leader.", ""),
     (
@@ -311,26 +317,36 @@ def _states(
         # In an outage each request waits. One after another, they would outlast the scrape.
         with ThreadPoolExecutor() as pool:
             topics = pool.submit(_answer, asked, "topics", LEADERS_S)
+            reactions = pool.submit(_answer, asked, "reactions", LEADERS_S)
             backlog = pool.submit(_answer, asked, "backlog", LEADERS_S)
             page = pool.submit(_answer, asked, "token-list", LEADERS_S, **tokens.request())
             rows = ask_partitions([Path(asked.socket)]) or []
         yield from _partitions(asked.name, rows)
-        yield from _topics(asked, topics.result().get("topics", []))
+        subscriptions, told = topics.result().get("topics", []), reactions.result()
+        yield from _of_rows(asked, subscriptions, TOPICS, "topic")
+        yield from _of_rows(asked, subscriptions, SUBSCRIPTIONS, "topic", "subscription")
+        # A sum over only some partitions would look like the reset of a counter.
+        complete = [] if told.get("unavailable") else told.get("reactions", [])
+        yield from _of_rows(asked, complete, REACTIONS, "reaction")
         shared = *health_metrics.of_partitions(rows), *health_metrics.of_backlog(backlog.result())
         health += [(asked.name, sample) for sample in (*shared, *tokens.take(page.result()))]
     yield from health_metrics.families(health)
 
 
-def _topics(asked: PeerEntry, rows: list[dict[str, Any]]) -> Iterator[Metric]:
+def _of_rows(
+    asked: PeerEntry,
+    rows: list[dict[str, Any]],
+    metrics: tuple[tuple[str, str, str], ...],
+    *labels: str,
+) -> Iterator[Metric]:
     """These cover the whole mesh. The label ``peer`` is the peer that was asked."""
-    for metrics, labels in ((TOPICS, ["topic"]), (SUBSCRIPTIONS, ["topic", "subscription"])):
-        series = {tuple(row[label] for label in labels): row for row in rows if row[labels[-1]]}
-        for key, name, text in metrics:
-            kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
-            family = kind(name, text, labels=["peer", *labels])
-            for values, row in series.items():
-                family.add_metric([asked.name, *values], row[key])
-            yield family
+    series = {tuple(row[label] for label in labels): row for row in rows if row[labels[-1]]}
+    for key, name, text in metrics:
+        kind = CounterMetricFamily if name.endswith("_total") else GaugeMetricFamily
+        family = kind(name, text, labels=["peer", *labels])
+        for values, row in series.items():
+            family.add_metric([asked.name, *values], row[key])
+        yield family
 
 
 def _partitions(asked: str, rows: list[dict[str, Any]]) -> Iterator[Metric]:

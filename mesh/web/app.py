@@ -15,9 +15,11 @@ from mesh.web.viewer import Viewer
 from mesh.web.views.activity import ActivityView
 from mesh.web.views.actors import ActorsView, ActorView
 from mesh.web.views.blackboard import BlackboardView
+from mesh.web.views.chain import ChainView
 from mesh.web.views.decisions import DecisionsView, DecisionView
 from mesh.web.views.peers import Examine, PeersView
 from mesh.web.views.questions import QuestionsView
+from mesh.web.views.reactions import ReactionsView
 from mesh.web.views.run import RunView
 from mesh.web.views.runs import RunsView
 from mesh.web.views.schedules import SchedulesView
@@ -96,6 +98,16 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
     async def topics() -> None:
         viewer = Viewer(folder, "Topics")
         await viewer.show(TopicsView(viewer).read)
+
+    @page("/reactions")
+    async def reactions() -> None:
+        viewer = Viewer(folder, "Reactions")
+        await viewer.show(ReactionsView(viewer).read)
+
+    @page("/trace", under="/reactions")
+    async def trace(key: str = "", chain: str = "") -> None:
+        viewer = Viewer(folder, "Reactions")
+        await viewer.show(ChainView(viewer, key, chain).read)
 
     @page("/schedules")
     async def schedules() -> None:

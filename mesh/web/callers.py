@@ -21,7 +21,7 @@ TABS_LIMIT = 64
 """The pages of one token that the server keeps at once."""
 SECTIONS = {
     "Runs": "/", "Questions": "/questions", "Actors": "/actors", "Topics": "/topics",
-    "Schedules": "/schedules", "Activity": "/activity",
+    "Reactions": "/reactions", "Schedules": "/schedules", "Activity": "/activity",
     "Mesh": "/mesh", "Decisions": "/decisions", "Blackboard": "/blackboard",
 }  # fmt: skip
 OWN_SECTIONS = ("Runs", "Questions", "Actors")

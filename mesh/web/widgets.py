@@ -57,6 +57,11 @@ def actor_url(kind: str, key: str) -> str:
     return f"/actor?{urlencode({'type': kind, 'key': key})}"
 
 
+def trace_url(**query: str) -> str:
+    """Where the chain of a `key`, or the one with the id `chain`, is drawn."""
+    return f"/trace?{urlencode(query)}"
+
+
 def remember(path: str, **query: Any) -> None:
     """Puts what is looked at into the address bar, for reloading and for passing on."""
     words = urlencode({name: value for name, value in query.items() if value})

@@ -18,7 +18,10 @@ FIGURES = 26
 def trace(
     text: Annotated[
         str,
-        typer.Argument(metavar="ID", help="The id of a task or a trace, or the beginning of one."),
+        typer.Argument(
+            metavar="ID",
+            help="The id of a task or a trace, the beginning of one, or a full blackboard key.",
+        ),
     ],
     full: Annotated[
         bool,
@@ -32,11 +35,18 @@ def trace(
     """Show a task and all the tasks that it called as a tree, with the duration of each step.
 
     This reads the events of the local peers, so it works without a running mesh.
+
+    With a blackboard key such as incidents/7, it asks the running mesh instead, and shows what led
+    to that entry, the runs that it caused, and the entries that they wrote.
     """
+    from mesh.cli.observe.entry_trace import trace_entry
     from mesh.local.ipc.discovery import find_folder, read_mesh
     from mesh.telemetry.event_text import Names
     from mesh.telemetry.finding import NotFound, find
 
+    if "/" in text:
+        trace_entry(text, folder, as_json)
+        return
     place = find_folder(folder)
     try:
         found = find(place, text)

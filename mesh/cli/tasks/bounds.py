@@ -27,6 +27,9 @@ def bounds_lines(task: Mapping[str, Any]) -> list[str]:
         when = datetime.fromtimestamp(task["not_before"], UTC).astimezone()
         what = "fires next at" if task.get("schedule") else "delayed until"
         lines.append(f"{what} {when:%Y-%m-%d %H:%M:%S %Z}")
+    if cause := task.get("cause"):
+        lines.append(f"caused by the {cause['kind']} {cause['source']}, at hop {cause['hop']}")
+        lines += [f"draws from the budget of {each}" for each in cause["budgets"]]
     if task.get("submitted_by"):
         lines.append(f"submitted by {task['submitted_by']}")
     if task.get("redriven_by"):

@@ -57,7 +57,9 @@ from mesh.local.ipc.codec import encode_arguments
 from mesh.local.ipc.value_encoding import decode_answer, encode_inputs
 from mesh.local.messages import Ask, Cancel, LocalMessage, Ping, SettledTask
 from mesh.local.options import Backoff, Options, SkillLike, skill_named, typed
+from mesh.local.requests import chain_trace
 from mesh.local.requests.actor_pages import ActorPage, page_wanted
+from mesh.local.requests.chain_trace import ChainTrace
 from mesh.local.requests.partition_status import unheard
 from mesh.local.requests.redrives import after_lost_answer, with_nonce
 from mesh.local.requests.resumed_streams import ResumingReader, StreamEvent
@@ -1346,6 +1348,34 @@ class Calls(TopicCalls, QueueCalls):
         named = [tasks] if isinstance(tasks, str) else None if tasks is None else list(tasks)
         move = Move(request, pause, name, typed("version", version, str), dry_run=dry_run)
         return move.run(source, named, progress)
+
+    def trace(self, key: str = "", *, chain: str = "") -> ChainTrace:
+        """Lists what led to a blackboard entry, the runs that it caused, and what those wrote.
+
+        Args:
+            key: The entry's key. The trace shows the latest chain that the entry was part of.
+            chain: The id of another chain to show, from the ``cause`` of one of its tasks.
+
+        Returns:
+            The nodes of a tree, depth first. Each has a ``kind`` (``entry``, ``topic`` or ``run``),
+            a ``name`` and a ``depth``. A run also has its ``task``, ``hop``, ``state`` and
+            ``error``. The list is empty if no stored run has reacted to the entry or written it.
+        """
+        unanswered: list[str] = []
+        if typed("key", key, str) or not typed("chain", chain, str):
+            entry = self.ask("board.chain", {"key": key})
+            key, chain = entry["key"], chain or entry["chain"]
+        if not chain:
+            runs = self._listed({"only": {"roots": True, "tags": [["key", key]]}})
+            causes = [run["cause"] for run in runs if run.get("cause")]
+            chain = next((each["chain"] for each in causes if each["source"] == key), "")
+            unanswered = runs.unanswered
+        if not chain:
+            return ChainTrace((), unanswered)
+        page = self._listed({"limit": chain_trace.TASKS_LIMIT, "only": {"chain": chain}})
+        trace = ChainTrace(chain_trace.nodes_of(page, key), page.unanswered or unanswered)
+        trace.is_cut_short = bool(page.next)
+        return trace
 
     def _listed(self, wanted: dict[str, Any]) -> TaskPage:
         told = self.ask("tasks", {**wanted, "everywhere": True})

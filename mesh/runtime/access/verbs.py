@@ -132,6 +132,7 @@ class Rule(NamedTuple):
 
 
 OPERATORS_VIEWS = (
+    "board.chain",
     "status", "peers", "partitions", "replication", "topics", "reactions", "electorate",
     "board.sql", "board.events",
     "workers",

@@ -21,6 +21,7 @@ from mesh.web.widgets import (
     remember,
     search_field,
     text,
+    trace_url,
 )
 from mesh.web.wording import TEXT_LIMIT, as_json, counted, duration, line, whole
 from protocols.blackboard.keys import KEY_BYTES_LIMIT, PHEROMONE
@@ -30,7 +31,7 @@ PAGE = 50
 FOLDER_LOOKS = 24
 """Scans for the folders below a prefix; each finds one, or passes over keys that are in none."""
 LAST = chr(0x10FFFF)
-COLUMNS = ("Key", "Type", "Value", "Writer", "Updated", "Actions")
+COLUMNS = ("Key", "Type", "Value", "Writer", "Updated", "Reactions", "Actions")
 NOTHING = "The blackboard is empty.\nValues that agents write with “ctx.board” appear here."
 SEARCH = """select key from entries where key > :after and substr(key, 1, length(:prefix)) = :prefix
 and instr(lower(key || ' ' || json), lower(:text)) order by key"""
@@ -137,6 +138,7 @@ class BlackboardView:
             value,
             entry["writer"],
             {"time": entry["updated_ms"] / 1000},
+            {"text": "Trace", "href": trace_url(key=entry["key"])},
             {"acts": ["Edit", "Delete"]} if may_write else "",
         )
 

@@ -11,11 +11,13 @@ from mesh.local.requests.schedules import SCHEDULE
 from mesh.local.requests.streams import PARTS, Restart, StreamReader
 from mesh.local.values.sensitive import MASK
 from mesh.local.wording.bids import bidder_of, figures_of
+from mesh.web.callers import sees_everything
 from mesh.web.fields import fields_of
 from mesh.web.forms import confirm, dialog, form
 from mesh.web.viewer import AT_ONCE, Skill, Viewer
 from mesh.web.views.fork import ask_for_fork
 from mesh.web.widgets import (
+    Cell,
     Facts,
     Row,
     Table,
@@ -27,6 +29,7 @@ from mesh.web.widgets import (
     code,
     run_url,
     text,
+    trace_url,
 )
 from mesh.web.wording import duration, error_of, line, whole
 from protocols.tasks.state.people import PEOPLE
@@ -181,6 +184,7 @@ class TaskCard:
                 "State": badge(task["state"], "from the cache" if task["cached"] else ""),
                 "Actor": actor and _link_to_actor(actor["type"], actor["key"]),
                 "Placeholder for": real and {"text": real, "href": run_url(real)},
+                "Caused by": task.get("cause") and self._cause(task),
                 "Progress": None if task["settled"] else task["progress"],
                 "Waits for": task["waits_for"],
                 "Ends as": task.get("ends_as") and f"{task['ends_as']}, after its undo steps",
@@ -206,6 +210,14 @@ class TaskCard:
             self._reader, self._parts = StreamReader(task["task"], None), []
             self._output.text = "No output yet."
             self._streaming.set()
+
+    def _cause(self, task: dict[str, Any]) -> Cell:
+        cause = task["cause"]
+        cell = {"text": f"{cause['kind']} {cause['source']}", "note": f"hop {cause['hop']}"}
+        has_trace = cause["after"] or cause["kind"] == "entry" or task["written"]
+        if has_trace and sees_everything(self._viewer.grant):
+            cell["href"] = trace_url(chain=cause["chain"])
+        return cell
 
     async def read_parts(self) -> float:
         """Waits for the next parts of a task that yields."""

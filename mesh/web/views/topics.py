@@ -46,7 +46,10 @@ def _row(row: dict[str, Any]) -> Row:
     return f"{row['topic']} {name}", (
         topic,
         {"text": name, "note": f"runs {row['skill']}"},
-        badge("waiting" if row["stalled"] else "active", line(row["stalled"] or "")),
+        badge(
+            "waiting" if row["stalled"] else "active",
+            line(row["stalled"] or row.get("warning", "")),
+        ),
         {"text": f"{row['lag']:,}", "note": f"{row['in_flight']:,} in flight"},
         f"{row['done']:,}",
         f"{row['failed']:,}",

@@ -30,3 +30,11 @@ def drained(mesh, lag=0):
 def stop(mesh, peer):
     mesh.kill(peer)
     mesh.run(10)
+
+
+def dead_letters(mesh, count=1):
+    for _ in range(120):
+        mesh.run(1)
+        if len(found := mesh.client.tasks("dead")) >= count:
+            return found
+    raise AssertionError(mesh.client.tasks())

@@ -6,6 +6,7 @@ import pytest
 
 from mesh import Agent, Context
 from mesh.testing import LocalMesh
+from tests.behaviour.topics.subscribers import dead_letters
 
 
 def debate(**limits):
@@ -33,14 +34,6 @@ def debate(**limits):
             await ctx.publish("draft", {"n": n + 1})
 
     return agent, turns
-
-
-def dead_letters(mesh, count=1):
-    for _ in range(120):
-        mesh.run(1)
-        if len(found := mesh.client.tasks("dead")) >= count:
-            return found
-    raise AssertionError(mesh.client.tasks())
 
 
 def test_a_loop_ends_at_its_hop_limit_and_a_redrive_allows_one_more_hop():
@@ -100,3 +93,30 @@ def test_each_chain_has_its_own_budget_beside_that_of_the_principal():
 def test_invalid_limits_are_refused(limits):
     with pytest.raises((TypeError, ValueError), match=r"hops|gold"):
         debate(**limits)
+
+
+def test_before_an_upgrade_is_finalised_limits_are_refused_and_nothing_has_a_cause():
+    agent, turns = debate(hops=1)
+    with LocalMesh(agents=agent, peers=1) as mesh:
+        version = mesh._world.peers[0].core.version  # noqa: SLF001
+        newest, version.number = version.number, 8
+        mesh.client.publish("review", {"n": 0})
+        mesh.run(3)
+        assert "mesh upgrade finalize" in mesh.client.topics("draft")[0]["stalled"]
+        assert {task.get("cause") for task in mesh.client.tasks()} == {None}
+        version.number = newest
+        dead_letters(mesh)
+        assert turns == [1]
+
+
+def test_a_fork_stays_in_its_chain_and_a_callers_token_does_not_see_causes():
+    agent, turns = debate(chain_budget={"tokens": 15}, principal="acme")
+    with LocalMesh(agents=agent) as mesh:
+        mesh.client.publish("draft", {"n": 1})
+        dead_letters(mesh)
+        (first,) = mesh.client.tasks("done", skill="critic")
+        mesh.client.fork(first["task"], "1")
+        assert dead_letters(mesh, 2)[0]["cause"] == first["cause"]
+        assert turns == [1]
+        token = mesh.client.tokens.create("acme", principal="acme", skills=["critic"]).token
+        assert {"cause" in task for task in mesh.connect(token=token).tasks()} == {False}

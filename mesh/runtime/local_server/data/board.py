@@ -30,6 +30,7 @@ from protocols.errors import Malformed, Refused
 from protocols.identity import PEER_ID_BYTES
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.signals import BoardCopy
+from protocols.tasks.causes import decode_cause
 from protocols.wire import encode
 
 ENTRIES_LIMIT = 10_000
@@ -158,6 +159,7 @@ class BoardService:
         """The verbs of ``ask``, and what answers them."""
         return {
             "board.get": self.get,
+            "board.chain": self.chain,
             "board.scan": self.scan,
             "board.write": self.write,
             "board.changes": self.changes,
@@ -182,6 +184,13 @@ class BoardService:
         key = full_key(self._spelled(checked(arguments, _Key).key))
         entry = self._board.read(key, self._wall_ms())
         return None if entry is None else self.shown(entry, has_embedding=True)
+
+    def chain(self, arguments: Any) -> dict[str, str]:
+        """Answers ``board.chain`` with the full key, and the chain of its newest write or ""."""
+        key = full_key(self._spelled(checked(arguments, _Key).key))
+        entry = self._board.read(key, self._wall_ms())
+        cause = None if entry is None else decode_cause(entry.cause)
+        return {"key": key, "chain": "" if cause is None else cause.chain.hex()}
 
     def scan(self, arguments: Any) -> list[dict[str, Any]] | dict[str, Any]:
         """Answers ``board.scan``."""

@@ -27,6 +27,7 @@ from protocols.gossip.messages import MemberRecord
 from protocols.identity import peer_of_text, text_id
 from protocols.machine import SECOND_NS
 from protocols.tasks.bounds import BidLimits, total
+from protocols.tasks.causes import decode_cause
 from protocols.tasks.events import AttemptView, BreakerView, ClaimsDecided, StepView, TaskView
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import NOTE, SLEEP, StepTold
@@ -370,6 +371,7 @@ class Views:
             "stands_for": view.stands_for or None,
             "inside": view.inside and {"type": view.inside[0], "key": view.inside[1]},
             "called_by": view.called_by or None,
+            **_place_in_chain(view),
             **({"inherits_sensitive": True} if view.sensitive else {}),
         }
 
@@ -545,3 +547,14 @@ def _reason(view: TaskView) -> str:
     if view.error_kind == "InvalidInput" and not view.attempts:
         return "invalid"
     return {"PoisonTask": "poison", "PeerGone": "peer-gone"}.get(view.error_kind, "retries")
+
+
+def _place_in_chain(view: TaskView) -> dict[str, Any]:
+    if (cause := decode_cause(view.cause)) is None:
+        return {}
+    shown = {
+        "chain": cause.chain.hex(), "hop": cause.hops, "run": cause.run,
+        "after": cause.after or None, **cause.path[-1]._asdict(),
+        "budgets": [each.budget.principal for each in cause.budgets],
+    }  # fmt: skip
+    return {"cause": shown, "written": [list(each) for each in view.written]}

@@ -1,0 +1,50 @@
+"""The commands that list and remove reactions."""
+
+from typing import Annotated
+
+import typer
+
+from mesh.cli.data.topics import client_of
+from mesh.cli.terminal.options import DirOption, JsonOption
+from mesh.cli.terminal.output import fail_refused, line_of, print_json, print_table, say
+
+COLUMNS = ["reaction", "prefix", "pending", "in_flight", "done", "failed"]
+
+
+def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
+    """List the reactions, with the keys that they have yet to handle and their failed runs.
+
+    If a partition did not answer, the exit status is 4.
+    """
+    with client_of(folder) as client:
+        rows = client.reactions()
+    if as_json:
+        for row in rows:
+            print_json(row)
+    else:
+        print_table(rows, COLUMNS)
+        for row in rows:
+            name = row["reaction"]
+            if row["stalled"]:
+                say(line_of(f"{name} is stalled: {row['stalled']}"))
+            if row["scanning"]:
+                say(f"{name} is still looking through the blackboard, so more may be pending")
+            if row["failed"]:
+                say(f"{name} has had failures: `mesh tasks --tag reaction={name}` lists its runs")
+    if rows.unanswered:
+        silent = ", ".join(rows.unanswered)
+        fail_refused("Unavailable", f"the numbers may be too low, because {silent} did not answer")
+
+
+def rm(
+    name: Annotated[str, typer.Argument(metavar="REACTION", help="The reaction's name.")],
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """Remove a reaction that no running agent declares, and forget what it has handled."""
+    with client_of(folder) as client:
+        row = client.remove_reaction(name)
+    if as_json:
+        print_json(row)
+    else:
+        print(line_of(f"removed {name}; it had {row['pending']} pending"))

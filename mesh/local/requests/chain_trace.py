@@ -1,0 +1,90 @@
+"""Turns the tasks of a chain into a tree of entries, topics and the runs between them."""
+
+from collections.abc import Iterable
+from typing import Any
+from unicodedata import normalize
+
+from mesh.local.requests.board_requests import full_prefix
+from mesh.local.requests.task_search import MeshList
+
+TASKS_LIMIT = 1000
+"""A trace is made of this many of a chain's newest tasks."""
+CUT_SHORT = f"only the newest tasks of this chain are shown, at most {TASKS_LIMIT:,}"
+
+Row = dict[str, Any]
+Target = tuple[str, str]
+"""``("entry", key)`` or ``("topic", name)``."""
+
+
+class ChainTrace(MeshList):
+    """The nodes of a trace. Each comes before the nodes that follow from it.
+
+    Attributes:
+        is_cut_short: Whether the chain has older tasks, which are left out.
+    """
+
+    is_cut_short = False
+
+
+def nodes_of(tasks: Iterable[Row], key: str = "") -> list[Row]:
+    """Return a chain's nodes. With a key, only those that lead to that entry or follow from it."""
+    runs: dict[str, Row] = {}
+    causes: dict[str, Row] = {}
+    below: dict[str, dict[Target, list[str]]] = {"": {}}
+    for task in sorted(tasks, key=lambda task: (task["accepted_ns"], task["task"])):
+        if not (cause := task.get("cause")):
+            continue
+        run = cause["run"]
+        causes[run] = cause
+        node = runs.setdefault(run, {
+            "kind": "run", "name": cause["name"], "task": run, "hop": cause["hop"], "state": None,
+            "error": None,
+        })  # fmt: skip
+        if run in (task["task"], task["called_by"]):  # A delivery to an actor runs as a turn.
+            node.update(task=task["task"], state=task["state"], error=task["error"])
+        below.setdefault(run, {}).update({_target(*each): [] for each in task["written"]})
+    for run, cause in causes.items():
+        targets = below.get(cause["after"], below[""])
+        targets.setdefault(_target(cause["kind"], cause["source"]), []).append(run)
+    nodes = _walk(runs, below)
+    return _around(nodes, _target("entry", key)) if key else nodes
+
+
+def _target(kind: str, name: str) -> Target:
+    return kind, normalize("NFC", full_prefix(name)) if kind == "entry" else name
+
+
+def _walk(runs: dict[str, Row], below: dict[str, dict[Target, list[str]]]) -> list[Row]:
+    """List the tree depth first. A long loop would be too deep for recursion."""
+    nodes: list[Row] = []
+    waiting: list[tuple[int, str, Target | None]] = [(0, "", it) for it in reversed(below[""])]
+    while waiting:
+        depth, run, target = waiting.pop()
+        if target is None:
+            nodes.append({**runs[run], "depth": depth})
+            waiting += [(depth + 1, run, each) for each in reversed(below[run])]
+        else:
+            nodes.append({"kind": target[0], "name": target[1], "depth": depth})
+            waiting += [(depth + 1, each, None) for each in reversed(below[run][target])]
+    return nodes
+
+
+def _around(nodes: list[Row], wanted: Target) -> list[Row]:
+    parents, kept = parents_of(nodes), set[int]()
+    for at, node in enumerate(nodes):
+        if parents[at] in kept or (node["kind"], node["name"]) == wanted:
+            kept.add(at)
+    for at in reversed(range(len(nodes))):
+        if at in kept:
+            kept.add(parents[at])
+    # The run that wrote the entry may not have reported that yet.
+    return [node for at, node in enumerate(nodes) if at in kept] or nodes
+
+
+def parents_of(nodes: Iterable[Row]) -> list[int]:
+    """Return the index of the node that each node follows from, or -1."""
+    path, parents = [-1], []
+    for at, node in enumerate(nodes):
+        path[node["depth"] + 1 :] = [at]
+        parents.append(path[-2])
+    return parents

@@ -1,0 +1,52 @@
+"""A cause stays small, whatever its chain or a hostile writer does."""
+
+import pytest
+
+from mesh.limits import CAUSE_BYTES, HOPS_LIMIT
+from protocols.blackboard.log.ops import CausedOp, Op, cause_of, decode_op
+from protocols.tasks.bounds import ChainTerms
+from protocols.tasks.causes import BUDGETS_LIMIT, ENTRY, Cause, Link, caused, decode_cause
+from protocols.tasks.options import Envelope
+from protocols.wire import encode
+
+ENVELOPE = Envelope("s", "1", "auction", b"", 0, 0, 0, 0, 0, "", "", 0, "default", "")
+TERMS = ChainTerms(32, (1, 2, 3, 4))
+
+
+def hop(carried, key="a/1", name="r", version=b"1"):
+    return caused(ENVELOPE, "t", Link(ENTRY, key, name), version, carried, TERMS)
+
+
+def test_the_reactions_to_one_version_share_an_account_and_the_next_version_has_another():
+    assert hop(b"").bounds == hop(b"", name="other").bounds != hop(b"", version=b"2").bounds
+
+
+def test_a_chain_with_long_names_and_too_many_budgets_stops_and_keeps_its_beginning():
+    cause = b""
+    for number in range(BUDGETS_LIMIT + 1):
+        envelope = hop(cause, f"{number}/".ljust(256, "k"), str(number) * 128)
+        cause = envelope.cause
+        assert len(cause) <= CAUSE_BYTES
+        assert bool(envelope.bounds.chain_fault) == (number == BUDGETS_LIMIT)
+    assert "The chain: entry '0/k" in envelope.bounds.chain_fault
+
+
+@pytest.mark.parametrize(
+    "junk", [b"\xc1", b"\x91" * 2000, encode(Cause(bytes(16), 1, "", "", ()))], ids=len
+)
+def test_an_unreadable_cause_begins_a_new_chain(junk):
+    assert hop(junk) == hop(b"")
+
+
+def test_the_largest_forged_cause_leads_to_a_readable_one():
+    forged = Cause(bytes(16), HOPS_LIMIT + 1, "", "", (Link(ENTRY, "", "n" * 2000),))
+    cause = hop(encode(forged)).cause
+    assert len(cause) <= CAUSE_BYTES
+    assert decode_cause(cause).hops == HOPS_LIMIT + 1
+
+
+def test_only_an_op_with_a_cause_has_other_bytes():
+    fields = (bytes(32), 1, 1, "a/1", "register", b"", "put", b"\x01", (), 1, 0, b"")
+    assert encode(Op(*fields)) == encode(fields)
+    assert cause_of(decode_op(encode(CausedOp(*fields, b"why")))) == b"why"
+    assert decode_op(encode((*fields, 7))) == Op(*fields)
