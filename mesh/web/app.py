@@ -8,6 +8,7 @@ from nicegui import Client, app, ui
 
 from mesh.local.errors import Forbidden
 from mesh.storage.folder import MeshFolder
+from mesh.web.board_search import Wanted
 from mesh.web.callers import TABS_LIMIT, Caller, sections_for
 from mesh.web.certificates import Certificates
 from mesh.web.guard import CALLER
@@ -136,9 +137,12 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
         await viewer.show(DecisionView(viewer, certificates, ballot).read)
 
     @page("/blackboard")
-    async def blackboard(prefix: str = "", text: str = "") -> None:
+    async def blackboard(
+        prefix: str = "", text: str = "", where: str = "", like: str = "", exact: str = ""
+    ) -> None:
         viewer = Viewer(folder, "Blackboard")
-        await viewer.show(BlackboardView(viewer, prefix, text).read)
+        wanted = Wanted(prefix, text, where, like, bool(exact))
+        await viewer.show(BlackboardView(viewer, wanted).read)
 
     ui.add_head_html(f"<style>{asset('page.css')}</style>", shared=True)
     ui.add_head_html(f"<script>{asset('steady.js')}</script>", shared=True)

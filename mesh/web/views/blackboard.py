@@ -1,12 +1,12 @@
 """The blackboard, a page at a time. What may be written is for the peer and its policies to say."""
 
-import asyncio
 import time
 from functools import partial
 from typing import Any
 
 from nicegui import ui
 
+from mesh.web.board_search import LAST, Page, Wanted, find
 from mesh.web.fields import fields_of
 from mesh.web.forms import confirm, dialog, form
 from mesh.web.viewer import PAUSE_S, Viewer
@@ -23,18 +23,17 @@ from mesh.web.widgets import (
     text,
     trace_url,
 )
-from mesh.web.wording import TEXT_LIMIT, as_json, counted, duration, line, whole
+from mesh.web.wording import TEXT_LIMIT, as_json, duration, line, whole
 from protocols.blackboard.keys import KEY_BYTES_LIMIT, PHEROMONE
 
 Entry = dict[str, Any]
-PAGE = 50
 FOLDER_LOOKS = 24
 """Scans for the folders below a prefix; each finds one, or passes over keys that are in none."""
-LAST = chr(0x10FFFF)
 COLUMNS = ("Key", "Type", "Value", "Writer", "Updated", "Reactions", "Actions")
 NOTHING = "The blackboard is empty.\nValues that agents write with “ctx.board” appear here."
-SEARCH = """select key from entries where key > :after and substr(key, 1, length(:prefix)) = :prefix
-and instr(lower(key || ' ' || json), lower(:text)) order by key"""
+SEARCH_PAUSE_S = 2.0
+"""A search is repeated less often than a list while the blackboard changes."""
+FILTER_LIMIT = 1024
 TEXT, ANY = {"type": "string"}, dict[str, Any]()
 EDITS: dict[str, dict[str, dict[str, Any]]] = {
     "counter": {"increment": {"by": {"type": "integer"}}},
@@ -47,9 +46,9 @@ EDITS: dict[str, dict[str, dict[str, Any]]] = {
 
 
 class BlackboardView:
-    """Takes the prefix and the text that are looked for at first."""
+    """Takes what is looked for at first."""
 
-    def __init__(self, viewer: Viewer, prefix: str, wanted: str) -> None:
+    def __init__(self, viewer: Viewer, wanted: Wanted) -> None:
         self._viewer = viewer
         self._read_at: Any = None
         """What was asked last, and where the blackboard stood then."""
@@ -63,46 +62,56 @@ class BlackboardView:
                 if viewer.grant is None:  # The peer lets no token write here.
                     button("New entry…", self._ask_for_new, "primary")
             with box("filters").props("role=search"):
-                self._text = search_field("Search keys and values", wanted, self._changed)
-                self._prefix = search_field("Prefix", prefix, self._changed, KEY_BYTES_LIMIT)
+                self._text = search_field("Search", wanted.text, self._changed)
+                self._prefix = search_field("Prefix", wanted.prefix, self._changed, KEY_BYTES_LIMIT)
+                self._where = search_field(
+                    "Filter (JSON)", wanted.where, self._changed, FILTER_LIMIT
+                )
+                self._like = search_field(
+                    "Similar to key", wanted.like, self._changed, KEY_BYTES_LIMIT
+                )
+                self._exact = ui.checkbox(
+                    "Exact text, also in keys", value=wanted.exact, on_change=self._changed
+                ).props("dense")
             self._below = box("bar folders", "nav").props("aria-label=Folders")
             with box("card flush"):
                 self._table = Table("Entries", COLUMNS, self._acted)
             self._pager = Pager("Previous", "Next", viewer.refresh)
 
+    def _wanted(self) -> Wanted:
+        fields = self._prefix, self._text, self._where, self._like
+        prefix, words, where, like = (each.value or "" for each in fields)
+        return Wanted(prefix.lstrip("/"), words, where, like, bool(self._exact.value))
+
     def _changed(self) -> None:
-        remember("/blackboard", prefix=self._prefix.value, text=self._text.value)
+        remember("/blackboard", **self._wanted()._asdict())
         self._strongest = 0
         self._pager.reset()
 
     async def read(self) -> float:
         """See `viewer.Read`."""
-        ask = self._viewer.ask
-        prefix, wanted = (self._prefix.value or "").lstrip("/"), self._text.value or ""
-        where = {"prefix": prefix, "after": self._pager.cursor or ""}
-        stand = (where, wanted, (await ask("board.changes"))["cursor"])
+        ask, wanted, cursor = self._viewer.ask, self._wanted(), self._pager.cursor
+        stand = (wanted, cursor, (await ask("board.changes"))["cursor"])
         is_passing = any(it["type"] == PHEROMONE or "expires_ms" in it for it in self._entries)
         if stand == self._read_at and not is_passing:
             return PAUSE_S
-        if wanted:
-            found = await ask("board.sql", sql=SEARCH, params={**where, "text": wanted}, limit=PAGE)
-            got = await asyncio.gather(*(ask("board.get", key=key) for (key,) in found["rows"]))
-            entries, has_more = [entry for entry in got if entry], found["cut"]
-        else:
-            found = await ask("board.scan", **where, limit=PAGE + 1, paged=True)
-            entries, has_more = found["entries"][:PAGE], found["more"]
+        is_search = bool(wanted.text or wanted.where or wanted.like)
+        empty = "No entry matches this search." if is_search or wanted.prefix else NOTHING
+        try:
+            page = await find(ask, wanted, cursor)
+        except ValueError as error:
+            page, empty = Page([]), str(error)
         if stand != self._read_at:
-            await self._show_folders(prefix)
-        self._entries, self._read_at = entries, stand
+            await self._show_folders(wanted.prefix)
+        if wanted != self._wanted():  # This page's cursor is not one of the new search.
+            return PAUSE_S
+        self._entries = entries = page.entries
+        self._read_at = stand
         marks = [entry["value"] for entry in entries if entry["type"] == PHEROMONE]
         self._strongest = max([self._strongest, *marks])
-        self._table.show(
-            map(self._row, entries),
-            "No entry matches this search." if prefix or wanted else NOTHING,
-        )
-        said = counted(len(entries), "key") if entries else ""
-        self._pager.show(said, entries[-1]["key"] if has_more and entries else None)
-        return PAUSE_S
+        self._table.show(map(self._row, entries), "No match so far." if page.following else empty)
+        self._pager.show(page.said, page.following)
+        return SEARCH_PAUSE_S if is_search else PAUSE_S
 
     async def _show_folders(self, prefix: str) -> None:
         folders = [prefix[: prefix.rstrip("/").rfind("/") + 1]] if prefix else []
@@ -124,7 +133,9 @@ class BlackboardView:
 
     def _row(self, entry: Entry) -> Row:
         conflicts = "has conflicting concurrent writes" if entry.get("conflicts") else ""
-        value: Cell = {"text": line(entry["value"]), "mono": True, "note": conflicts}
+        score = f"score {entry['score']:.3g}" if "score" in entry else ""
+        note = ", ".join(filter(None, (score, conflicts)))
+        value: Cell = {"text": line(entry["value"]), "mono": True, "note": note}
         if entry["type"] == PHEROMONE:
             value = {
                 "text": f"{entry['value']:.3f}",

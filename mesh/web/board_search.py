@@ -1,0 +1,115 @@
+"""Finds one page of blackboard entries. No page reads all values of a large blackboard."""
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, NamedTuple
+
+import msgspec
+
+from mesh.web.wording import counted
+from mesh.where import parse, plain
+from protocols.blackboard.keys import is_key
+
+PAGE = 50
+RANKED_LIMIT = 200
+SCANNED_LIMIT = 10_000
+"""How many entries one page examines for an exact text."""
+LAST = chr(0x10FFFF)
+_FROM = "from entries where key >= max(:prefix, :after) and key != :after and key <= :end"
+_BOUND = f"select key {_FROM} order by key limit 2 offset :scanned - 1"
+_EXACT = f"select key {_FROM} and instr(lower(key || ' ' || json), lower(:text)) order by key"
+
+Ask = Callable[..., Awaitable[Any]]
+
+
+class Wanted(NamedTuple):
+    """What a person looks for, as the page's address has it.
+
+    Attributes:
+        where: A filter, as JSON.
+        like: The key of an entry whose embedding is the query.
+        exact: Whether `text` is a piece of a key or a value, and not a list of words.
+    """
+
+    prefix: str = ""
+    text: str = ""
+    where: str = ""
+    like: str = ""
+    exact: bool = False
+
+
+class Page(NamedTuple):
+    """Entries, a line about them, and the cursor of the next page if there is one."""
+
+    entries: list[dict[str, Any]]
+    said: str = ""
+    following: str | int | None = None
+
+
+async def find(ask: Ask, wanted: Wanted, cursor: Any) -> Page:
+    """Returns the page that begins at a cursor, or the first one for None.
+
+    Raises:
+        ValueError: The search cannot be made. The message is for the person.
+    """
+    if wanted.exact and wanted.text:
+        if wanted.where or wanted.like:
+            raise ValueError("An exact text can only be combined with a prefix.")
+        return await _exact(ask, wanted, cursor or "")
+    if wanted.text or wanted.where or wanted.like:
+        return await _ranked(ask, wanted, cursor or 0)
+    found = await ask(
+        "board.scan", prefix=wanted.prefix, after=cursor or "", limit=PAGE + 1, paged=True
+    )
+    if not (entries := found["entries"][:PAGE]):
+        return Page([])
+    return Page(
+        entries, counted(len(entries), "key"), entries[-1]["key"] if found["more"] else None
+    )
+
+
+async def _exact(ask: Ask, wanted: Wanted, after: str) -> Page:
+    params = {**wanted._asdict(), "after": after, "end": wanted.prefix + LAST}
+    bound = await ask("board.sql", sql=_BOUND, params={**params, "scanned": SCANNED_LIMIT})
+    end = bound["rows"][0][0] if len(bound["rows"]) == 2 else None
+    params["end"] = end or params["end"]
+    found = await ask("board.sql", sql=_EXACT, params=params, limit=PAGE)
+    keys = [key for (key,) in found["rows"]]
+    said = counted(len(keys), "key")
+    if end and not found["cut"]:
+        said += f" among {SCANNED_LIMIT:,}, up to {end}. “Next” searches on."
+    return Page(await _entries(ask, keys), said, keys[-1] if found["cut"] else end)
+
+
+async def _ranked(ask: Ask, wanted: Wanted, start: int) -> Page:
+    end = start + PAGE
+    query: dict[str, Any] = {"text": wanted.text or None, "count": min(end + 1, RANKED_LIMIT)}
+    if wanted.prefix:
+        query["within"] = [wanted.prefix]  # Unlike `prefix`, this may be a part of a space's name.
+    if wanted.where:
+        try:
+            query["where"] = plain(parse(msgspec.json.decode(wanted.where)))
+        except (msgspec.DecodeError, RecursionError):
+            raise ValueError(
+                'A filter is JSON, such as {"team": "a", "year": {"$gt": 2020}}.'
+            ) from None
+    if wanted.like:
+        entry = await ask("board.get", key=wanted.like) if is_key(wanted.like) else None
+        query["embedding"] = entry and entry.get("embedding")
+        if not query["embedding"]:
+            raise ValueError(f"{wanted.like} has no embedding to compare with.")
+    hits = await ask("board.search", **query)
+    scores = {hit["key"]: hit["score"] for hit in hits[start:end]}
+    entries = await _entries(ask, list(scores))
+    said = counted(len(entries), "key")
+    if wanted.text or wanted.like:
+        entries = [{**each, "score": scores.get(each["key"], 0)} for each in entries]
+        said += ", best first"
+    if len(hits) == RANKED_LIMIT:
+        said += f". A search shows at most {RANKED_LIMIT}."
+    return Page(entries, said if entries else "", end if len(hits) > end else None)
+
+
+async def _entries(ask: Ask, keys: list[str]) -> list[dict[str, Any]]:
+    found = await asyncio.gather(*(ask("board.get", key=key) for key in keys))
+    return [entry for entry in found if entry]

@@ -1,0 +1,43 @@
+"""The pages of the blackboard view, from a simulated peer."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from mesh import Agent, Edits
+from mesh.testing import LocalMesh
+from mesh.web import board_search
+from mesh.web.board_search import Wanted, find
+
+
+@pytest.fixture
+def pages(monkeypatch):
+    async def ask(verb, **arguments):
+        return thread.submit(mesh.client.ask, verb, arguments).result()
+
+    def read(cursor=None, **wanted):
+        page = asyncio.run(find(ask, Wanted(**wanted), cursor))
+        rest = read(page.following, **wanted) if page.following else []
+        return [[each["value"]["n"] for each in page.entries], *rest]
+
+    for name, value in {"PAGE": 2, "SCANNED_LIMIT": 3, "RANKED_LIMIT": 4}.items():
+        monkeypatch.setattr(board_search, name, value)
+    with LocalMesh(peers=1, agents=Agent("a"), seed=1) as mesh, ThreadPoolExecutor(1) as thread:
+        edits = Edits()
+        for n in range(6):
+            edits.put(f"docs/{n}", {"n": n, "is": "refund" if n == 4 else "x"}, embedding=[n, 1])
+        mesh.client.board.write(edits)
+        yield read
+
+
+def test_an_exact_text_is_looked_for_in_a_bounded_number_of_entries_at_a_time(pages):
+    assert pages(text="FUND", exact=True) == [[], [4]]
+    assert pages(text="ocs/", prefix="do", exact=True) == [[0, 1], [2, 3], [4, 5]]
+
+
+def test_words_fields_and_similar_entries_are_found_through_the_index(pages):
+    assert pages(text="refunds", prefix="do") == [[4]]
+    assert pages(like="docs/5", where='{"is": "x"}') == [[5, 3], [2, 1]]
+    with pytest.raises(ValueError, match="no embedding"):
+        pages(like="docs/")
