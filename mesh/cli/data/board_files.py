@@ -135,6 +135,11 @@ def _batches(path: Path, after: Position, advance: Callable[[], None]) -> Iterat
 
 
 def _entry(line: dict[str, Any]) -> Entry:
+    for name in ("key", "value"):
+        spelled = name if name in line else next((it for it in line if it.lower() == name), None)
+        if spelled is None:
+            raise ValueError(f"missing required field `{name}`; it has {', '.join(line)[:200]!r}")
+        line[name] = line.pop(spelled)
     for name in sorted(line.keys() - {*Entry.__struct_fields__, *SETTINGS}):
         absent = [each for each in SETTINGS if each not in line]
         if near := difflib.get_close_matches(name.lower(), absent, 1, ALIKE):
@@ -144,7 +149,7 @@ def _entry(line: dict[str, Any]) -> Entry:
     now = time.time()
     if line.get("ttl") is not None:
         line["expires"] = now + _ttl(line)
-    entry = msgspec.convert({"type": "register", **line}, Entry)
+    entry = msgspec.convert(line | {"type": line.get("type") or "register"}, Entry)
     try:
         msgspec.convert(entry.value, SHAPES.get(entry.type, Any))
     except msgspec.ValidationError as error:

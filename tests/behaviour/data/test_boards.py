@@ -209,3 +209,17 @@ def test_a_run_with_a_board_is_the_same_for_the_same_seed() -> None:
 def test_a_question_that_no_peer_knows_is_refused_by_name() -> None:
     with local_mesh(peers=1) as mesh, pytest.raises(Refused, match=r"UnknownVerb.*invite"):
         mesh.client.ask("invite")
+
+
+def test_a_watcher_hears_of_a_snapshot_that_is_empty() -> None:
+    with LocalMesh(peers=2, agents=scribes) as mesh:
+        board = mesh.client.board
+        board.put("jobs/a", 1)
+        cursor = next(board.watch("jobs/", since="")).cursor
+        board.delete("jobs/a")
+        mesh.run(40)
+        here, there = (
+            next(mesh.connect(it).board.watch("jobs/", since=cursor)) for it in mesh.peers
+        )
+        assert (here.key, here.entry, here.is_reset) == ("jobs/a", None, False)
+        assert (there.key, there.entry, there.is_reset) == ("jobs/", None, True)

@@ -21,6 +21,12 @@ async def count(ctx: Context, fails: bool = False) -> list:
     return [before, ctx.is_board_stale]
 
 
+@agent.workflow
+async def write_and_sleep(ctx: Context) -> None:
+    await ctx.board.put("n", 1)
+    await ctx.sleep(3600)
+
+
 @pytest.fixture
 def lost(monkeypatch):
     """The kinds of messages that no blackboard receives."""
@@ -56,6 +62,15 @@ def test_no_update_under_an_exclusive_key_is_lost_even_after_a_failure(mesh):
     assert not any(run.result()[1] for run in runs[::2])
     mesh.run(10)
     assert mesh.client.board.get("n") == len(runs)
+
+
+def test_a_workflow_that_is_cancelled_while_suspended_passes_its_vector_on(mesh, lost):
+    lost.add(Delta)
+    run = mesh.client.options(exclusive="n", to="peer-2").submit("write_and_sleep")
+    mesh.run(15)
+    assert not mesh.running(run)
+    run.cancel()
+    assert counted_at(mesh, "peer-3").result() == [0, True]
 
 
 def test_no_update_under_a_lease_is_lost(mesh):

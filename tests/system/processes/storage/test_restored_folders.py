@@ -76,6 +76,7 @@ class Saved:
         with TokenMesh(agents=bank.agent, takes={"tick": 60}, seed=1) as mesh:
             client, apart = mesh.connect("peer-1"), mesh.connect("peer-3")
             client.board.put("deleted", 1)
+            apart.board.increment("counter", 100)
             client.board.strong.compare_and_set("owner", None, "ada")
             client.call("transfer", n=1)
             self.running = client.options(key="k", to="peer-1").submit("tick", file=file).id
@@ -83,6 +84,7 @@ class Saved:
             mesh.run(15)
             self.alone = apart.submit("tick", file=file)
             assert self.alone.copies == 1
+            client.board.delete("counter")  # Only its reset keeps the 100 out of the sum.
             for number, board in enumerate((client.board, apart.board)):
                 board.put("register", number)
                 board.increment("counter", 5)

@@ -12,7 +12,7 @@ from protocols.voting.blocks import decode_block
 from protocols.voting.commands import AskLease, FollowElectorate, LeaseAction
 from protocols.voting.events import LeaseAnswered
 from protocols.voting.leases import ASKED_LIMIT, SERVED_PER_PEER, TTL_LIMIT_MS
-from protocols.voting.ledger import Acquire, Release, Renew
+from protocols.voting.ledger import Acquire, Release, Renew, with_vector
 from protocols.voting.messages import LeaseAnswer, LeaseAsk
 from tests.support.protocols.members import down, up
 from tests.support.protocols.voting_machines import LogMesh, LogPeer, bundle_of
@@ -85,6 +85,15 @@ def test_a_peer_that_is_no_elector_asks_one_more_than_may_lie(n: int) -> None:
     other = granted(ask(mesh, outsider, 4, acquire(outsider, more="2")))
     assert other > token
     assert all(member.blamed == [] for member in mesh.peers)
+
+
+def test_a_peer_that_is_no_elector_leaves_and_inherits_a_vector() -> None:
+    mesh, outsider = mesh_with_an_outsider()
+    token = granted(ask(mesh, outsider, 1, acquire(outsider)))
+    renewal = with_vector(Renew("tasks/k", token, TTL_MS), b"earlier")
+    assert ask(mesh, outsider, 2, renewal).vector == b"earlier"
+    ask(mesh, outsider, 3, with_vector(Release("tasks/k", token), b"seen"))
+    assert ask(mesh, outsider, 4, acquire(outsider, more="2")).vector == b"seen"
 
 
 def test_a_lease_that_another_holds_is_refused_and_the_answer_says_so() -> None:

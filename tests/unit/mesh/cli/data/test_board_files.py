@@ -42,7 +42,10 @@ def test_a_bad_line_is_named_before_any_entry_is_given(tmp_path, fields, words):
         pass
 
 
-@pytest.mark.parametrize("text", ['{"key": "a", "value": 1, "ttl": 60}', "key,value,ttl\na,1,1m"])
+@pytest.mark.parametrize(
+    "text",
+    ['{"key": "a", "value": 1, "ttl": 60}', "key,value,ttl\na,1,1m", "KEY,Value,TTL,type\na,1,60,"],
+)
 def test_a_time_to_live_counts_from_the_import(tmp_path, monkeypatch, text):
     monkeypatch.setattr("time.time", lambda: 1000)
     assert read(tmp_path, text)[0].expires == 1060
