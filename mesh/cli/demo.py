@@ -1,4 +1,4 @@
-"""The demo command: five peers audit code or answer a question, and one is killed half-way."""
+"""The demo command: agents audit code or answer a question, and a peer is killed half-way."""
 
 import os
 import shutil
@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from mesh.demo.research import Inquiry
     from mesh.storage.folder import MeshFolder
 
-CONVERGE_S = 60.0
+CONVERGE_S = 180.0
 
 
 class RunningMesh:
@@ -69,8 +69,13 @@ def demo(
         typer.Option("--limit", min=1, help="Audit only this many files, choosing the largest."),
     ] = None,
     liar: Annotated[
-        bool, typer.Option("--liar", help="Add two more peers, one of them with a juror that lies.")
-    ] = False,
+        bool | None,
+        typer.Option(
+            "--liar/--no-liar",
+            help="By default seven peers run, and one has a juror that lies. --no-liar runs five "
+            "honest ones.",
+        ),
+    ] = None,
     out: Annotated[Path, typer.Option("--out", help="The folder to write the report to.")] = Path(
         "mesh-demo"
     ),
@@ -110,7 +115,7 @@ def demo(
     ] = False,
     as_json: JsonOption = False,
 ) -> None:
-    """Run a demo in which agents audit a source tree, and finish although a peer is killed.
+    """Run a demo in which a swarm audits a source tree, although one peer dies and one lies.
 
     With --ask, agents use a small language model to write a report on a question instead.
 
@@ -138,7 +143,7 @@ def demo(
     options = DemoOptions(path=path, out=out, limit=limit or 0, chaos=chaos)
     try:
         check(options)
-        outcome = _run(options, verify, liar, ui)
+        outcome = _run(options, verify, liar is not False, ui)
     except NothingToAudit as error:
         fail(str(error), USAGE)
     except TaskWentWrong as error:

@@ -1,7 +1,9 @@
 """An audit from plan to votes: on the mesh, or in one process with the same functions."""
 
 import time
+from collections import Counter
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -9,13 +11,15 @@ import msgspec
 
 from mesh.demo import merging, planning
 from mesh.demo.analysers import ANALYSERS
+from mesh.demo.cases import FINDINGS, Ruling
 from mesh.demo.chaos import Chaos, Kill
 from mesh.demo.crew import Stream, TaskWentWrong, gather, gather_all
-from mesh.demo.deciding import Settled, settle
+from mesh.demo.deciding import Settled
 from mesh.demo.face import DemoMesh, Outcome
-from mesh.demo.findings import Finding, Judgement, Note, Scan, Verdict, digest
-from mesh.demo.narration import Narrator
+from mesh.demo.findings import Finding, Judgement, Note, Scan, digest
+from mesh.demo.narration import AUCTION, BLACKBOARD, GOSSIP, TASKS, Narrator, about, counted
 from mesh.demo.review import REVIEWERS
+from mesh.demo.watching import watch
 
 BATCH = 1_000
 """Findings in one batch for the merger, a few hundred kilobytes."""
@@ -79,28 +83,22 @@ def audit_alone(
 def audit_on_mesh(
     root: Path, limit: int, top: int, mesh: DemoMesh, narrator: Narrator, chaos: bool
 ) -> Audit:
-    """The audit by the crew on a mesh, with a peer killed half-way where `chaos` is set.
+    """The audit by the agents on a mesh, with a peer killed half-way where `chaos` is set.
 
     Raises:
-        TaskWentWrong: a plan, merge, review or count failed. A scan that fails is a note.
+        TaskWentWrong: a plan, merge, review or vote failed. A scan that fails is a note.
     """
     begin = time.perf_counter()
+    _introduce(mesh, narrator)
     plan = _one(mesh, planning.Plan, "plan_audit", root=str(root), limit=limit)
-    narrator.say(f"planned {len(plan.units)} tasks over {len(plan.files)} files")
+    narrator.say(about(TASKS, f"planned {len(plan.units)} tasks over {len(plan.files)} files"))
     trouble = Chaos(mesh, narrator, chaos)
     try:
         scans, ended, failed = _scan(root, plan, mesh, narrator, trouble)
         merged = _merge(mesh, scans, top)
         candidates = [finding for each in merged for finding in each.candidates]
         highest = _one(mesh, list[Finding], "rank_findings", candidates=_plain(candidates), top=top)
-        narrator.say(f"three reviewers judge the {len(highest)} highest findings")
-        verdicts = _review(mesh, root, highest)
-        judgements = _one(
-            mesh, list[Judgement], "count_votes",
-            findings=_plain(highest), verdicts=_plain(verdicts),
-        )  # fmt: skip
-        narrator.say(f"all jurors vote on each of the {len(highest)}, and settle it")
-        settled = settle(mesh, root, highest)
+        rulings = _review(mesh, root, highest, narrator)
         seconds = time.perf_counter() - begin
     finally:
         trouble.close()
@@ -109,7 +107,7 @@ def audit_on_mesh(
         files=len(plan.files),
         tasks=len(plan.units),
         findings=[finding for each in merged for finding in each.findings],
-        judgements=judgements,
+        judgements=[ruling.judgement for ruling in rulings],
         notes=_notes(scans),
         duplicates=sum(each.duplicates for each in merged),
         seconds=seconds,
@@ -117,7 +115,7 @@ def audit_on_mesh(
         failed=failed,
         kills=trouble.kills,
         rerun=trouble.rerun,
-        settled=settled,
+        settled=[ruling.settled for ruling in rulings if ruling.settled is not None],
         root_public=mesh.root_public(),
     )
 
@@ -136,6 +134,15 @@ def batches(scans: Iterable[Scan]) -> list[list[Finding]]:
     return cut
 
 
+def _introduce(mesh: DemoMesh, narrator: Narrator) -> None:
+    """Tells what one peer has learnt about the others."""
+    with closing(mesh.connect()) as client:
+        alive = [row for row in client.peers() if row["state"] == "alive"]
+    skills = {skill for row in alive for skill in row["skills"]}
+    text = f"{len(alive)} peers have found each other, and know who offers which of their"
+    narrator.say(about(GOSSIP, f"{text} {len(skills)} skills"))
+
+
 def _scan(
     root: Path, plan: planning.Plan, mesh: DemoMesh, narrator: Narrator, trouble: Chaos
 ) -> tuple[list[Scan], int, int]:
@@ -147,6 +154,7 @@ def _scan(
         if some
     ]
     scans: list[Scan] = []
+    won = Counter[str]()
     done = failed = worked_us = 0
     work_us = sum(unit.weight_us for unit in plan.units)
     for arrival in gather(mesh, streams):
@@ -154,14 +162,17 @@ def _scan(
         done += 1
         if arrival.outcome.state == "done":
             scans.append(msgspec.convert(arrival.outcome.value, Scan))
+            won[arrival.outcome.producer or "an unknown peer"] += 1
         else:
             failed += 1
             scans.append(_failed(unit, arrival.outcome))
-            narrator.say(f"failed: {unit.analyser} of {unit.path}: {arrival.outcome.error}")
+            error = str(arrival.outcome.error).partition("\n")[0]
+            narrator.say(about(TASKS, f"failed: {unit.analyser} of {unit.path}: {error}"))
         worked_us += unit.weight_us
         share = worked_us / work_us
         narrator.progress(done, len(plan.units), share)
         trouble.see(arrival, f"{unit.analyser} of {unit.path}", done, share)
+    narrator.say(about(AUCTION, f"scans won: {counted(won) or 'none'}"))
     return scans, done, failed
 
 
@@ -179,16 +190,17 @@ def _merge(mesh: DemoMesh, scans: list[Scan], top: int) -> list[merging.Merged]:
     return [msgspec.convert(outcome.value, merging.Merged) for outcome in outcomes["merger"]]
 
 
-def _review(mesh: DemoMesh, root: Path, highest: Sequence[Finding]) -> list[Verdict]:
-    """Every reviewer's verdict on every finding, side by side."""
+def _review(
+    mesh: DemoMesh, root: Path, highest: Sequence[Finding], narrator: Narrator
+) -> list[Ruling]:
+    """Has the findings put on the blackboard, and waits for what the agents make of them."""
     if not highest:
         return []
-    inputs = [{"root": str(root), "finding": _plain(finding)} for finding in highest]
-    streams = [Stream(name, f"review_{name}", inputs) for name in REVIEWERS]
-    outcomes = gather_all(mesh, streams)
-    return [
-        msgspec.convert(outcome.value, Verdict) for name in REVIEWERS for outcome in outcomes[name]
-    ]
+    audit = _one(mesh, str, "post_findings", root=str(root), findings=_plain(highest))
+    narrator.say(about(BLACKBOARD, f"the {len(highest)} highest findings are under {FINDINGS}"))
+    narrator.say(about(BLACKBOARD, "from here on, agents react to entries and nobody directs them"))
+    with closing(mesh.connect()) as client:
+        return watch(client, audit, len(highest), narrator)
 
 
 def _one(mesh: DemoMesh, kind: type[T], skill: str, **inputs: Any) -> T:

@@ -7,7 +7,7 @@ import msgspec
 
 from mesh.demo.crew import Arrival
 from mesh.demo.face import DemoMesh, Outcome
-from mesh.demo.narration import Narrator
+from mesh.demo.narration import FAULT, GOSSIP, TASKS, Narrator, about
 
 POLL_S = 0.05
 HALF = 0.5
@@ -58,7 +58,7 @@ class Chaos:
         outcome = arrival.outcome
         if outcome.attempts > 1:
             self._tell_rerun(outcome, what)
-        if self._wanted and HALF <= share < 1.0:
+        if self._wanted and share >= HALF:
             self._wanted = False
             self._kill(done)
 
@@ -72,9 +72,9 @@ class Chaos:
         self.rerun.append(what)
         if len(self.rerun) <= RETOLD:
             who = f" by {outcome.producer}" if outcome.producer else ""
-            self._narrator.say(f"re-run: {what}, attempt {outcome.attempts}{who}")
+            self._narrator.say(about(TASKS, f"re-run: {what}, attempt {outcome.attempts}{who}"))
         elif len(self.rerun) == RETOLD + 1:
-            self._narrator.say("re-run: further tasks are counted in the summary")
+            self._narrator.say(about(TASKS, "re-run: further tasks are counted in the summary"))
 
     def _kill(self, done: int) -> None:
         client = self._mesh.connect()
@@ -84,15 +84,13 @@ class Chaos:
         finally:
             client.close()
         if all(row["state"] != "alive" for row in others):
-            self._narrator.say("there is no second peer, so none is killed")
+            self._narrator.say(about(FAULT, "there is no second peer, so none is killed"))
             return
         kill = Kill(peer=victim, after=time.monotonic() - self._begin, tasks_done=done)
         self._mesh.kill(victim)
         self.kills.append(kill)
-        self._narrator.say(
-            f"killed {victim}, which leads the audit's tasks, with SIGKILL, and deleted its disk; "
-            f"{done} tasks done"
-        )
+        text = f"killed {victim}, which leads the audit's tasks, with SIGKILL, and deleted its disk"
+        self._narrator.say(about(FAULT, text))
         self._watcher = threading.Thread(
             target=self._watch, args=(kill, time.monotonic()), name="watcher", daemon=True
         )
@@ -109,7 +107,7 @@ class Chaos:
                     text = (
                         f"{kill.peer} is known to be dead, {kill.known_after:.2f} s after the kill"
                     )
-                    self._narrator.say(text)
+                    self._narrator.say(about(GOSSIP, text))
                     return
                 self._stop.wait(POLL_S)
         finally:

@@ -3,22 +3,24 @@
 The command line gives the real mesh; tests give one that lives in their process.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, Protocol
 
 from mesh.demo.findings import Finding
+from mesh.local.generated.board import Board
 
 AGENTS = Path(__file__).parent / "agents"
 
 _HOSTED = {
     "peer-1": ("planner", "merger", "security", "evidence", "juror"),
-    "peer-2": ("lint", "exposure", "juror"),
+    "peer-2": ("lint", "exposure", "clerk", "juror"),
     "peer-3": ("security", "complexity", "idiom", "juror"),
-    "peer-4": ("security", "complexity", "evidence", "juror"),
+    "peer-4": ("security", "complexity", "evidence", "clerk", "juror"),
     "peer-5": ("planner", "merger", "lint", "exposure", "idiom", "juror"),
 }
-_MORE = {"peer-6": ("juror",), "peer-7": ("liar",)}
+LIAR = "peer-7"
+_MORE = {"peer-6": ("juror",), LIAR: ("liar",)}
 """With a liar there are seven peers: a peer is killed besides, and f = 2 of them may fail."""
 
 AGENTS_BY_PEER: dict[str, list[Path]] = {
@@ -62,42 +64,6 @@ class Outcome(Protocol):
         """The peer whose attempt counts."""
 
 
-class DemoVote(Protocol):
-    """What one juror said."""
-
-    @property
-    def peer(self) -> str:
-        """Its name."""
-
-
-class DemoDecision(Protocol):
-    """What the jurors settled."""
-
-    @property
-    def outcome(self) -> Any:
-        """What won; None where it is undecided."""
-
-    @property
-    def status(self) -> str:
-        """``certified``, ``leaning`` or ``undecided``."""
-
-    @property
-    def margin(self) -> int:
-        """How clearly."""
-
-    @property
-    def needed(self) -> int:
-        """What the margin must exceed to be beyond any liar's reach."""
-
-    @property
-    def dissent(self) -> Sequence[DemoVote]:
-        """Who said something else."""
-
-    @property
-    def certificate(self) -> bytes:
-        """The proof."""
-
-
 class DemoClient(Protocol):
     """The part of `mesh.Client` that the demo uses."""
 
@@ -110,13 +76,21 @@ class DemoClient(Protocol):
     ) -> Iterator[tuple[int, Outcome]]:
         """One task per input; each with its index as it ends."""
 
-    def decide(
-        self, skill: str, input: dict[str, Any], *, options: Sequence[str], close: float
-    ) -> DemoDecision:
-        """A ballot of all electors on what a skill returns."""
+    @property
+    def board(self) -> Board:
+        """The blackboard."""
+
+    def reactions(self) -> list[dict[str, Any]]:
+        """How many tasks of each reaction are pending, and how many have failed."""
+
+    def why(self, task: str, /) -> dict[str, Any]:
+        """A task's attempts, with the auction of each."""
+
+    def tasks(self, *states: str, skill: str) -> list[dict[str, Any]]:
+        """The newest tasks of a skill in these states."""
 
     def peers(self) -> list[dict[str, Any]]:
-        """Every peer as the mesh sees it: at least ``name``, ``id`` and ``state``."""
+        """Every peer as the mesh sees it: at least ``name``, ``state`` and ``skills``."""
 
     def close(self) -> None:
         """Lets go of the connection."""

@@ -1,10 +1,24 @@
 """What the demo tells people while it runs: live on a terminal, plain lines elsewhere."""
 
 import time
+from collections.abc import Mapping
 from typing import Protocol, TextIO
 
 PLAIN_STEPS = 10
 """Lines of progress from start to end where there is no terminal."""
+GOSSIP, AUCTION, BLACKBOARD, VOTE = "gossip", "auction", "blackboard", "vote"
+TASKS, FAULT = "tasks", "fault"
+
+
+def about(part: str, text: str) -> str:
+    """Returns a line that begins with the part of the mesh that is at work."""
+    # Paths and reasons come from the audited tree, and must not control the terminal.
+    return f"{part:<{len(BLACKBOARD)}}  {''.join(filter(str.isprintable, text))}"
+
+
+def counted(counts: Mapping[str, int]) -> str:
+    """Returns a list such as ``12 by peer-1, 7 by peer-2``."""
+    return ", ".join(f"{counts[name]} by {name}" for name in sorted(counts))
 
 
 class Narrator(Protocol):
@@ -39,7 +53,7 @@ class PlainNarrator:
         step = PLAIN_STEPS if done == total else int(share * PLAIN_STEPS)
         if step > self._step:
             self._step = step
-            self.say(f"{done} of {total} tasks done, {share:.0%} of the work")
+            self.say(about(TASKS, f"{done} of {total} tasks done, {share:.0%} of the work"))
 
     def close(self) -> None:
         """Nothing to put away."""

@@ -60,7 +60,7 @@ def _summary(audit: Audit) -> Iterator[str]:
     yield (
         f"{files}, **{len(audit.findings)} findings**: {severities}. "
         f"{audit.duplicates} more were duplicates of these, seen by a second tool or twice. "
-        f"Of the {len(audit.judgements)} highest, the reviewers confirmed {confirmed}."
+        f"Of the {len(audit.judgements)} highest, the reviewers and jurors confirmed {confirmed}."
     )
     tools = Counter(finding.tool for finding in audit.findings)
     yield ""
@@ -79,11 +79,17 @@ def _highest(audit: Audit) -> Iterator[str]:
     yield "|---:|---|---|---|---|---|"
     for number, judgement in enumerate(audit.judgements, 1):
         finding = judgement.finding
-        verdict = "confirmed" if judgement.confirmed else "rejected"
         yield (
             f"| {number} | `{finding.place}` | {finding.severity} | {_rules(finding)} "
-            f"| {_cell(finding.message)} | {verdict} {judgement.tally} |"
+            f"| {_cell(finding.message)} | {_verdict(audit, judgement)} |"
         )
+
+
+def _verdict(audit: Audit, judgement: Judgement) -> str:
+    for vote in audit.settled:
+        if vote.finding == judgement.finding.key:
+            return f"{vote.outcome or 'left undecided'} by the jurors, after {judgement.tally}"
+    return f"{'confirmed' if judgement.confirmed else 'rejected'} {judgement.tally}"
 
 
 def _rules(finding: Finding) -> str:
@@ -118,11 +124,13 @@ def _around(root: Path, finding: Finding) -> str:
 def _votes(audit: Audit) -> Iterator[str]:
     yield "Each reviewer has a rule of its own: is the *evidence* there and can it run; is it"
     yield "*exposed* to callers whom the author does not know; is it a harmless *idiom*."
+    yield "The two with the best bids review a finding. If they disagree, the jurors decide, as"
+    yield "they always do for the highest finding."
     for number, judgement in enumerate(audit.judgements, 1):
         yield ""
         yield (
             f"{number}. `{judgement.finding.place}` {_rules(judgement.finding)}: "
-            f"**{'confirmed' if judgement.confirmed else 'rejected'} {judgement.tally}**"
+            f"**{_verdict(audit, judgement)}**"
         )
         for vote in judgement.votes:
             word = "confirms" if vote.confirm else "rejects"

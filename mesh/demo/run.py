@@ -10,7 +10,7 @@ from mesh.demo.audit import Audit, audit_alone, audit_on_mesh
 from mesh.demo.deciding import write_certificates
 from mesh.demo.face import DemoMesh, Explainer
 from mesh.demo.findings import order
-from mesh.demo.narration import Narrator
+from mesh.demo.narration import TASKS, Narrator, about
 from mesh.demo.report import report
 from mesh.demo.sarif import sarif
 from mesh.demo.sources import find_sources, standard_library
@@ -145,7 +145,7 @@ def run_demo(options: DemoOptions, mesh: DemoMesh, narrator: Narrator) -> DemoOu
     """
     root = options.root
     check(options)
-    narrator.say(f"auditing {options.name}")
+    narrator.say(about(TASKS, f"auditing {options.name}"))
     audit = audit_on_mesh(root, options.limit, options.top, mesh, narrator, options.chaos)
     return write(audit, options)
 
@@ -210,7 +210,7 @@ def verify(options: DemoOptions, outcome: DemoOutcome, narrator: Narrator) -> De
     Returns:
         The outcome, with its last four fields filled in.
     """
-    narrator.say("the same in one process, without the mesh")
+    narrator.say(about(TASKS, "the same in one process, without the mesh"))
     alone = audit_alone(options.root, options.limit, options.top, narrator.progress)
     return msgspec.structs.replace(
         outcome,

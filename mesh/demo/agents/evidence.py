@@ -1,15 +1,6 @@
-"""Reviews findings: is what the rule names really there, and can it run?"""
+"""Reviews findings: is the problem really there, and can it run? It knows complexity best."""
 
-from pathlib import Path
+from mesh.demo.review.evidence import review_evidence
+from mesh.demo.reviewing import reviewer
 
-from mesh.agent import Agent
-from mesh.demo.findings import Finding, Verdict
-from mesh.demo.review import evidence
-
-agent = Agent("evidence")
-
-
-@agent.skill(version="1", timeout=120, retries=3)
-def review_evidence(root: str, finding: Finding) -> Verdict:
-    """Is what the rule names really there, and can it run?"""
-    return evidence.review_evidence(Path(root), finding)
+agent = reviewer("evidence", review_evidence, costs={"complexity": 1, "lint": 10, "security": 100})

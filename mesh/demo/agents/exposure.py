@@ -1,15 +1,6 @@
-"""Reviews findings: may strangers reach it?"""
+"""Reviews findings: can unknown callers reach the problem? It bids only on security."""
 
-from pathlib import Path
+from mesh.demo.review.exposure import review_exposure
+from mesh.demo.reviewing import reviewer
 
-from mesh.agent import Agent
-from mesh.demo.findings import Finding, Verdict
-from mesh.demo.review import exposure
-
-agent = Agent("exposure")
-
-
-@agent.skill(version="1", timeout=120, retries=3)
-def review_exposure(root: str, finding: Finding) -> Verdict:
-    """May strangers reach it?"""
-    return exposure.review_exposure(Path(root), finding)
+agent = reviewer("exposure", review_exposure, costs={"security": 1})

@@ -1,15 +1,6 @@
-"""Reviews findings: is it a known harmless idiom?"""
+"""Reviews findings: is it a known harmless idiom? It knows lint best."""
 
-from pathlib import Path
+from mesh.demo.review.idiom import review_idiom
+from mesh.demo.reviewing import reviewer
 
-from mesh.agent import Agent
-from mesh.demo.findings import Finding, Verdict
-from mesh.demo.review import idiom
-
-agent = Agent("idiom")
-
-
-@agent.skill(version="1", timeout=120, retries=3)
-def review_idiom(root: str, finding: Finding) -> Verdict:
-    """Is it a known harmless idiom?"""
-    return idiom.review_idiom(Path(root), finding)
+agent = reviewer("idiom", review_idiom, costs={"lint": 1, "security": 10, "complexity": 10})

@@ -27,7 +27,7 @@ def test_the_audit_is_shown_while_it_runs_and_until_enter_is_pressed(browser, tm
             visit(page, url)
             expect(rows(page, "Runs").first).to_be_visible()
             assert any("press Enter" in line for line in demo.stderr)
-            expect(page.locator(".health")).to_contain_text("4 of 5 peers")
+            expect(page.locator(".health")).to_contain_text("6 of 7 peers")
             visit(page, f"{url}decisions")
             expect(rows(page, "Decisions").first).to_be_visible()
             visit(page, f"{url}mesh")

@@ -40,6 +40,7 @@ def test_the_example_of_the_readme_runs_outside_the_checkout(tmp_path, installat
     installation(tmp_path, environment / "bin" / "python")
     assert (environment / "bin" / "mesh").exists()
     printed = run(ROOT / "README.md", installed=environment)
+    assert "add an index: approved" in printed
     assert "A new teapot is on its way." in printed.rpartition("Send this reply?")[2]
     assert printed.count("Answer this complaint") == 1, "the model is asked once"
 

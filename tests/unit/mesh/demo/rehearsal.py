@@ -1,7 +1,8 @@
-"""A mesh that lives in the test's process: real agents and real encodings, made-up peers."""
+"""A mesh in the test's process. Scans run on made-up peers, and the swarm in a `LocalMesh`."""
 
 import random
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
@@ -10,6 +11,7 @@ from mesh.agent.process.loading import load_agents
 from mesh.demo.face import AGENTS_BY_PEER
 from mesh.local.errors import TaskFailed
 from mesh.local.ipc.codec import encode_value
+from mesh.testing import LocalMesh
 
 
 class Ended(NamedTuple):
@@ -23,27 +25,25 @@ class Ended(NamedTuple):
     producer: str | None
 
 
-class Decided(NamedTuple):
-    """How one ballot ended."""
-
-    outcome: Any
-    status: str
-    margin: int
-    needed: int
-    dissent: tuple[Any, ...]
-    certificate: bytes
+def swarm_of(placed: dict[str, list[Path]], seed: int = 1) -> LocalMesh:
+    """The demo's agents on simulated peers."""
+    agents = {
+        peer: [each for file in files for each in load_agents(str(file), own_process=False)]
+        for peer, files in placed.items()
+    }
+    return LocalMesh(peers=len(agents), agents=agents, seed=seed)
 
 
 class Rehearsal:
     """Runs each skill where a peer that hosts it is alive, in a shuffled order."""
 
-    def __init__(self, seed: int = 1, failing: Iterable[str] = ()) -> None:
+    def __init__(self, swarm: LocalMesh, seed: int = 1, failing: Iterable[str] = ()) -> None:
+        self.swarm = swarm
         self.rng = random.Random(seed)
         self.failing = set(failing)
         self.killed: list[str] = []
         self.called: list[str] = []
         self.reruns_due = 0
-        self.decided = 0
         self._hosted: dict[str, list[str]] = {}
         self._skills: dict[str, Any] = {}
         for peer, files in AGENTS_BY_PEER.items():
@@ -63,16 +63,11 @@ class Rehearsal:
     def root_public(self) -> bytes:
         return b"root"
 
-    def votes(self, skill: str, inputs: dict[str, Any]) -> Decided:
-        """A ballot of those that host a skill, all of whom say the same."""
-        self.decided += 1
-        said = self.run(skill, inputs).value
-        hosts = [peer for peer in self._hosted[skill] if peer not in self.killed]
-        return Decided(said, "certified", len(hosts), 1, (), f"proof of {said}".encode())
-
     def run(self, skill: str, inputs: dict[str, Any]) -> Ended:
         """One task, through the very encodings that a worker uses."""
         self.called.append(skill)
+        if skill == "post_findings":
+            return Ended("t", "done", self.swarm.client.call(skill, **inputs), None, 1, None)
         signature = self._skills[skill].signature
         hosts = [peer for peer in self._hosted[skill] if peer not in self.killed]
         assert hosts, f"nobody is left for {skill}"
@@ -107,18 +102,19 @@ class RehearsedClient:
         for index, each in numbered:
             yield index, self._mesh.run(skill, each)
 
-    def decide(
-        self, skill: str, input: dict[str, Any], *, options: Sequence[str], close: float
-    ) -> Decided:
-        decided = self._mesh.votes(skill, input)
-        assert decided.outcome in options
-        return decided
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._mesh.swarm.client, name)
+
+    def reactions(self) -> list[dict[str, Any]]:
+        """The demo asks for these once in each poll, so virtual time passes here."""
+        self._mesh.swarm.run(0.25)
+        return self._mesh.swarm.client.reactions()
 
     def peers(self) -> list[dict[str, Any]]:
         return [
             {
                 "name": name,
-                "id": f"id-of-{name}",
+                "skills": [file.stem for file in AGENTS_BY_PEER[name]],
                 "state": "dead" if name in self._mesh.killed else "alive",
             }
             for name in AGENTS_BY_PEER

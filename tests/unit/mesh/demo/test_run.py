@@ -16,8 +16,14 @@ from mesh.demo.face import AGENTS_BY_PEER, DemoClient, DemoMesh, placed
 from mesh.demo.findings import Finding
 from mesh.demo.narration import PlainNarrator, TerminalNarrator, narrator_for
 from mesh.demo.run import DemoOptions, NothingToAudit, run_demo, verify
-from tests.unit.mesh.demo.rehearsal import Ended, Rehearsal, RehearsedClient
+from tests.unit.mesh.demo.rehearsal import Ended, Rehearsal, RehearsedClient, swarm_of
 from tests.unit.mesh.demo.trees import make_tree
+
+
+@pytest.fixture(scope="module")
+def swarm():
+    with swarm_of(AGENTS_BY_PEER) as made:
+        yield made
 
 
 def options(tmp_path: Path, **changes: Any) -> DemoOptions:
@@ -29,11 +35,11 @@ def options(tmp_path: Path, **changes: Any) -> DemoOptions:
 
 
 def told(stream: io.StringIO) -> list[str]:
-    return [line.split(" s  ", 1)[1] for line in stream.getvalue().splitlines()]
+    return [line.split(maxsplit=3)[3] for line in stream.getvalue().splitlines()]
 
 
-def test_a_run_with_a_kill_loses_nothing_and_verifies(tmp_path: Path) -> None:
-    mesh = Rehearsal()
+def test_a_run_with_a_kill_loses_nothing_and_verifies(swarm, tmp_path: Path) -> None:
+    mesh = Rehearsal(swarm)
     stream = io.StringIO()
     chosen = options(tmp_path)
     outcome = run_demo(chosen, mesh, PlainNarrator(stream))
@@ -57,27 +63,30 @@ def test_a_run_with_a_kill_loses_nothing_and_verifies(tmp_path: Path) -> None:
     assert json.loads(json.dumps(verified.to_json()))["verified"] is True
 
 
-def test_the_findings_are_the_same_whatever_the_order_and_the_kill(tmp_path: Path) -> None:
+def test_the_findings_are_the_same_whatever_the_order_and_the_kill(swarm, tmp_path: Path) -> None:
     digests = {
         run_demo(
-            options(tmp_path, chaos=seed % 2 == 0), Rehearsal(seed), PlainNarrator(io.StringIO())
+            options(tmp_path, chaos=seed % 2 == 0),
+            Rehearsal(swarm, seed),
+            PlainNarrator(io.StringIO()),
         ).sha256
         for seed in range(4)
     }
     assert len(digests) == 1
 
 
-def test_jurors_settle_every_reviewed_finding_and_the_report_carries_the_certificates(
-    tmp_path: Path,
+def test_jurors_settle_the_disputes_and_the_report_carries_the_certificates(
+    swarm, tmp_path: Path
 ) -> None:
-    mesh = Rehearsal()
-    outcome = run_demo(options(tmp_path), mesh, PlainNarrator(io.StringIO()))
-    assert outcome.decided == outcome.certified == outcome.reviewed == mesh.decided == 5
-    assert "settled by vote: 5, 5 certified" in outcome.lines()
+    outcome = run_demo(options(tmp_path), Rehearsal(swarm), PlainNarrator(io.StringIO()))
+    reviews = json.loads((tmp_path / "out" / "findings.json").read_text())["reviews"]
+    voted = 1 + sum(len({vote["confirm"] for vote in each["votes"]}) == 2 for each in reviews[1:])
+    assert 1 < outcome.decided == outcome.certified == voted < outcome.reviewed
+    assert f"settled by vote: {voted}, {voted} certified" in outcome.lines()
     report = Path(outcome.report).read_text()
     folder = tmp_path / "out" / "certificates"
-    for number in range(1, 6):
-        assert (folder / f"{number:02}.cert").read_bytes().startswith(b"proof of ")
+    for number in range(1, voted + 1):
+        assert b"judge_finding" in (folder / f"{number:02}.cert").read_bytes()
         assert f"`certificates/{number:02}.cert`" in report
     assert (folder / "root.pub").read_bytes() == b"root"
 
@@ -101,18 +110,18 @@ def test_the_liar_is_a_juror_that_says_the_opposite(tmp_path: Path) -> None:
     }
 
 
-def test_no_chaos_leaves_every_peer_be(tmp_path: Path) -> None:
-    mesh = Rehearsal()
+def test_no_chaos_leaves_every_peer_be(swarm, tmp_path: Path) -> None:
+    mesh = Rehearsal(swarm)
     outcome = run_demo(options(tmp_path, chaos=False), mesh, PlainNarrator(io.StringIO()))
     assert mesh.killed == outcome.peers_killed == []
     assert "peers killed: none" in outcome.lines()
     assert "no peer was killed" in Path(outcome.report).read_text()
 
 
-def test_a_changed_tree_does_not_verify(tmp_path: Path) -> None:
+def test_a_changed_tree_does_not_verify(swarm, tmp_path: Path) -> None:
     chosen = options(tmp_path)
     narrator = PlainNarrator(io.StringIO())
-    outcome = run_demo(chosen, Rehearsal(), narrator)
+    outcome = run_demo(chosen, Rehearsal(swarm), narrator)
     (tmp_path / "tree" / "latin.py").write_text("import os\nexec(os.name)\n")
     verified = verify(chosen, outcome, narrator)
     assert verified.verified is False
@@ -120,22 +129,22 @@ def test_a_changed_tree_does_not_verify(tmp_path: Path) -> None:
     assert any("DIFFERENT" in line for line in verified.lines())
 
 
-def test_a_task_that_fails_is_a_note_and_spoils_the_outcome(tmp_path: Path) -> None:
-    mesh = Rehearsal(failing=["latin.py"])
+def test_a_task_that_fails_is_a_note_and_spoils_the_outcome(swarm, tmp_path: Path) -> None:
+    mesh = Rehearsal(swarm, failing=["latin.py"])
     outcome = run_demo(options(tmp_path), mesh, PlainNarrator(io.StringIO()))
     assert (outcome.tasks_failed, outcome.tasks_lost, outcome.is_good) == (3, 0, False)
     assert "tasks failed: 3" in outcome.lines()
     assert "dead after 4 attempts: Crash: the worker died" in Path(outcome.report).read_text()
 
 
-def test_a_limit_is_told(tmp_path: Path) -> None:
-    outcome = run_demo(options(tmp_path, limit=2), Rehearsal(), PlainNarrator(io.StringIO()))
+def test_a_limit_is_told(swarm, tmp_path: Path) -> None:
+    outcome = run_demo(options(tmp_path, limit=2), Rehearsal(swarm), PlainNarrator(io.StringIO()))
     assert "files: 2, the largest of 6" in outcome.lines()
     assert "The 2 largest of 6 files" in Path(outcome.report).read_text()
 
 
-def test_the_report_names_every_finding_by_path_and_line(tmp_path: Path) -> None:
-    outcome = run_demo(options(tmp_path), Rehearsal(), PlainNarrator(io.StringIO()))
+def test_the_report_names_every_finding_by_path_and_line(swarm, tmp_path: Path) -> None:
+    outcome = run_demo(options(tmp_path), Rehearsal(swarm), PlainNarrator(io.StringIO()))
     text = Path(outcome.report).read_text()
     found = json.loads((tmp_path / "out" / "findings.json").read_text())
     assert found["sha256"] == outcome.sha256
@@ -150,8 +159,8 @@ def test_the_report_names_every_finding_by_path_and_line(tmp_path: Path) -> None
     assert str(tmp_path) not in text
 
 
-def test_sarif_has_what_its_readers_need(tmp_path: Path) -> None:
-    outcome = run_demo(options(tmp_path), Rehearsal(), PlainNarrator(io.StringIO()))
+def test_sarif_has_what_its_readers_need(swarm, tmp_path: Path) -> None:
+    outcome = run_demo(options(tmp_path), Rehearsal(swarm), PlainNarrator(io.StringIO()))
     log = json.loads(Path(outcome.sarif).read_text())
     assert log["version"] == "2.1.0"
     assert log["$schema"].endswith("sarif-2.1.0.json")
@@ -184,16 +193,16 @@ class Teacher:
         return f"A shell sees {source.splitlines()[-1].strip()}."
 
 
-def test_an_explainer_explains_in_the_report(tmp_path: Path) -> None:
+def test_an_explainer_explains_in_the_report(swarm, tmp_path: Path) -> None:
     chosen = options(tmp_path, explainer=Teacher())
-    outcome = run_demo(chosen, Rehearsal(), PlainNarrator(io.StringIO()))
+    outcome = run_demo(chosen, Rehearsal(swarm), PlainNarrator(io.StringIO()))
     text = Path(outcome.report).read_text()
     assert "## Explanations" in text
     assert "**`pkg/shell.py:5`** A shell sees return subprocess.call" in text
 
 
-def test_nothing_to_audit_is_said_before_any_task(tmp_path: Path) -> None:
-    mesh = Rehearsal()
+def test_nothing_to_audit_is_said_before_any_task(swarm, tmp_path: Path) -> None:
+    mesh = Rehearsal(swarm)
     (tmp_path / "empty").mkdir()
     for path, reason in ((tmp_path / "absent", "there is no"), (tmp_path / "empty", "no Python")):
         with pytest.raises(NothingToAudit, match=reason):
@@ -201,16 +210,16 @@ def test_nothing_to_audit_is_said_before_any_task(tmp_path: Path) -> None:
     assert mesh.called == []
 
 
-def test_a_tree_without_findings_has_a_report(tmp_path: Path) -> None:
+def test_a_tree_without_findings_has_a_report(swarm, tmp_path: Path) -> None:
     (tmp_path / "a.py").write_text("x = 1\n")
     chosen = DemoOptions(path=tmp_path / "a.py", out=tmp_path / "out")
     narrator = PlainNarrator(io.StringIO())
-    outcome = verify(chosen, run_demo(chosen, Rehearsal(), narrator), narrator)
+    outcome = verify(chosen, run_demo(chosen, Rehearsal(swarm), narrator), narrator)
     assert (outcome.findings, outcome.verified) == (0, True)
     assert "None." in Path(outcome.report).read_text()
 
 
-def test_a_stream_that_ends_early_is_not_taken_for_whole() -> None:
+def test_a_stream_that_ends_early_is_not_taken_for_whole(swarm) -> None:
     class ForgetfulClient(RehearsedClient):
         def map_unordered(
             self, skill: str, inputs: Iterable[dict[str, Any]]
@@ -223,15 +232,15 @@ def test_a_stream_that_ends_early_is_not_taken_for_whole() -> None:
 
     stream = Stream("planner", "plan_audit", [{"root": ".", "limit": 1}])
     with pytest.raises(TaskWentWrong, match="1 tasks did not finish"):
-        gather_all(Forgetful(), [stream])
+        gather_all(Forgetful(swarm), [stream])
 
 
-def test_what_a_client_raises_reaches_the_caller() -> None:
+def test_what_a_client_raises_reaches_the_caller(swarm) -> None:
     class Unreachable(Rehearsal):
         def connect(self) -> RehearsedClient:
             raise ConnectionError("no peer")
 
-    mesh: DemoMesh = Unreachable()
+    mesh: DemoMesh = Unreachable(swarm)
     with pytest.raises(ConnectionError, match="no peer"):
         gather_all(mesh, [Stream("a", "plan_audit", [{}]), Stream("b", "plan_audit", [{}])])
 
@@ -240,8 +249,8 @@ def as_the_demo_sees_it(client: Client) -> DemoClient:
     return client  # mypy says whether the client of scripts will do
 
 
-def test_the_last_peer_is_not_killed(tmp_path: Path) -> None:
-    mesh = Rehearsal()
+def test_the_last_peer_is_not_killed(swarm, tmp_path: Path) -> None:
+    mesh = Rehearsal(swarm)
     mesh.killed = list(AGENTS_BY_PEER)[1:]
     stream = io.StringIO()
     trouble = Chaos(mesh, PlainNarrator(stream), wanted=True)
@@ -254,7 +263,7 @@ def test_the_last_peer_is_not_killed(tmp_path: Path) -> None:
 def test_any_one_peer_may_die_and_every_agent_is_still_hosted() -> None:
     everyone = {file for files in AGENTS_BY_PEER.values() for file in files}
     assert all(file.is_file() for file in everyone)
-    assert len(everyone) == 9
+    assert len(everyone) == 10
     for dead in AGENTS_BY_PEER:
         left = {f for peer, files in AGENTS_BY_PEER.items() if peer != dead for f in files}
         assert left == everyone

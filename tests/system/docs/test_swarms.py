@@ -1,0 +1,34 @@
+"""The swarms of the README and the tutorial, in virtual time. `test_pages.py` uses real peers."""
+
+import subprocess
+import sys
+
+from mesh.agent.process.loading import load_agents
+from mesh.testing import FalseVoter, LocalMesh
+from tests.support.pages import blocks
+from tests.support.paths import ROOT
+
+
+def save(page, folder):
+    for block in blocks(ROOT / page):
+        if block.file:
+            (folder / block.file).write_text(block.text)
+
+
+def test_each_expert_of_the_readme_wins_its_own_incidents(tmp_path):
+    save("README.md", tmp_path)
+    agents = load_agents(str(tmp_path / "swarm.py"), own_process=False)
+    with LocalMesh(
+        peers=4, agents=agents, seed=1, liars={"peer-4": FalseVoter("approved")}
+    ) as mesh:
+        board = mesh.client.board
+        board.put_many({"incidents/1": "the database is slow", "incidents/2": "no network"})
+        mesh.run_until(lambda: len(list(board.ls("verdicts/"))) == 2, timeout=60)
+        assert board.get("verdicts/1") == "add an index: approved"
+        assert board.get("verdicts/2") == "reboot the router: rejected"
+
+
+def test_the_test_of_the_tutorial_passes(tmp_path):
+    save("docs/tutorial/first-swarm.md", tmp_path)
+    code = "import test_oncall as t; t.test_the_swarm_survives_a_crash_and_a_liar(0)"
+    subprocess.run([sys.executable, "-c", code], cwd=tmp_path, check=True)
