@@ -23,6 +23,7 @@ from simulations.schedule import (
     DiskTrouble,
     Fault,
     Join,
+    Lag,
     Leave,
     Lose,
     Partition,
@@ -206,6 +207,10 @@ def _partition(at_ms: float, rates: Rates, rng: random.Random) -> Partition:
     return Partition(at_ms=at_ms, one_way=rng.random() < rates.one_way, for_ms=_long(rates, rng))
 
 
+def _lag(at_ms: float, rates: Rates, rng: random.Random) -> Lag:
+    return Lag(at_ms=at_ms, peer=_victim(rng), for_ms=_long(rates, rng))
+
+
 def _bad_link(at_ms: float, rates: Rates, rng: random.Random) -> Conditions:
     """Frames from one peer, or to one, or of the whole mesh, fare badly for a while."""
     here = rng.choice((ANY, ANY, ""))
@@ -311,6 +316,7 @@ _MAKERS: dict[
     "absences": (lambda rates: rates.absences, _absence),
     "revocations": (lambda rates: rates.revocations, _revoke),
     "disasters": (lambda rates: rates.disasters, _disaster),
+    "lags": (lambda rates: rates.lags, _lag),
 }
 """Each kind's rate, and what makes one."""
 

@@ -31,6 +31,7 @@ from simulations.checkers.blackboard.board import (
     BoardShowsWhatRolesAllow,
 )
 from simulations.checkers.blackboard.claims import ClaimsAreHonoured
+from simulations.checkers.blackboard.reactions import ReactionsFollowTheBoard
 from simulations.checkers.cluster.blame import LiesAreNoticed, NobodyHonestIsBlamed
 from simulations.checkers.cluster.cut_links import WorkPassesCutLinks, has_only_lasting_cuts
 from simulations.checkers.cluster.membership import (
@@ -74,6 +75,7 @@ from simulations.clients.erasers import Erasers
 from simulations.clients.fleet import plan_calls
 from simulations.clients.homes import HomeClients
 from simulations.clients.people import People
+from simulations.clients.posters import Posters
 from simulations.clients.prices import PricedCalls
 from simulations.clients.publishers import Publishers
 from simulations.clients.queries import Queries
@@ -217,7 +219,7 @@ def _can_fail(plan: Plan) -> bool:
     harm = harm or plan.scenario.agents.poison or plan.scenario.runs.is_any
     harm = harm or plan.scenario.actors.is_any or plan.scenario.topics.batches
     harm = harm or plan.scenario.agents.priced_calls
-    harm = harm or plan.scenario.limits.tasks
+    harm = harm or plan.scenario.limits.tasks or plan.scenario.reactions.is_any
     harm = harm or plan.scenario.quotes.submissions
     is_slow = any(isinstance(fault, Slow) for fault in plan.faults)
     return bool(harm or plan.scenario.liars or not _is_peaceful(plan) or is_slow)
@@ -377,7 +379,11 @@ class Run:
         self.voters = VotingClients(
             scenario.voting, random.Random(f"{scenario.name} {plan.seed} voting")
         )
-        self._handlers = Handlers(scenario)
+        self._posters = Posters(
+            scenario.reactions, random.Random(f"{scenario.name} {plan.seed} reactions")
+        )
+        self._reactions = ReactionsFollowTheBoard(self._posters)
+        self._handlers = Handlers(scenario, self._posters.versions)
         self._workers = RemoteWorkers(
             scenario, self._handlers.executor, random.Random(f"{scenario.name} {plan.seed} workers")
         )
@@ -389,6 +395,7 @@ class Run:
             checkers=(
                 self.blobs,
                 self.writers,
+                self._reactions,
                 self.queries,
                 self._priced,
                 erasers,
@@ -456,6 +463,7 @@ class Run:
         plan_runs(scenario.tenants, self.callers, world, duration_ns, rng)
         self.actors.begin(world, duration_ns)
         self.publishers.begin(world, duration_ns)
+        self._posters.begin(world, duration_ns, self._handlers.reactions(world))
         self.customers.begin(world, duration_ns)
         self.people.begin(world, duration_ns)
         self.home_clients.begin(world, duration_ns)
@@ -469,6 +477,8 @@ class Run:
         if not world.run_until(lambda: self.injector.is_done, LEAVING_NS, SECOND_NS):
             raise Violation("peers-can-leave: a peer still has replicas, or open tasks of its own")
         self._serve()
+        if scenario.reactions.is_any:
+            self._reactions.audit(world)
         left_ns = peace + CONVERGED_NS - world.now
         if scenario.ends_early:
             world.run_until(self._is_whole, left_ns - QUIET_NS, SECOND_NS)

@@ -29,6 +29,7 @@ from simulations.clients.voting import VotingLoad
 from simulations.schedule import DiskKind, Fault, Milliseconds, Share
 from simulations.workloads.operators import OperatorLoad
 from simulations.workloads.quotes import QuoteLoad
+from simulations.workloads.reactions import ReactionLoad
 from simulations.world.keyrings import Signatures
 from simulations.world.modelled_agents import Behaviour
 from simulations.world.world import PARTITIONS
@@ -113,6 +114,8 @@ class Rates(
     """The share of cuts, and of partitions, that are in one direction."""
     bad_links: Rate = 0.0
     """Links that get slow, narrow, lossy or all of it for a while."""
+    lags: Rate = 0.0
+    """A peer's copy of the blackboard is cut off from the others for a while."""
     disks: Rate = 0.0
     disk_kinds: tuple[DiskKind, ...] = (
         "full", "failing", "hanging", "slow", "rot", "rot-in-log",
@@ -183,6 +186,7 @@ class Scenario(
     runs: RunLoad = RunLoad()
     actors: ActorLoad = ActorLoad()
     topics: TopicLoad = TopicLoad()
+    reactions: ReactionLoad = ReactionLoad()
     limits: LimitLoad = LimitLoad()
     tenants: TenantLoad = TenantLoad()
     people: PeopleLoad = PeopleLoad()

@@ -107,6 +107,13 @@ class Pause(_Fault, frozen=True, tag="pause"):
     for_ms: Milliseconds = 1_000
 
 
+class Lag(_Fault, frozen=True, tag="lag"):
+    """The blackboard's messages to and from a peer are lost, while all others arrive."""
+
+    peer: str = ANY
+    for_ms: Milliseconds = 1_000
+
+
 class Slow(_Fault, frozen=True, tag="slow"):
     """A peer's handlers take `factor` times as long; until peace, where `for_ms` is 0."""
 
@@ -219,7 +226,7 @@ class Disaster(_Fault, frozen=True, tag="disaster"):
 
 Fault = (
     Crash | Leave | Pause | Slow | Cut | Partition | Conditions | Clock | DiskTrouble | Restore
-    | Lose | Join | Blackout | Revoke | Disaster
+    | Lose | Join | Blackout | Revoke | Disaster | Lag
 )  # fmt: skip
 """Every kind of fault."""
 
@@ -227,6 +234,7 @@ KINDS: dict[str, type[Fault]] = {
     "crash": Crash,
     "leave": Leave,
     "pause": Pause,
+    "lag": Lag,
     "slow": Slow,
     "cut": Cut,
     "partition": Partition,

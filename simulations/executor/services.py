@@ -63,7 +63,7 @@ class VirtualServices:
     ) -> None:
         """Takes the peer, its command sink and views, the event files, and a timer function.
 
-        Without `files`, it answers only the commands for people's questions, messages and leaders.
+        Without `files`, it answers only for people's questions, messages, leaders and entries.
         """
         core = peer.core
         assert core is not None, "it belongs to a peer that runs"
@@ -82,7 +82,9 @@ class VirtualServices:
         admin = TokenAdmin(self.tokens, lambda: signer, views.name_of(core.peer), core.version)
         self.queue = queue = QueueService(core, leaders, driver, views.name_of, waits)
         self._personal = self._people.verbs() | admin.verbs() | queue.verbs()
+        board = BoardService(core.board, driver, peer.clock, views, waits)
         self._verbs: dict[str, Callable[[Any], Any]] = {
+            **board.verbs(),
             **BacklogService(core, driver, leaders).verbs(),
             **TopicService(core, leaders).verbs(),
             **ReactionService(core, leaders).verbs(),
@@ -90,6 +92,7 @@ class VirtualServices:
             WITHDRAW: lambda _: {"withdrawn": False},
         }
         self._listeners: list[Callable[[msgspec.Struct], None]] = [
+            board.notify,
             self._people.notify,
             queue.notify,
             leaders.notify,
@@ -97,14 +100,12 @@ class VirtualServices:
         if files is None:
             return
         self._ballots = BallotService(core, driver, views, waits)
-        board = BoardService(core.board, driver, peer.clock, views, waits)
         blobs = VirtualBlobs(peer, driver.submit, views.find_peer, after)
         outcomes = OutcomeService(driver, views.name_of, waits)
         runs = RunService(driver, views.name_of, waits)
         queries = VirtualQueries(core, peer, views, files, waits, driver, board.verbs()["strong"])
         self._verbs |= {
             **self._ballots.verbs(),
-            **board.verbs(),
             **blobs.verbs(),
             **queries.verbs(),
             **runs.verbs(),

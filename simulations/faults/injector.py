@@ -31,6 +31,7 @@ from simulations.schedule import (
     DiskTrouble,
     Fault,
     Join,
+    Lag,
     Leave,
     Lose,
     Partition,
@@ -47,7 +48,7 @@ from simulations.world.peer import SimulatedPeer
 from simulations.world.replica_disks import partitions_on
 from simulations.world.world import World
 
-PeerFault = Crash | Leave | Pause | Slow | Cut | Clock | DiskTrouble | Restore | Lose | Revoke
+PeerFault = Crash | Leave | Pause | Lag | Slow | Cut | Clock | DiskTrouble | Restore | Lose | Revoke
 LINK_DEAD_NS = 3 * SECOND_NS
 """After so long without an answer a link's heartbeat gives up."""
 GOODBYE_NS = 300 * MILLISECOND_NS
@@ -173,6 +174,9 @@ class Injector:
                 self._leave(world, fault, peer)
             case Pause():
                 self._pause(world, fault, peer)
+            case Lag():
+                note_strike(world, peer.name, fault, "lag")
+                peer.lags_until = max(peer.lags_until, world.now + to_ns(fault.for_ms))
             case Slow():
                 note_strike(world, peer.name, fault, "slow")
                 peer.speed = 1 / fault.factor
@@ -558,6 +562,7 @@ class Injector:
                 self._remove(peer, "left")
         for peer in world.peers:
             peer.fuse = None
+            peer.lags_until = 0
             peer.disk.mend()
             peer.speed = 1.0
             peer.clocks.mend(world.now)

@@ -20,12 +20,14 @@ from protocols.tasks.actors import mailboxes
 from protocols.tasks.events import ChildrenAccepted, RunJobs, RunQuote, StopQuote, TasksAccepted
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import NOTE, Noted
+from protocols.tasks.reactions import reactions, share
 from simulations.clients.tenants import TenantLoad
 from simulations.executor.executor import HandlerExecutor, Job
 from simulations.executor.hosted_agents import HandlerSkill, HostedAgents
 from simulations.executor.services import VirtualServices
 from simulations.handlers import counters, limited, plain, subscribers, tenants, workflows
 from simulations.handlers.attempt import ATTEMPT, Attempt
+from simulations.handlers.reactors import reactor
 from simulations.handlers.specialists import specialist
 from simulations.scenario import Scenario
 from simulations.workloads.programs import RACED, encoded
@@ -39,12 +41,13 @@ from simulations.world.world import World
 class Handlers:
     """The real handlers of one run, which every peer hosts."""
 
-    def __init__(self, scenario: Scenario) -> None:
+    def __init__(self, scenario: Scenario, reactor_versions: tuple[str, ...] = ()) -> None:
         """The skills of runs are hosted where there are runs, or clients who call one of them."""
         self._load = load = scenario.runs
         self._deadlock_ns = scenario.actors.deadlock_ms * MILLISECOND_NS or mailboxes.DEADLOCK_NS
         self._agent = agent = Agent("simulated")
         self._hosted: HostedAgents | None = None
+        self._reactors = [reactor(version) for version in reactor_versions]
         self._has_specialists = bool(scenario.quotes.submissions)
         agent.skill(slots=1, retries=5, timeout=60)(plain.nest)
         if scenario.actors.is_any:
@@ -67,7 +70,11 @@ class Handlers:
     def _agents(self, world: World) -> HostedAgents:
         if self._hosted is None:
             hosts = {
-                peer.name: [self._agent, *map(specialist, agents_at(at) * self._has_specialists)]
+                peer.name: [
+                    self._agent,
+                    *self._reactors,
+                    *map(specialist, agents_at(at) * self._has_specialists),
+                ]
                 for at, peer in enumerate(world.peers)
             }
             self._hosted = HostedAgents(
@@ -77,8 +84,14 @@ class Handlers:
         return self._hosted
 
     def skills(self, world: World, peer: SimulatedPeer) -> tuple[HandlerSkill, ...]:
-        """What a peer hosts of them."""
-        return self._agents(world).skills[peer.name]
+        """What a peer hosts of them from the start."""
+        skills = self._agents(world).skills[peer.name]
+        return tuple(each for each in skills if each.agent not in self._reactors)
+
+    def reactions(self, world: World) -> tuple[HandlerSkill, ...]:
+        """The skills of all versions of the reactions, which are deployed during the run."""
+        skills = self._agents(world).skills[world.peers[0].name]
+        return tuple(each for each in skills if each.agent in self._reactors)
 
     def executor(self, world: World, peer: SimulatedPeer, rng: random.Random) -> "Executors":
         """What executes all the jobs of a peer that has just started."""
@@ -87,12 +100,18 @@ class Handlers:
 
     @contextmanager
     def running(self, world: World) -> Iterator[None]:
-        """Shorten waits as the scenario says, and unwind what is left at the end."""
+        """Shorten waits as the scenario says, and unwind what is left at the end.
+
+        With an odd seed, reactions handle a few keys in portions, as they do very many.
+        """
         away_s = self._load.patience_ms / 1000 or scheduler.AWAY_S
         with (
             patch.object(scheduler, "AWAY_S", away_s),
             patch.object(workflows, "CLOSING", self._load.closing),
             patch.object(mailboxes, "DEADLOCK_NS", self._deadlock_ns),
+            patch.object(reactions, "AWAY_NS", 2 * reactions.LOST_NS),
+            patch.object(share, "SCAN_KEYS", 2 if world.seed % 2 else share.SCAN_KEYS),
+            patch.object(share, "NOTED_LIMIT", 1 if world.seed % 2 else share.NOTED_LIMIT),
             closing(self._agents(world)),
         ):
             yield

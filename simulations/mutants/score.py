@@ -25,6 +25,7 @@ from simulations.mutants.limits import LIMIT_MUTANTS
 from simulations.mutants.machines import MACHINE_MUTANTS
 from simulations.mutants.partitions import PARTITION_MUTANTS
 from simulations.mutants.patches import Mutant
+from simulations.mutants.reactions import REACTION_MUTANTS
 from simulations.mutants.replay import REPLAY_MUTANTS
 from simulations.mutants.replication import REPLICATION_MUTANTS
 from simulations.mutants.runs import RUN_MUTANTS
@@ -49,6 +50,7 @@ MUTANTS = (
     *HISTORY_MUTANTS,
     *ACTOR_MUTANTS,
     *LIMIT_MUTANTS,
+    *REACTION_MUTANTS,
 )
 
 

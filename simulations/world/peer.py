@@ -73,6 +73,7 @@ class SimulatedPeer:
         fuse_why: what it then dies of.
         starts: how many processes it had. A restored disk's boot counter repeats; this does not.
         is_gone: nobody starts it any more.
+        lags_until: until then, the blackboard's messages on its links are lost.
         liar: what bends this peer's messages, where it is an adversary.
         machine: what it runs on, perhaps with others; they lose power together.
         address: its first door; it may have moved since.
@@ -93,6 +94,7 @@ class SimulatedPeer:
         self.blobs = BlobFiles()
         self.core: PeerCore | None = None
         self.paused_until: Instant = 0
+        self.lags_until: Instant = 0
         self.speed = 1.0
         self.skills: tuple[HostedSkill, ...] = ()
         self.prices: tuple[SetPrice, ...] = ()
@@ -449,6 +451,8 @@ class SimulatedPeer:
             return
         if self.liar is not None:
             messages = self._bent(to, rewritten(self.keyring, messages, self._bent))
+        if world.now < self.lags_until or world.now < target.lags_until:
+            messages = tuple(each for each in messages if not each.startswith(b"board.", 2))
         writer = self.links.get(to) or self._dial(core, target)
         if writer is not None:
             for frame in writer.frames(messages):

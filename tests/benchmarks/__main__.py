@@ -36,6 +36,7 @@ BENCHMARKS = (
     "replication",
     "actors",
     "topics",
+    "reactions",
     "gateway",
     "backlog",
     "batches",
@@ -58,6 +59,7 @@ OPTIONS = (
     ("workflows", int, "backlog: how many suspended workflows there are, else none"),
     ("steps", int, "large_runs: how many steps, and how many children, else 10,000"),
     ("actors", int, "idle_actors: how many there are, else a million"),
+    ("keys", int, "reactions: how many keys are handled, else 10,000"),
     ("workers", int, "worker_starts: how many the larger fleet has, else 100"),
     ("minutes", int, "steady: how long it runs, else 60"),
 )

@@ -65,7 +65,8 @@ class BestQuotesWin:
 
     def _asks(self, peer: SimulatedPeer, run: RunQuote) -> None:
         task = run.request.task
-        self._indexes[task] = msgspec.msgpack.decode(run.request.inputs)["index"]
+        if run.request.skill == quotes.SKILL:
+            self._indexes[task] = msgspec.msgpack.decode(run.request.inputs)["index"]
         asking = (peer.name, peer.starts, task, agent_of(run.group))
         last = self._asked.get(asking)
         if last is not None and asking in self._answered:

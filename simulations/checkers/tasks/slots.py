@@ -4,35 +4,49 @@ Invariants:
     sealed-bids: nobody wins with another bid than it sealed.
 """
 
+from collections import Counter
+
 import msgspec
 
 from protocols.auction.events import LotCleared, LotFailed
 from protocols.signals import SlotsGranted, SlotsLost
-from simulations.world.observations import PeerStarted
+from simulations.world.observations import AgentsTold, PeerStarted
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import Violation, World
+
+
+def _slots_of(peer: SimulatedPeer) -> Counter[str]:
+    slots: Counter[str] = Counter()
+    for skill in peer.skills:
+        slots[skill.name] += skill.slots
+    return slots
 
 
 class OneWinnerPerSlot:
     """Sums the grants of every bidder, skill by skill."""
 
-    hears = (PeerStarted, SlotsGranted, SlotsLost, LotFailed, LotCleared)
+    hears = (PeerStarted, AgentsTold, SlotsGranted, SlotsLost, LotFailed, LotCleared)
 
     def __init__(self) -> None:
         self._grants: dict[str, dict[tuple[str, bytes], tuple[str, int]]] = {}
+        self._hosted: dict[str, Counter[str]] = {}
+        """The most slots that each process has had. A grant may be reported after a withdrawal."""
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Takes note of grants, which are absolute."""
         match event:
             case PeerStarted():
                 self._grants[peer.name] = {}
+                self._hosted[peer.name] = Counter()
+            case AgentsTold():
+                self._hosted[peer.name] |= _slots_of(peer)
             case SlotsGranted():
                 grants = self._grants[peer.name]
                 grants.pop((event.lot, event.issuer), None)
                 if event.slots:
                     grants[event.lot, event.issuer] = (event.skill, event.slots)
                 granted = sum(slots for skill, slots in grants.values() if skill == event.skill)
-                own = sum(s.slots for s in peer.skills if s.name == event.skill)
+                own = max(self._hosted[peer.name][event.skill], _slots_of(peer)[event.skill])
                 if granted > (own if event.group is None else peer.most_remote_slots):
                     raise Violation(f"one-winner: {peer.name} grants {granted} of {event.skill}")
             case SlotsLost():

@@ -157,6 +157,26 @@ async def listen(ctx: Context, run: int, address: str, digest: str) -> None:
         RUNS[run].faults.append(f"the event of {address} was delivered twice")
 
 
+async def reply(ctx, key, how, version):
+    _, run, digest, path = key.split("/", 3)
+    outside = RUNS[int(run)]
+    if outside.reactions.setdefault((key, how, version), ctx.task) != ctx.task:
+        outside.faults.append(f"the {how} of /{path} has had two reactions")
+    await ctx.step(act, int(run), f"/{path}/{how}", digest, "step")
+    await ctx.board.put(f"replies/{how}/{key}", digest)
+
+
+@agent.on("entries/", deletes=True, retries=OFTEN)
+async def on_entry(ctx: Context, key: str, value: str | None) -> None:
+    """A put that is tried again is a new version, and may have a reaction of its own."""
+    await reply(ctx, key, "delete" if value is None else "put", ctx.change.version)
+
+
+@agent.on("levels/", above=1, retries=OFTEN)
+async def on_level(ctx: Context, key: str) -> None:
+    await reply(ctx, key, "level", None)
+
+
 def adviser(name, choose):
     """A skill that `ctx.combine` asks. Each round has another number of answers."""
 
@@ -506,6 +526,26 @@ class Interpreter:
         name = f"{self.run}{address}" if publish.has_id else ""
         told = await self.ctx.publish("effects", data, key=self.run, id=name)
         return self.choose(address, told["offset"])
+
+    @perform.register
+    async def _(self, react: op.React, address, digest):
+        self.outside.requests.add(address)
+        board, name = self.ctx.board, f"{self.run}/{digest}{address}"
+        if react.how == "level":
+            for _ in range(3):
+                await board.increment(f"levels/{name}")
+            return await self.reply_to("level", f"levels/{name}")
+        await board.put(f"entries/{name}", digest)
+        found = await self.reply_to("put", f"entries/{name}")
+        return found if react.how == "put" else await self.reply_to("delete", f"entries/{name}")
+
+    async def reply_to(self, how, key):
+        board, pause_s = self.ctx.board, 0.05
+        while (found := await board.get(f"replies/{how}/{key}")) is None:
+            if how == "delete" and await board.entry(key):  # This peer may not have the put yet.
+                await board.delete(key)
+            await self.ctx.sleep(pause_s := 2 * pause_s)
+        return found
 
     @perform.register
     async def _(self, sleep: op.Sleep, address, digest):

@@ -53,6 +53,8 @@ class Outside:
     """Exclusive calls that still ran when a later one had begun."""
     deliveries: dict[str, str] = field(default_factory=dict)
     """The task that has delivered the event of each address."""
+    reactions: dict[tuple, str] = field(default_factory=dict)
+    """The task that has reacted to each version of an entry, or to each level."""
     tries: Counter = field(default_factory=Counter)
     repaired: set[str] = field(default_factory=set)
     expected_messages: dict = field(default_factory=dict)

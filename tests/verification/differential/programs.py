@@ -143,6 +143,16 @@ class Publish:
 
 
 @operation
+class React:
+    """An entry is put, or a counter rises above its mark. Its reaction has an effect, and replies.
+
+    The entry may then be deleted, which has a reaction too.
+    """
+
+    how: str
+
+
+@operation
 class Sleep:
     seconds: float
 
@@ -227,6 +237,7 @@ LEAVES = st.one_of(
     st.builds(Receive, st.integers(1, 2), one_of("plainly", "timeout", "race")),
     st.builds(Send, VALUE),
     st.builds(Publish, st.booleans()),
+    st.builds(React, one_of("put", "delete", "level")),
     st.builds(Remember, VALUE, st.booleans()) | st.builds(Tally, st.integers(1, 3)),
     st.builds(Sleep, one_of(0, 0.1, 0.3, 6)),
     st.builds(

@@ -5,6 +5,7 @@ so the results of two executions are never equal.
 """
 
 import asyncio
+import contextlib
 import json
 import os
 import random
@@ -12,7 +13,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from mesh import Agent, Context, OutcomeUnknown, TaskFailed
+from mesh import Agent, Bid, Context, OutcomeUnknown, TaskFailed
 
 LEDGER = Path(__file__).with_name("ledger.jsonl")
 RETRIES = 1000
@@ -21,6 +22,9 @@ PRICE_TOKENS = 100
 RATE_TURNS, RATE_WINDOW_S = 2, 6
 LAST_MESSAGE = "last"
 TOPIC, SUBSCRIPTIONS = "news", ("reader", "collector")
+NOTES, COUNTS, LEVEL = "notes/", "counts/", 1
+CONCURRENCY = 2
+MAX_COST = 5
 LARGE_EVERY, LARGE_BYTES = 10, 1_000_000
 """Every tenth task of the backlog has a result of this size."""
 
@@ -139,6 +143,33 @@ async def limited(ctx: Context, operation: str) -> dict[str, Any]:
     return {"operation": operation, "nonce": record(ctx, operation, "limited")}
 
 
+@agent.workflow(retries=RETRIES, concurrency=CONCURRENCY, per="key")
+async def crowded(ctx: Context, operation: str, key: str) -> dict[str, Any]:
+    record(ctx, operation, "enter", key=key)
+    await ctx.sleep(4)
+    return {"operation": operation, "nonce": record(ctx, operation, "leave", key=key)}
+
+
+@skill
+async def advise(ctx: Context, operation: str) -> dict[str, Any]:
+    nonce = record(ctx, operation, "advise")
+    await asyncio.sleep(0.3)
+    return {"operation": operation, "nonce": nonce}
+
+
+@agent.quote(advise)
+async def quote(ctx: Context, operation: str) -> Bid | None:
+    """The first host that is asked abstains or asks too much, so another one has to win."""
+    first = LEDGER.with_name("quotes") / operation
+    first.parent.mkdir(exist_ok=True)
+    with contextlib.suppress(FileExistsError):
+        first.symlink_to(ctx.peer)
+    if first.readlink().name == ctx.peer:
+        return random.choice((None, Bid(cost=MAX_COST + 1)))
+    record(ctx, operation, "bid")
+    return Bid(cost=random.uniform(1, MAX_COST))
+
+
 @workflow
 async def tick(ctx: Context, operation: str) -> None:
     run = Run(ctx, operation, due=ctx.scheduled_time)
@@ -208,6 +239,37 @@ async def collect(ctx: Context, name: str, key: str) -> None:
 def record_delivery(ctx: Context, what: str, name: str, key: str) -> None:
     where = {"subscription": ctx.event.subscription, "number": ctx.event.offset}
     record(ctx, TOPIC, what, value=name, key=key, **where)
+
+
+@agent.on(NOTES, deletes=True, retries=RETRIES)
+async def mirror(ctx: Context, key: str, value: dict[str, str] | None) -> None:
+    record_reaction(ctx, "start", key, value and value["name"])
+    found = await ctx.board.get(key)
+    record_reaction(ctx, "read", key, found and found["name"])
+    await ctx.sleep(0.5)
+    record_reaction(ctx, "end", key)
+
+
+@agent.on(NOTES, where={"kind": "urgent"}, retries=RETRIES)
+async def escalate(ctx: Context, key: str, value: dict[str, str]) -> None:
+    record_reaction(ctx, "start", key, value["name"])
+    await ctx.sleep(6)
+    record_reaction(ctx, "end", key)
+
+
+@agent.quote("escalate")
+def quote_escalation(key: str) -> Bid:
+    return Bid(cost=random.uniform(1, MAX_COST))
+
+
+@agent.on(COUNTS, above=LEVEL, retries=RETRIES)
+async def overflow(ctx: Context, key: str, value: float) -> None:
+    record_reaction(ctx, "start", key, value)
+    record_reaction(ctx, "end", key)
+
+
+def record_reaction(ctx: Context, what: str, key: str, state: Any = None) -> None:
+    record(ctx, key.partition("/")[2], what, reaction=ctx.change.reaction, key=key, state=state)
 
 
 def result_of_backlog(number: int) -> str:

@@ -6,7 +6,7 @@ rules compare the order of events, and those about progress apply only after the
 faults and waited until nothing more ends.
 
 There is one excuse. A task that was only ever promised one copy may be lost, or run again, if the
-host that accepted it loses its disk or its power.
+host that accepted it loses its disk or its power. So may a write to the blackboard be lost.
 """
 
 import json
@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 
 from tests.verification.torture.actors_and_topics import check_counters, check_topic
-from tests.verification.torture.agents import LAST_MESSAGE, RATE_TURNS, RATE_WINDOW_S
+from tests.verification.torture.agents import CONCURRENCY, LAST_MESSAGE, RATE_TURNS, RATE_WINDOW_S
 from tests.verification.torture.history import (
     ENDED,
     SCHEDULE,
@@ -27,6 +27,7 @@ from tests.verification.torture.history import (
     Operation,
     Request,
 )
+from tests.verification.torture.reactions import check_reactions
 
 GUARANTEES = {
     "two-tasks": "One key is one task: it has one id and one input.",
@@ -48,12 +49,20 @@ GUARANTEES = {
     "schedule-repeated": "A schedule fires once for each time.",
     "budget-exceeded": "A run or a principal spends no more than its budget.",
     "rate-exceeded": "No more tasks start than a rate limit allows.",
+    "concurrency-exceeded": "No more runs for one key are in progress than its limit allows.",
+    "quote-ignored": "A task runs only at a host that has bid for it within the caller's limit.",
     "memory-wrong": "An actor runs one turn at a time, and changes its memory exactly once.",
     "not-linearisable": "Each call of an actor takes effect between its request and its answer.",
     "turn-overtaken": "An actor takes its calls in the order of their arrival.",
     "event-lost": "Each subscription handles each acknowledged event.",
     "event-repeated": "An event is published once, and is one task for each subscription.",
     "events-reordered": "The events of one key are handled one after another, in order.",
+    "reaction-missed": "The latest surviving state of each key is handled.",
+    "reaction-repeated": "No version of a key, and no rise of a level, creates two tasks.",
+    "reaction-overlap": "One key is handled by one task at a time.",
+    "reaction-went-back": "A reaction never gets an older state of a key after a newer one.",
+    "reaction-stale-read": "A reaction reads the state that caused it, or a later one.",
+    "reaction-unfounded": "A reaction gets only states that were written and that it selects.",
     "unavailable": "A mesh without faults accepts work, and so does a peer that is cut off.",
     "peer-failed": "A peer starts, keeps running, and stops when it is asked to.",
     "operator-stuck": "A mesh regains its copies, and lets hosts join and leave.",
@@ -96,6 +105,8 @@ def check(history: History) -> list[Violation]:
         else:
             found += [Violation(kind, task.operation.name, why) for kind, why in task.check()]
     found += [Violation(*e) for e in (*check_counters(history, excused), *check_topic(history))]
+    found += [Violation(*each) for each in check_reactions(history)]
+    found += _check_concurrency(history, excused)
     for event in history.happened(*SEEN_BY_OPERATOR):
         subject = event.operation or ", ".join(event.hosts) or "mesh"
         detail = f"{event.what}: {event.detail}"
@@ -148,6 +159,7 @@ class Task:
         yield from self._check_answers()
         yield from self._check_messages()
         yield from self._check_delay()
+        yield from self._check_quotes()
         if self._history.is_complete:
             yield from self._check_progress()
 
@@ -252,6 +264,12 @@ class Task:
         if first < due - CLOCK_SLACK_S:
             yield "started-early", f"it started {due - first:.2f} s before its delay was over"
 
+    def _check_quotes(self) -> Findings:
+        bidders = {each.host for each in self._executions if each.what == "bid"}
+        for each in self._executions:
+            if each.what == "advise" and each.host not in bidders:
+                yield "quote-ignored", f"it ran at {each.host}, and {sorted(bidders)} had bid"
+
     def _check_progress(self) -> Findings:
         # An awaited call is promised a reply, and that may be an error.
         if not self.acknowledgements or (self.operation.awaited and self._did("await")):
@@ -330,6 +348,19 @@ def _check_rate(history: History) -> Iterator[Violation]:
                 detail = f"{before + 1} tasks were submitted and started in {start - since:.1f} s"
                 yield Violation("rate-exceeded", name, detail)
                 break
+
+
+def _check_concurrency(history: History, excused: set[str]) -> Iterator[Violation]:
+    """A workflow holds its permit at least from its first start until its first end."""
+    spans = []
+    for name in history.operations.keys() - excused:
+        seen = [each for each in history.executions[name] if each.what in ("enter", "leave")]
+        if ends := [each.time for each in seen if each.what == "leave"]:
+            spans.append((min(each.time for each in seen), min(ends), seen[0].key, name))
+    for at, _, key, name in sorted(spans):
+        running = sorted(other for start, end, k, other in spans if k == key and start <= at < end)
+        if len(running) > CONCURRENCY:
+            yield Violation("concurrency-exceeded", name, f"{running} ran at once for {key}")
 
 
 def _field(result: object, name: str, default: Any) -> Any:

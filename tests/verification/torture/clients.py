@@ -10,15 +10,16 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from mesh import Client, MeshError, Refused, TaskFailed
+from mesh import Client, Edits, MeshError, Refused, TaskFailed
 from mesh.client import Outcome
-from tests.verification.torture.agents import TOPIC
+from tests.verification.torture.agents import COUNTS, NOTES, TOPIC
 from tests.verification.torture.history import Operation, Recorder, Request
 from tests.verification.torture.host import Host
 
 ERRORS = (MeshError, TimeoutError)
 """What the client says that it raises."""
 AWAIT_S = 5.0
+BRIEF_S = 3.0
 
 
 class Clients:
@@ -80,6 +81,31 @@ class Clients:
             request.result = client.publish(TOPIC, data, key=key, id=name)["offset"]
 
         return self._send(host, operation, "publish", name, append)
+
+    def write(self, host: Host, operation: Operation, name: str, durable: bool) -> Request | None:
+        """Changes the operation's note or counter, as the first word of the name says."""
+
+        def change(client: Client, request: Request) -> None:
+            kind, key = name.partition("-")[0], NOTES + operation.name
+            request.result = client.board.get(key, {}).get("name")
+            if kind == "raise":
+                edits = Edits().increment(COUNTS + operation.name)
+            elif kind == "delete":
+                edits = Edits().delete(key)
+            else:
+                ttl = BRIEF_S if kind == "brief" else None
+                edits = Edits().put(key, {"name": name, "kind": kind}, ttl=ttl)
+            client.board.write(edits, durable=durable)
+
+        return self._send(host, operation, "write", name, change)
+
+    def read_board(self, host: Host) -> dict[str, str | float] | None:
+        """The names of the notes and the levels of the counters, if this peer answers."""
+        with _connected([host]) as client, contextlib.suppress(*ERRORS):
+            if client is not None:
+                notes = {each.key: each.value["name"] for each in client.board.ls(NOTES)}
+                return notes | {each.key: each.value for each in client.board.ls(COUNTS)}
+        return None
 
     def find_question(self, host: Host, operation: Operation) -> str | None:
         """The id of the operation's question, if this peer lists it as open."""

@@ -21,7 +21,7 @@ SCHEDULE = "schedule"
 
 
 class Operation(msgspec.Struct, tag=True, omit_defaults=True):
-    """One task or a few events, as the workload means them.
+    """One task, or a few events or writes, as the workload means them.
 
     Attributes:
         name: its kind and a number; also its idempotency key, if it has one.
@@ -49,15 +49,16 @@ class Request(msgspec.Struct, tag=True, omit_defaults=True):
     with its reply. So one that never returns is on record, with an unknown outcome.
 
     Attributes:
-        value: the input, message, answer or event that was sent.
+        value: the input, message, answer or event that was sent, or the name of a write.
         outcome: "refused" is the promise that nothing happened.
         error: the kind of the error, of the request or of a task that ended badly.
         copies: on how many disks the task was said to be, or 0.
+        result: for a write, the name of the put that its client had just read at the same peer.
     """
 
     number: int
     operation: str
-    action: Literal["submit", "read", "await", "send", "answer", "publish"]
+    action: Literal["submit", "read", "await", "send", "answer", "publish", "write"]
     host: str
     time: float
     replied: float = 0.0
@@ -93,6 +94,12 @@ class Schedule(msgspec.Struct, tag=True):
         return range(self.first, int(self.until), self.every)
 
 
+class Board(msgspec.Struct, tag=True):
+    """What the keys that have reactions read as, when all peers agreed after the last write."""
+
+    states: dict[str, str | float]
+
+
 class Execution(msgspec.Struct, omit_defaults=True):
     """One execution of a handler's body or of a step.
 
@@ -104,12 +111,14 @@ class Execution(msgspec.Struct, omit_defaults=True):
         due: the time for which a schedule fired it.
         number: the count that it has set or read, or the offset of its event.
         length: that of the list to which each addition to a counter appends.
+        state: what its reaction was given for its key, or has read there.
     """
 
     operation: str
     what: Literal[
-        "work", "step", "effect", "pay", "limited", "count", "published", "delivered", "handled"
-    ]
+        "work", "step", "effect", "pay", "limited", "count", "published", "delivered", "handled",
+        "enter", "leave", "bid", "advise", "start", "read", "end",
+    ]  # fmt: skip
     time: float
     nonce: str
     task: str
@@ -123,9 +132,11 @@ class Execution(msgspec.Struct, omit_defaults=True):
     length: int = 0
     subscription: str = ""
     key: str = ""
+    reaction: str = ""
+    state: str | float | None = None
 
 
-Record = Operation | Request | Event | Schedule
+Record = Operation | Request | Event | Schedule | Board
 
 
 class Recorder:
@@ -147,6 +158,7 @@ class History:
         self.executions: dict[str, list[Execution]] = defaultdict(list)
         self.events: list[Event] = []
         self.schedule: Schedule | None = None
+        self.board: dict[str, str | float] | None = None
         latest: dict[int, Request] = {}
         for record in records:
             match record:
@@ -160,6 +172,8 @@ class History:
                     self.events.append(record)
                 case Schedule():
                     self.schedule = record
+                case Board():
+                    self.board = record.states
         for request in sorted(latest.values(), key=lambda request: request.time):
             self.requests[request.operation].append(request)
 

@@ -1,4 +1,4 @@
-"""What the users of the mesh do: submit a task and follow it to its end, or publish events."""
+"""What the users of the mesh do: submit a task and follow it to its end, publish, or write."""
 
 import random
 import threading
@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from tests.verification.torture.agents import LAST_MESSAGE, PRICE_TOKENS
+from tests.verification.torture.agents import LAST_MESSAGE, MAX_COST, PRICE_TOKENS
 from tests.verification.torture.clients import Clients
 from tests.verification.torture.cluster import Cluster
 from tests.verification.torture.history import ENDED, Operation, Request
@@ -35,6 +35,10 @@ KINDS = {
     "query":     (8, "query"),
     "announce":  (4, "announce"),
     "publish":   (5, ""),
+    "quoted":    (8, "advise"),
+    "crowded":   (10, "crowded"),
+    "note":      (12, ""),
+    "level":     (3, ""),
 }
 # fmt: on
 AT_SEVERAL_PEERS = ("shared", "rivals")
@@ -42,7 +46,7 @@ AT_SEVERAL_PEERS = ("shared", "rivals")
 AWAITED = ("call", "awaited")
 KEYLESS = ("keyless", "bare-turn", "query", *AWAITED)
 KEYS = ("a", "b", "c")
-"""Those of the counters and of the events."""
+"""Those of the counters, the events and the concurrency limit."""
 BUDGET_TOKENS = 3 * PRICE_TOKENS
 PRINCIPAL_S = 60
 """How long one principal is used before the next one."""
@@ -79,6 +83,10 @@ class User:
             self.operation.counter = self._inputs["counter"] = rng.choice(KEYS)
         if kind in ("announce", "publish"):
             self._inputs["key"] = rng.choice(KEYS)
+        if kind == "crowded":
+            self._inputs["key"] = rng.choices(KEYS, (8, 1, 1))[0]
+        if kind == "quoted":
+            self._options["max_cost"] = MAX_COST
         if kind == "delayed":
             self.operation.delay = self._options["delay"] = rng.choice([2, 10, 20])
         if kind in ("budget", "principal"):
@@ -98,6 +106,12 @@ class User:
             self._submit_at_several_peers()
         elif self.operation.kind == "publish":
             self._publish()
+        elif self.operation.kind == "note":
+            self._write(
+                self._rng.choices(("plain", "urgent", "brief", "delete"), (4, 2, 1, 1), k=4)
+            )
+        elif self.operation.kind == "level":
+            self._write(["raise"] * 4)
         else:
             self._submit_until_decided()
         self.follow()
@@ -182,6 +196,16 @@ class User:
             for host in self._hosts():
                 request = self._clients.publish(host, self.operation, name, self._inputs["key"])
                 if request and (request.outcome == "ok" or number == 3):
+                    break
+        self.has_ended = True
+
+    def _write(self, kinds: list[str]) -> None:
+        """Writes one key at random peers, both during its reactions and long after them."""
+        for number, kind in enumerate(kinds, 1):
+            time.sleep(self._rng.choice((0, 0, 0.3, 2, 10)))
+            for host in self._hosts():
+                name, durable = f"{kind}-{number}", number == len(kinds)
+                if self._clients.write(host, self.operation, name, durable):
                     break
         self.has_ended = True
 

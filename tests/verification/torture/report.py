@@ -37,6 +37,10 @@ def verdict(folder: Path) -> dict[str, Any]:
         "excused": sum(task.is_excused for task in tasks),
         "actor_calls": sum(bool(task.operation.counter and task.ends) for task in tasks),
         "events": len(acknowledged_events(history)),
+        "writes": sum(each.action == "write" and each.outcome == "ok" for each in requests),
+        "reactions": len(
+            {e.task for some in history.executions.values() for e in some if e.reaction}
+        ),
         "executions": sum(map(len, history.executions.values())),
         "requests": len(requests),
         "errors": Counter(each.error for each in requests if each.error and each.outcome != "ok"),
@@ -51,6 +55,7 @@ def verdict_lines(found: dict[str, Any]) -> Iterator[str]:
         "{excused} are excused because their only copy was hit."
     ).format(**found)
     yield "Calls of actors that ended: {actor_calls}. Events published: {events}.".format(**found)
+    yield "Writes to the blackboard: {writes}. Reactions: {reactions}.".format(**found)
     yield f"Errors in {found['requests']} requests: {_counts(found['errors'])}."
     for kind, group in groupby(found["violations"], key=lambda violation: violation["kind"]):
         cases = list(group)

@@ -6,6 +6,7 @@ from tests.verification.torture.agents import RATE_TURNS, RATE_WINDOW_S, SUBSCRI
 from tests.verification.torture.checker import GUARANTEES, check
 from tests.verification.torture.history import (
     SCHEDULE,
+    Board,
     Event,
     History,
     Operation,
@@ -38,6 +39,41 @@ def limited(starts, submitted=0):
         for number, start in enumerate(starts)
         for record in (operation(f"l{number}", submitted), ran("limited", start, name=f"l{number}"))
     ]
+
+
+def crowded(*keys):
+    return [
+        record
+        for name, key in zip("xyz", keys, strict=True)
+        for record in (
+            operation(name),
+            ran("enter", 1, name=name, key=key),
+            ran("leave", 2, name=name, key=key),
+        )
+    ]
+
+
+def reacted(state, time, reaction="mirror", key="notes/op", read=None):
+    steps = (("start", 0, state), ("read", 0.1, read or state), ("end", 1, None))
+    return [
+        ran(what, time + later, task=f"R{time}", reaction=reaction, key=key, state=seen)
+        for what, later, seen in steps
+    ]
+
+
+def wrote(*names):
+    """Each write has seen the one before it."""
+    pairs = enumerate(zip(names, (None, *names), strict=False))
+    return [request("write", time, value=name, result=seen) for time, (name, seen) in pairs]
+
+
+def ends_as(state, key="notes/op"):
+    return [Board({key: state} if state else {}), FINISHED]
+
+
+TWO_PUTS = wrote("plain-1", "plain-2")
+WENT_BACK = TWO_PUTS + reacted("plain-2", 3) + reacted("plain-1", 6)
+RAISED = wrote("raise-1", "raise-2", "raise-3")
 
 
 def counted(name, count, sent, over, kind="turn", length=None):
@@ -198,6 +234,47 @@ BROKEN = {
         "refusal-had-effect",
         [refused("publish", 1, "Unavailable", value="a"), *handled("a", 0, 2)],
     ),
+    "too many run for one key": ("concurrency-exceeded", crowded("a", "a", "a")),
+    "a host wins without a bid": ("quote-ignored", [*DONE, ran("bid"), ran("advise", host="h2")]),
+    "the last put is missed": (
+        "reaction-missed",
+        TWO_PUTS + reacted("plain-1", 3) + ends_as("plain-2"),
+    ),
+    "an expiry is missed": (
+        "reaction-missed",
+        wrote("brief-1") + reacted("brief-1", 1) + ends_as(None),
+    ),
+    "one of two reactions misses a put": (
+        "reaction-missed",
+        wrote("urgent-1") + reacted("urgent-1", 1) + ends_as("urgent-1"),
+    ),
+    "a level is missed": ("reaction-missed", RAISED + ends_as(3, "counts/op")),
+    "a put is two tasks": (
+        "reaction-repeated",
+        TWO_PUTS + reacted("plain-2", 3) + reacted("plain-2", 5),
+    ),
+    "a level fires twice without falling": (
+        "reaction-repeated",
+        RAISED + reacted(2, 3, "overflow", "counts/op") + reacted(3, 5, "overflow", "counts/op"),
+    ),
+    "two tasks have one key": (
+        "reaction-overlap",
+        TWO_PUTS + reacted("plain-1", 3) + reacted("plain-2", 3.5),
+    ),
+    "an older put follows a newer one": ("reaction-went-back", WENT_BACK),
+    "a put that outlived its writer is no excuse": (
+        "reaction-went-back",
+        [*WENT_BACK, Event("destroy", 5, ["h1"]), Board({"notes/op": "plain-2"})],
+    ),
+    "a key that has not arrived counts as deleted": (
+        "reaction-went-back",
+        TWO_PUTS + reacted("plain-2", 3) + reacted(None, 5),
+    ),
+    "a handler reads an older put": (
+        "reaction-stale-read",
+        TWO_PUTS + reacted("plain-2", 3, read="plain-1"),
+    ),
+    "a filter is ignored": ("reaction-unfounded", TWO_PUTS + reacted("plain-1", 3, "escalate")),
     "a healthy peer takes no work": ("unavailable", [Event("no service", 5, ["h1"])]),
     "a peer crashes": ("peer-failed", [Event("crashed", 5, ["h1"])]),
     "copies do not come back": ("operator-stuck", [Event("stuck", 5, ["h1"])]),
@@ -259,6 +336,14 @@ SOUND = {
     + counted("q", 1, 8, 9, "query"),
     "events of two keys overlap": HANDLED + handled("b", 1, 1, key="other"),
     "a delivery that was given up runs late": HANDLED + handled("b", 1, 4) + handled("a", 0, 9),
+    "each key has its own concurrency limit": crowded("a", "a", "b"),
+    "two puts are merged": TWO_PUTS + reacted("plain-2", 3) + ends_as("plain-2"),
+    "an entry comes and goes": wrote("plain-1", "delete-2") + ends_as(None),
+    "a concurrent put loses, and still makes a version": [
+        *(wrote("plain-1") + wrote("plain-2")),
+        *(reacted("plain-2", 3) + reacted("plain-2", 5)),
+    ],
+    "a handled put is lost": [*WENT_BACK, Event("destroy", 5, ["h1"]), *ends_as("plain-1")],
     "a schedule fires late": [Schedule(10, 3, 14), tick(10, 90), tick(13, 90), FINISHED],
     "a slow machine starts earlier turns at once": limited([RATE_WINDOW_S] * 2 * RATE_TURNS),
 }

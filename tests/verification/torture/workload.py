@@ -17,6 +17,7 @@ from tests.verification.torture.cluster import Cluster, Stuck
 from tests.verification.torture.history import (
     ENDED,
     SCHEDULE,
+    Board,
     History,
     Recorder,
     Request,
@@ -25,6 +26,7 @@ from tests.verification.torture.history import (
 )
 from tests.verification.torture.host import Host
 from tests.verification.torture.operations import AT_SEVERAL_PEERS, KINDS, User
+from tests.verification.torture.reactions import reactions_in
 
 OPEN_LIMIT = 300
 """Operations under way, each a thread. No more are started beyond it."""
@@ -148,11 +150,29 @@ class Workload:
 
         self._wait_while_shrinking(left)
         self._wait_while_shrinking(lambda: len(undelivered(History.load(self._run))))
+        self._settle_reactions(hosts)
         still_open = {thread.name for thread in self._threads if thread.is_alive()}
         for user in self.users:
             if not user.task and (name := user.operation.name) in still_open:
                 why = "its submission was never acknowledged"
                 self._cluster.note("no service", detail=why, operation=name)
+
+    def _settle_reactions(self, hosts: list[Host]) -> None:
+        """Waits until all peers read the same and nothing will expire, and then for reactions."""
+        board: dict[str, str | float] | None = None
+
+        def is_at_rest() -> bool:
+            nonlocal board
+            board, *others = map(self._clients.read_board, hosts)
+            if board is None or any(other != board for other in others):
+                return False
+            return not any(str(state).startswith("brief") for state in board.values())
+
+        if not self._eventually(is_at_rest):
+            self._cluster.note("no service", detail="the peers do not agree on the blackboard")
+            return
+        self._recorder.write(Board(board))
+        self._wait_while_shrinking(lambda: len(reactions_in(History.load(self._run)).missed(board)))
 
     def audit(self) -> None:
         """Reads every task that has ended at every peer."""

@@ -1,0 +1,156 @@
+"""Holds a run's reactions to the rules of `simulations/models/reaction_history.py`.
+
+Of the task engine's own state it reads only which tasks became dead letters, because no client
+waits for a reaction.
+
+Invariants:
+    reaction-old-code: once all peers host a new version of a reaction, new changes go to that.
+    reaction-rejected: only a value that does not fit, or a hop beyond the limit, is rejected.
+"""
+
+from functools import partial
+
+import msgspec
+
+from protocols.machine import SECOND_NS
+from protocols.scores import MILLION
+from protocols.tasks.bounds import UNBOUND
+from protocols.tasks.state.task import DEAD
+from simulations.checkers.blackboard.board import lasting, latest_ms, readings
+from simulations.clients.posters import Posters
+from simulations.models.reaction_history import Handling, ReactionHistory, Rule, State, Write
+from simulations.workloads.reactions import (
+    COUNTS,
+    HEAT,
+    HOPS,
+    LEVEL,
+    LOOPS,
+    MISFIT,
+    NOTES,
+    URGENT,
+    VersionRan,
+)
+from simulations.world.observations import DiskForgot, WriteBegan
+from simulations.world.peer import SimulatedPeer
+from simulations.world.replica_disks import committed_heads, logged_heads
+from simulations.world.world import Violation, World
+
+RULES = (
+    Rule("mirror", NOTES, deletes=True, rejects=lambda name: name.startswith(MISFIT)),
+    Rule("escalate", NOTES, selects=lambda name: name.startswith(URGENT)),
+    Rule("overflow", COUNTS, above=LEVEL),
+    Rule("alarm", HEAT, above=LEVEL),
+    Rule("echo", LOOPS, rejects=lambda name: name.count("+") >= HOPS),
+)
+REJECTIONS = ("InvalidInput", "TooManyHops")
+PATIENCE_NS = 300 * SECOND_NS
+REST_NS = 3 * SECOND_NS
+
+
+class ReactionsFollowTheBoard:
+    """Collects writes and handlings, and waits for the reactions after the faults."""
+
+    hears = (Write, Handling, VersionRan, DiskForgot, WriteBegan)
+
+    def __init__(self, posters: Posters) -> None:
+        self._posters = posters
+        self._writes: list[tuple[SimulatedPeer, Write]] = []
+        self._handlings: list[tuple[Handling, int]] = []
+        self._unconfirmed: dict[str, str] = {}
+        """The error kinds of dead letters that are in a log, which does not mean committed."""
+        self._rejected: dict[str, None] = {}
+        self._rest: tuple[dict[str, State], int] | None = None
+
+    def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
+        """Take note of an observation."""
+        match event:
+            case Write():
+                self._writes.append((peer, msgspec.structs.replace(event, time=world.now)))
+            case Handling():
+                self._handlings.append((event, world.now))
+                if event.what == "start":
+                    what = "an absent key" if event.state is None else event.key.partition("/")[0]
+                    world.coverage[f"a reaction to {what}"] += 1
+            case VersionRan(version) if self._rest is not None:
+                world.coverage[f"a reaction in version {version}"] += 1
+                if version != self._posters.versions[-1]:
+                    raise Violation(f"reaction-old-code: {peer.name} runs version {version}")
+            case DiskForgot(since):
+                for writer, write in self._writes:
+                    write.is_at_risk |= writer is peer and write.time >= since - SECOND_NS
+            case WriteBegan() if self._writes:
+                for head in logged_heads(event.write):
+                    about = (head.envelope.bounds or UNBOUND).event
+                    if about and about.change and head.end and head.end.state == DEAD:
+                        dead = Handling(
+                            "dead", about.change.reaction, about.key, head.accepted.task
+                        )
+                        self._handlings.append((dead, world.now))
+                        self._unconfirmed[dead.task] = head.end.error_kind
+
+    def audit(self, world: World) -> None:
+        """Wait until the blackboard is handled, have every key changed, and wait again."""
+        self._wait(world)
+        board = _board(world)
+        world.run(REST_NS)
+        self._wait(world)
+        self._rest = (board, world.now)
+        self._posters.audit(world)
+        self._wait(world)
+
+    def _wait(self, world: World) -> None:
+        world.run_until(partial(self._is_handled, world), PATIENCE_NS, SECOND_NS // 2)
+        self.finish(world)
+
+    def _is_handled(self, world: World) -> bool:
+        peers = [peer for peer in world.members if peer.core is not None]
+        if any(lasting(peer) != lasting(peers[0]) for peer in peers[1:]):
+            return False
+        for core in filter(None, [peer.core for peer in peers]):
+            # A write that follows a lost one is held back for a while, and no reader can tell.
+            if core.tasks.kept_undecided or core.board._store.has_more_to_give_up:  # noqa: SLF001
+                return False
+        if any(each.expires_ms for each in readings(peers[0], NOTES, latest_ms(peers)).values()):
+            return False
+        return not self._history(world).missed(_board(world))
+
+    def _history(self, world: World) -> ReactionHistory:
+        for task, kind in list(self._unconfirmed.items()):
+            if any(e.end and e.end.state == DEAD for e in committed_heads(world.members, task)):
+                del self._unconfirmed[task]
+                world.coverage[f"a reaction is a dead letter: {kind}"] += 1
+                if kind in REJECTIONS:
+                    self._rejected[task] = None
+        history = ReactionHistory(RULES)
+        for _, write in self._writes:
+            history.wrote(write)
+        for seen, time in self._handlings:
+            if seen.what != "dead" or seen.task not in self._unconfirmed:
+                history.handled(seen, time)
+        if self._rest is not None:
+            history.rested(*self._rest)
+        return history
+
+    def finish(self, world: World) -> None:
+        """Judge everything so far."""
+        if not self._writes:
+            return
+        history, board = self._history(world), _board(world)
+        for invariant, key, evidence in (*history.violations(board), *history.missed(board)):
+            raise Violation(f"{invariant}: at {key}, {evidence}")
+        rejects = {rule.name: rule.rejects for rule in RULES}
+        for seen, time in self._handlings:
+            names = (each.name for each in history.writes[seen.key] if each.time <= time)
+            if seen.task in self._rejected and not any(map(rejects[seen.reaction], names)):
+                raise Violation(f"reaction-rejected: {seen}")
+
+
+def _board(world: World) -> dict[str, State]:
+    """Return what a client reads."""
+    peers = [peer for peer in world.members if peer.core is not None]
+    board: dict[str, State] = {}
+    for prefix, unit in ((NOTES, 0), (LOOPS, 0), (COUNTS, 1), (HEAT, MILLION)):
+        for key, entry in readings(peers[0], prefix, latest_ms(peers)).items():
+            value = msgspec.msgpack.decode(entry.value)
+            board[key] = value / unit if unit else value["name"]
+    return board

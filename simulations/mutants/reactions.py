@@ -1,0 +1,92 @@
+"""The guards of reactions."""
+
+from collections.abc import Callable
+from typing import Any
+from unittest.mock import patch
+
+from msgspec.structs import replace
+
+from protocols.blackboard.key_versions import KeyVersions
+from protocols.board_view import Extent, KeyVersion
+from protocols.tasks.reactions import key_state
+from protocols.tasks.reactions.key_state import KeyState
+from protocols.tasks.reactions.reactions import Reactions
+from protocols.tasks.reactions.share import Share
+from simulations.mutants.patches import Mutant, Patch, Patches, nothing
+
+
+def _rows(stored: Callable[[KeyState], KeyState | None]) -> Patch:
+    put = Share.put
+
+    def changed(self: Share, key: str, state: KeyState | None) -> None:
+        put(self, key, state and stored(state))
+
+    # The checker has to notice it, and not only the leader's own assertion.
+    return Patches(patch.object(Share, "put", changed), patch.object(Reactions, "check", nothing))
+
+
+def _versions(**fields: Any) -> Patch:
+    version = KeyVersions.version
+
+    def changed(self: KeyVersions, key: str, recorded: Extent, wall_ms: int) -> KeyVersion:
+        return replace(version(self, key, recorded, wall_ms), **fields)
+
+    return patch.object(KeyVersions, "version", changed)
+
+
+_ANY, _LAG, _LOSSES = ("reactions",), ("reactions-lag",), ("reactions-losses",)
+
+REACTION_MUTANTS = (
+    Mutant(
+        "a reaction drops the version row when its task has ended",
+        lambda: _rows(lambda state: state if state.is_running or state.is_due else None),
+        _ANY,
+    ),
+    Mutant(
+        "a reaction's row does not say which version was handled",
+        lambda: _rows(lambda state: replace(state, handled=b"")),
+        _ANY,
+    ),
+    Mutant(
+        "a reaction starts a task for a key that has one",
+        lambda: _rows(lambda state: replace(state, is_running=False)),
+        _ANY,
+    ),
+    Mutant(
+        "a reaction forgets a change that comes during a task",
+        lambda: _rows(lambda state: replace(state, is_due=state.is_due and not state.is_running)),
+        _ANY,
+    ),
+    Mutant(
+        "a reaction relies on the change feed alone",
+        lambda: patch.object(Share, "is_scanning", False),
+        _ANY,
+    ),
+    Mutant(
+        "a reaction's leader acts on a copy that is behind",
+        lambda: _versions(is_included=True, is_explained=True),
+        _LAG,
+    ),
+    Mutant("a reaction runs at a host that is behind", lambda: _versions(needs=b""), _LAG),
+    Mutant(
+        "a reaction waits for ever for a lost version",
+        lambda: patch.object(Reactions, "_is_lost", lambda *_: False),
+        _LOSSES,
+    ),
+    Mutant(
+        "a reaction fires again while its level stays high",
+        lambda: patch.object(key_state, "_stays_above", lambda *_: False),
+        _ANY,
+    ),
+    Mutant(
+        "a reaction never fires again for a level",
+        lambda: patch.object(key_state, "_stays_above", lambda state, *_: bool(state.below_ms)),
+        _ANY,
+    ),
+    Mutant(
+        "a reaction ignores its filter",
+        lambda: patch.object(key_state, "matches", lambda *_: True),
+        _ANY,
+    ),
+    Mutant("a reaction does not count hops", lambda: _versions(cause=b""), _ANY),
+)
