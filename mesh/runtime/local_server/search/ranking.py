@@ -4,6 +4,8 @@ Equal scores are ordered by key, so peers with the same entries give the same an
 """
 
 import sqlite3
+from itertools import accumulate
+from math import log
 from typing import Any
 
 from mesh.runtime.local_server.search.filters import Filter
@@ -13,9 +15,11 @@ from mesh.runtime.local_server.search.words import terms_of
 
 DIGITS = 6
 ROUNDING = 1e-4
-"""More than the difference between an estimated cosine and the precise one."""
+"""More than the difference between an estimated score and the precise one."""
 WIDER = 8
 """If the filter rejects too many of the nearest vectors, this many times more are tried."""
+TERM_GAIN, LEAST_WEIGHT = 2.2, 1e-6
+"""In FTS5's BM25, a word adds less than this many times its weight, which has this minimum."""
 FUSION_OFFSET = 60
 """The usual constant of reciprocal rank fusion."""
 
@@ -71,17 +75,44 @@ class Ranker:
             tried *= WIDER
 
     def by_words(self, text: str) -> Ranking:
-        """Returns the entries that have any word of a text, by their BM25 scores."""
+        """Returns the entries that have any word of a text, by their BM25 scores.
+
+        FTS5 scores every entry that matches, and nearly all match a word such as "the". So, as in
+        the MaxScore algorithm, entries are skipped that only have words which together cannot
+        reach the scores that the rarest words give. That does not change the result.
+        """
         terms = terms_of(text)
-        if not terms:
-            return []
+        if len(terms) < 2 or self._filter.few is not None:
+            return self._matching(terms) if terms else []
+        (total,) = self._connection.execute("select count(*) from words_docsize").fetchone()
+        half = total // 2 + 1  # From here on, a word has the least weight.
+        counted = "(select count(*) from (select 1 from words where words match value limit :half))"
+        item, listed = f"json_array(value, {counted})", as_json(terms)
+        counts = dict(self._select(item, "json_each(:terms)", terms=listed, half=half))
+        terms.sort(key=counts.__getitem__)
+        matches = list(accumulate(counts[term] for term in terms))
+        gains = [_greatest_gain(counts[term], total) for term in terms]
+        reachable = list(accumulate(reversed(gains)))[::-1]
+        rare = 1 + sum(each < self._count for each in matches)
+        while rare < len(terms) and 2 * matches[rare - 1] < min(total, matches[-1]):
+            best = self._matching(terms[:rare])
+            lowest = best[-1][1] - ROUNDING if len(best) == self._count else 0
+            needed = sum(each >= lowest for each in reachable)
+            if needed <= rare:
+                best += self._matching(terms[:rare], terms[rare:])
+                return _ordered(dict(best))[: self._count]
+            rare = min(needed, 2 * rare)
+        return self._matching(terms)
+
+    def _matching(self, *groups: list[str]) -> Ranking:
+        """Ranks the entries that have a word of each group, by the words of all groups."""
         few = "" if self._filter.few is None else f"and +words.rowid in ({self._filter.few})"
         rows = (
             "select key, round(-bm25(words), 6) as score "
             "from words cross join keys k on k.id = words.rowid "
             f"where words match :terms {few} and {self._filter.test}"
         )
-        return self._best(rows, terms=" OR ".join(terms))
+        return self._best(rows, terms=" AND ".join(f"({' OR '.join(each)})" for each in groups))
 
     def _best(self, rows: str, **parameters: Any) -> Ranking:
         best = f"({rows} order by score desc, key limit :count)"
@@ -100,6 +131,10 @@ def fused(*rankings: Ranking) -> Ranking:
         for rank, (key, score) in enumerate(ranking, 1):
             scores[key] = scores.get(key, 0) + 1 / (FUSION_OFFSET + ranks.setdefault(score, rank))
     return _ordered(scores)
+
+
+def _greatest_gain(having: int, total: int) -> float:
+    return TERM_GAIN * max(LEAST_WEIGHT, log((total - having + 0.5) / (having + 0.5)))
 
 
 def _ordered(scores: dict[str, float]) -> Ranking:

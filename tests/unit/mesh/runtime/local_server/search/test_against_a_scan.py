@@ -132,6 +132,21 @@ def scanned(entries, vector, text, where, count, prefix, within):
     return [(key, pytest.approx(scores[key], abs=2e-6), encode(values[key])) for key in best]
 
 
+def test_skipping_the_entries_with_only_common_words_changes_no_result(board):
+    rng = random.Random(1)
+
+    def text(most):
+        return " ".join(f"w{int(200 ** rng.random())}" for _ in range(rng.randint(2, most)))
+
+    board.write(*(put(f"p/{n}", {"n": n, "text": text(20)}) for n in range(200)))
+    entries = board.peer.board.scan("", board.boards.wall_ms)
+    for _ in range(60):
+        where = rng.choice([{}, {"n": {"$gt": 90}}])
+        query = {"text": text(8), "where": where, "count": rng.choice([1, 3, 10])}
+        found = [(e["key"], e["score"], encode(e["value"])) for e in board.search(**query)]
+        assert found == scanned(entries, None, prefix="", within=None, **query), query
+
+
 class Killed(BaseException):
     pass
 
