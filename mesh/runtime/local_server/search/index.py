@@ -28,7 +28,7 @@ from mesh.runtime.local_server.search.ranking import DIGITS, Ranker, Ranking, fu
 from mesh.runtime.local_server.search.tables import Damaged, as_json, insert, select
 from mesh.runtime.local_server.search.vectors import COPIED_BYTES, VectorFile, unit_vectors
 from mesh.runtime.local_server.search.words import text_of
-from mesh.where import Where
+from mesh.where import Where, matches
 from protocols.blackboard.keys import PHEROMONE
 from protocols.blackboard.values.crdts import Entry
 from protocols.errors import Refused
@@ -38,7 +38,8 @@ LOG_BYTES = 32 * 1024 * 1024
 """SQLite's write-ahead log is cut back to this size."""
 SMALL_BYTES = 4 * 1024 * 1024
 """An index up to this size may use the disk's reserve."""
-TAKEN_AT_ONCE = 1024
+TAKEN_AT_ONCE = 256
+"""The old values of this many keys are in memory together."""
 MAPPED_LIMIT = 8
 """How many vector files stay mapped."""
 SEARCH_S = 10.0
@@ -175,6 +176,8 @@ class SearchIndex:
             }
             if rows.keys() != set(keys):
                 raise Damaged("a key has no value")
+            if query.where and not all(matches(query.where, unpacked(r[1])) for r in rows.values()):
+                raise Damaged("a value does not have the fields that are indexed for it")
             return [Hit(key, score, *rows[key]) for key, score in ranking]
 
     # Opening.

@@ -153,6 +153,24 @@ def test_search_finds_what_is_nearest_at_every_peer(mesh: LocalMesh) -> None:
         assert [found["key"] for found in in_plain_numbers] == ["ways/east"]
 
 
+def test_the_shell_finds_words_and_fields_after_a_kill_and_damage(tmp_path: Path) -> None:
+    words = ("board", "search", "[1, 0]", "--text", "refund", "--json", "--where")
+    with local_mesh(tmp_path, 1) as mesh:
+        with mesh.client() as client:
+            for number, team in enumerate("aab"):
+                client.board.put(f"d/{number}", {"team": team, "on": "refunds"}, embedding=[1, 0])
+            assert len(client.board.search(text="refund")) == 3
+            client.board.delete("d/0")
+        for is_damaged in (False, True):
+            mesh.kill_all()
+            for file in mesh.folder.peer_folder("peer-1").search.iterdir() if is_damaged else ():
+                file.write_bytes(b"damaged" * 1000)
+            mesh.up()
+            assert mesh.cli(*words, '{"team": "a"}').row["key"] == "d/1"
+            assert ("index is damaged" in mesh.log("peer-1")) == is_damaged
+        assert "no operator" in mesh.cli(*words, '{"$like": "a"}', expect=2).err
+
+
 def test_text_is_searched_by_the_vector_that_an_embedder_makes(
     mesh: LocalMesh, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -82,6 +82,18 @@ def test_a_text_is_searched_by_what_its_embedder_makes_of_it() -> None:
     assert [each.arguments["vector"] for each in asked] == [packed([5.0])] * 2
 
 
+def test_an_older_peer_gets_the_same_plain_search_and_cannot_ignore_a_filter() -> None:
+    def older_peer(asked: BoardAsked) -> Any:
+        if "vector" not in asked.arguments:
+            raise Refused("InvalidInput", "Object missing required field `vector`")
+        return list(asked.arguments.items())
+
+    assert Board(older_peer).search([1]) == [("vector", packed([1])), ("count", 10), ("prefix", "")]
+    for more in ({"text": "tide"}, {"where": {"team": "a"}}):
+        with pytest.raises(Refused, match="older release"):
+            Board(older_peer).search([1], **more)
+
+
 def test_marks_are_sensed_and_nothing_is_zero() -> None:
     mark = {"key": "default/m", "type": "pheromone", "value": 2.5}
     assert answered(mark).sense("m") == 2.5

@@ -82,17 +82,24 @@ def test_a_search_reads_in_slices_and_sees_groups_whole_while_writes_go_on(board
 
 @pytest.mark.parametrize(
     "damage",
-    ["update contents set value = 'tidy'", "delete from contents", "delete from words_docsize"],
+    [
+        "update contents set value = 'tidy'",
+        "delete from contents",
+        "delete from words_docsize",
+        "update fields set value = 'tide'",
+    ],
 )
 def test_damage_that_a_search_meets_is_repaired_for_its_retry(board, damage):
     fill(board, 3)
-    found = board.search(text="tide")
+    board.write(put("b/1", "low tide"))
+    asked = {"text": "tide", "where": {"$eq": "tide"}}
+    found = board.search(**asked)
     with closing(sqlite3.connect(board.folder / "index.db")) as other, other:
         other.execute(damage)
     with pytest.raises(Refused, match="being rebuilt") as refusal:
-        board.search(text="tide")
+        board.search(**asked)
     assert refusal.value.retry_after_ns
-    assert board.search(text="tide") == found
+    assert board.search(**asked) == found
 
 
 def test_a_vector_file_may_be_cut_while_it_is_mapped(board):

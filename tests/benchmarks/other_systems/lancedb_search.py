@@ -1,0 +1,38 @@
+"""LanceDB's side of `board_search`: exact vector search, with indexes for the team and the text."""
+
+import json
+import sys
+import tempfile
+import time
+from itertools import islice
+
+from tests.benchmarks.data import search_corpus
+
+
+def main(count):
+    import lancedb
+
+    documents = search_corpus.documents(count)
+    rows = ({"key": key, **value, "vector": vector} for key, value, vector in documents)
+    with tempfile.TemporaryDirectory(prefix="stigmesh-bench-") as folder:
+        table = lancedb.connect(folder).create_table("docs", list(islice(rows, 30_000)))
+        while batch := list(islice(rows, 30_000)):
+            table.add(batch)
+        table.optimize()
+        table.create_scalar_index("team")
+        table.create_fts_index("text")
+
+        def keys(search):
+            search = search.distance_type("cosine").select(["key", "team", "text"]).limit(10)
+            return [row["key"] for row in search.to_list()]
+
+        searches = (
+            lambda vector, _: keys(table.search(vector)),
+            lambda vector, _: keys(table.search(vector).where("team = 7", prefilter=True)),
+            lambda vector, text: keys(table.search(query_type="hybrid").vector(vector).text(text)),
+        )
+        print(json.dumps(search_corpus.measure(searches, time.process_time)))
+
+
+if __name__ == "__main__":
+    main(int(sys.argv[1]))
