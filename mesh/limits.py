@@ -58,6 +58,8 @@ DEFERRED_STEPS, DEFERRED_BYTES = 16, 64 * 1024
 """The memory steps that a turn of an actor can send together with its result."""
 ACTOR_KEY_BYTES = 256
 """The longest key of an actor, in UTF-8."""
+BOARD_QUOTA = 16 * 1024**3
+"""The default for how many bytes the entries of the blackboard may take."""
 CAUSE_BYTES = 2048
 """The most bytes in the cause that a task, a blackboard write or an event carries."""
 DEFAULT_HOPS, HOPS_LIMIT = 32, 10**9

@@ -75,7 +75,8 @@ class ReplayedEntropy:
 class ReplayedStore:
     """Answers each read with what the recorded one returned."""
 
-    def __init__(self, answers: Answers) -> None:
+    def __init__(self, answers: Answers, name: str = STORE) -> None:
+        self._name = name
         self._answers = answers
 
     def get(self, space: int, key: bytes) -> bytes | None:
@@ -99,4 +100,4 @@ class ReplayedStore:
         return list(self._answers.next(Listed).spaces)
 
     def __reduce__(self) -> tuple[Callable[[str], object], tuple[str]]:
-        return stand_in, (STORE,)
+        return stand_in, (self._name,)

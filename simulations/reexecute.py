@@ -21,7 +21,7 @@ import msgspec
 from mesh.core.image import NotAnImage, state_digest, thaw
 from mesh.core.outward import Outward
 from mesh.core.peer import PeerCore
-from mesh.core.recorded_core import ENTROPY, KEYRING, STORE
+from mesh.core.recorded_core import BOARD_STORE, ENTROPY, KEYRING, STORE
 from mesh.core.recording import (
     FIRST_LINK,
     FORMAT,
@@ -247,7 +247,10 @@ class _Replay:
         answers = self._answers = Answers()
         keyring = ReplayedKeyring(self._opening.peer, self._opening.root, answers)
         entropy, store = ReplayedEntropy(answers), ReplayedStore(answers)
-        core = thaw(image.data, {KEYRING: keyring, ENTROPY: entropy, STORE: store})
+        board = ReplayedStore(answers, BOARD_STORE)
+        core = thaw(
+            image.data, {KEYRING: keyring, ENTROPY: entropy, STORE: store, BOARD_STORE: board}
+        )
         if self._core is not None and state_digest(core) != state_digest(self._core):
             raise Diverged("the core came to another state than the recorded one")
         self._core = core

@@ -23,7 +23,7 @@ import msgspec
 from mesh.backup import restore_journal
 from mesh.backup.format import CONTENTS, BackupError
 from mesh.backup.reader import Backup
-from mesh.backup.restore_board import OldBoard
+from mesh.backup.restore_board import OldBoard, into_store
 from mesh.backup.restore_report import Survey
 from mesh.core.records import encode_entries
 from mesh.core.routing import BLOBS, BOARD, GOSSIP, LOG, TASKS
@@ -31,6 +31,7 @@ from mesh.local.ipc.discovery import LOCK_FILE, MESH_FILE
 from mesh.storage import authorities
 from mesh.storage.authority import PeerMaterial, create_mesh, enrol
 from mesh.storage.blobs import BlobStore
+from mesh.storage.board_file import BoardFile
 from mesh.storage.electorate import found_electorate
 from mesh.storage.files import make_private_folder, refusing_unwritable, sync_folder
 from mesh.storage.folder import PEERS, MeshFolder, PeerFolder
@@ -38,6 +39,7 @@ from mesh.storage.journal import Journal
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.writer import StoreWriter
 from mesh.storage.version_file import require_supported, write_version
+from protocols.blackboard.storage.tables import ON_DISK
 from protocols.errors import ConfigurationError
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.founding import check_numbers, found
@@ -49,6 +51,7 @@ from protocols.tasks.placement.pause import PAUSED
 from protocols.tasks.reactions.share import restored_row
 from protocols.tasks.rows.tables import Row, register_row
 from protocols.tasks.tokens.rows import DESCRIPTIONS, EXPIRIES, STATUSES
+from protocols.versions import ActiveVersion
 from protocols.voting.blocks import TOKENS_PER_MS
 from protocols.wire import encode
 
@@ -151,11 +154,17 @@ class Restore:
             store.apply(Write((), sync=True))
 
     def _write_journal(self, new: MeshFolder, place: PeerFolder, material: PeerMaterial) -> None:
+        board: Iterable[msgspec.Struct] = self._board.records_for(new, material.root)
+        if ActiveVersion(self._manifest.mesh_version).allows(ON_DISK):
+            with contextlib.closing(
+                BoardFile(place.board, material.root, material.keys.peer)
+            ) as file:
+                board = into_store(board, file)
         awaited = self._survey.named_peers | self._survey.busy_peers
         records: dict[str, Iterable[msgspec.Struct]] = {
             GOSSIP: restore_journal.revocations(authorities.root(new), awaited),
             TASKS: self._local.records(),
-            BOARD: self._board.records_for(new, material.root),
+            BOARD: board,
             LOG: [restore_journal.log_start(self._ledger, self._now_ms)],
             BLOBS: list(restore_journal.store_blobs(self._backup, BlobStore(place.blobs))),
         }

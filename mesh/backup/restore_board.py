@@ -5,11 +5,16 @@ substitutes sort like the originals. So every key reads as before: conflicts are
 way, and what a policy hid stays hidden.
 """
 
+import contextlib
 import os
+import shutil
+import tempfile
+import weakref
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from itertools import groupby
+from itertools import groupby, islice
 from operator import attrgetter
+from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
@@ -18,6 +23,7 @@ from mesh.backup.reader import Backup
 from mesh.backup.restore_journal import records_of
 from mesh.core.routing import BOARD
 from mesh.storage.authority import sign_peer
+from mesh.storage.board_file import BoardFile
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import SEED_BYTES
 from protocols.blackboard.log.ops import OP_BYTES_LIMIT, Op, decode_ops
@@ -31,10 +37,12 @@ from protocols.blackboard.log.segments import (
     write_segment,
 )
 from protocols.blackboard.log.version_vectors import Chain, encode_vector, prefixes_of
-from protocols.blackboard.records import FloorKept, SegmentKept, WriterKnown
+from protocols.blackboard.records import FloorKept, SegmentKept, StoreHolds, WriterKnown
+from protocols.blackboard.store import Store
 from protocols.blackboard.values.receipts import is_receipt
 from protocols.blackboard.values.replica import Replica, Rights
 from protocols.blackboard.values.resets import is_reset
+from protocols.blackboard.write_behind import summary_row
 from protocols.credentials import ROLE_PEER, CredentialRefused, decode_chain
 from protocols.errors import Malformed
 from protocols.identity import Ed25519Keyring, Keyring, peer_of_text
@@ -44,6 +52,8 @@ from protocols.succession import verify_founded
 from protocols.wire import encode
 
 SEGMENT_OPS = SEGMENT_BYTES_LIMIT // OP_BYTES_LIMIT
+MEMORY_BYTES = 32 * 1024 * 1024
+"""Changed rows go to a file when they take this much."""
 
 
 class _PeerBoard(msgspec.Struct):
@@ -82,7 +92,8 @@ class OldBoard:
                     self._learn(record.credential)
                 except (Malformed, CredentialRefused):
                     self.rejected += 1
-        replica = Replica(Rights(self._roles_of))
+        self._replica = replica = Replica(Rights(self._roles_of))
+        self._scratch: BoardFile | None = None
         boards = {
             peer: self._merge(backup.records(BOARD, peer), replica) for peer in manifest.peers
         }
@@ -93,7 +104,9 @@ class OldBoard:
             return is_quorum or not witnesses.issubset(manifest.untrusted)
 
         read = (op for op, _ in replica.live() if not op.is_tombstone or is_reset(op))
-        self._ops = sorted((op for op in read if not is_deleted(op)), key=attrgetter("dot"))
+        outlines = (_outline(op) for op in read if not is_deleted(op))
+        self._ops = sorted(outlines, key=attrgetter("dot"))
+        """The ops that are restored, without their values."""
         writers = sorted({op.writer for op in self._ops})
         seeds = [os.urandom(SEED_BYTES) for _ in writers]
         seeds.sort(key=lambda seed: Ed25519Keyring(seed, mesh).peer)
@@ -124,7 +137,19 @@ class OldBoard:
         ops = decode_ops(segment, [segment.header.first + at for at in segment.ops])
         for op, encoded in ops:
             replica.apply(op, encoded)
+        replica.take_changed()
+        if replica.rows.recent.size > MEMORY_BYTES:
+            self._scratch = self._scratch or self._temporary_file()
+            self._scratch.take(replica.rows)
         return [op.dot for op, _ in ops]
+
+    def _temporary_file(self) -> BoardFile:
+        """Return a store that is deleted with this object, or when the process exits."""
+        folder, opened = tempfile.mkdtemp(prefix="mesh-restore-"), contextlib.ExitStack()
+        opened.callback(shutil.rmtree, folder, ignore_errors=True)
+        weakref.finalize(self, opened.close)
+        file = BoardFile(Path(folder) / "board.db", self._mesh, self._mesh)
+        return opened.enter_context(contextlib.closing(file))
 
     def _roles_of(self, writer: bytes) -> tuple[str, ...]:
         return tuple(role for roles in self._credentials.get(writer, ()) for role in roles)
@@ -146,17 +171,45 @@ class OldBoard:
             for roles in self._credentials.get(writer) or [(ROLE_PEER,)]:
                 yield WriterKnown(sign_peer(folder, keyring.peer, unused_curve, roles))
         for (writer, generation), ops in groupby(self._ops, attrgetter("chain")):
-            yield from _signed(substitutes[writer], generation, ops)
+            whole = (
+                op
+                for each in dict.fromkeys(ops)
+                for op, _ in self._replica.beside(each)
+                if _outline(op) == each
+            )
+            yield from _signed(substitutes[writer], generation, whole)
+
+
+def into_store(records: Iterable[msgspec.Struct], file: BoardFile) -> list[msgspec.Struct]:
+    """Write the segments of `OldBoard.records_for` to a store. Return the journal's records."""
+    # These ops supersede nothing, so the roles of their writers do not matter yet.
+    store, journal = Store(Replica()), list[msgspec.Struct]()
+    rows = store.replica.rows
+    for record in records:
+        if not isinstance(record, SegmentKept):
+            journal.append(record)
+            continue
+        store.restore(record, b"")
+        store.replica.take_changed()
+        if rows.recent.size > MEMORY_BYTES:
+            file.take(rows)
+    written = StoreHolds(1)
+    rows.put(*summary_row(written.number, store.summary({})))
+    file.take(rows)
+    return [*journal, written]
+
+
+def _outline(op: Op) -> Op:
+    return replace(op, value=b"", embedding=b"")
 
 
 def _signed(keyring: Keyring, generation: int, ops: Iterable[Op]) -> Iterator[SegmentKept]:
-    encoded = [
+    encoded = (
         encode(replace(op, writer=keyring.peer, sequence=number, context=()))
         for number, op in enumerate(ops, 1)
-    ]
-    previous = NO_HEADER
-    for at in range(0, len(encoded), SEGMENT_OPS):
-        batch = encoded[at : at + SEGMENT_OPS]
-        segment = write_segment(keyring, generation, at + 1, previous, batch)
-        previous = header_hash(segment.signed)
+    )
+    previous, first = NO_HEADER, 1
+    while batch := list(islice(encoded, SEGMENT_OPS)):
+        segment = write_segment(keyring, generation, first, previous, batch)
+        previous, first = header_hash(segment.signed), first + len(batch)
         yield SegmentKept(segment.part())

@@ -79,6 +79,7 @@ def make_machines(
     compile_schema: Callable[[bytes], Callable[[object], str | None]],
     store: Store,
     version: ActiveVersion,
+    board_store: Store | None,
 ) -> Machines:
     """New machines; the arguments are those of `PeerCore`.
 
@@ -91,7 +92,9 @@ def make_machines(
         keyring.peer, settings.partitions, store, five, trust.outcasts, gossip.may_hold_replicas
     )
     rows, standby = partitions.rows, partitions.standby_has
-    board = Blackboard(keyring, credential, settings.board, four, trust, compile_schema, version)
+    board = Blackboard(
+        keyring, credential, settings.board, four, trust, compile_schema, version, board_store
+    )
     return Machines(
         gossip,
         Auction(keyring.peer, settings.auction, two, entropy, boot, version),

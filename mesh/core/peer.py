@@ -45,6 +45,7 @@ from mesh.core.replica_rights import RESTRICTED_KINDS, EarlyMessages, needs_righ
 from mesh.core.routing import (
     AUCTION,
     BLOBS,
+    BOARD,
     COMMANDS,
     GOSSIP,
     INTERNAL,
@@ -60,6 +61,7 @@ from mesh.core.routing import (
 )
 from mesh.core.settings import CoreSettings
 from mesh.core.version_barrier import VersionBarrier
+from protocols.blackboard.commands import RoomMeasured
 from protocols.blackboard.events import EntriesChanged
 from protocols.blobs.commands import CheckCopies
 from protocols.effects import Blame, Broadcast, Effect, Emit, Persist, Send
@@ -129,6 +131,7 @@ class PeerCore:
         entropy: Callable[[int], bytes],
         compile_schema: Callable[[bytes], Callable[[object], str | None]],
         store: Store,
+        board_store: Store | None = None,
     ) -> None:
         """Takes everything that is not pure from outside.
 
@@ -142,13 +145,14 @@ class PeerCore:
             entropy: `entropy(n)` gives n secret bytes.
             compile_schema: turns a JSON Schema into a check (`schemas.compile_schema`).
             store: where replicas of partitions are kept.
+            board_store: where the blackboard is kept; without one, it is in memory.
         """
         self.peer = keyring.peer
         self.boot = boot
         self.version = ActiveVersion(settings.software.active)
         machines = make_machines(
             settings, keyring, credential, root, boot, rng, entropy, compile_schema, store,
-            self.version,
+            self.version, board_store,
         )  # fmt: skip
         self.gossip, self.auction, self.tasks, self.board, self.voting, self.log = machines[:6]
         self._machines, self.blobs = machines.by_name(), machines.blobs
@@ -202,6 +206,8 @@ class PeerCore:
             try:
                 machine.restore(by_machine[name], now)
             except Exception as error:
+                if machine is self.board and isinstance(error, StorageCorrupt):
+                    raise  # Its store is damaged, so no record is to blame.
                 raise NotRestored(name, tuple(restored), error) from error
             restored.append(name)
         self.partitions.restore((), now)
@@ -239,6 +245,8 @@ class PeerCore:
                 if self._withheld is not None:
                     self._host(self._withheld)
                 self._enqueue([(BLOBS, CheckCopies())])
+                # Any step lets the blackboard notice that it may move to disk.
+                self._enqueue([(BOARD, RoomMeasured(self.board.quota.disk_bytes))])
                 self._advertise()
             case HostSkills():
                 self._host(command)

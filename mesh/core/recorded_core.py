@@ -26,7 +26,7 @@ from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.partitions.storage.store import Row, Store
 from protocols.wire import encode
 
-KEYRING, ENTROPY, STORE = "keyring", "entropy", "store"
+KEYRING, ENTROPY, STORE, BOARD_STORE = "keyring", "entropy", "store", "board store"
 """The names of what is injected into an image."""
 BLOCK_BYTES = 64 * 1024
 """A block is closed when it holds so much."""
@@ -129,8 +129,9 @@ class RecordedStore:
     Queries between steps also read through it. They are left out, because a replay makes none.
     """
 
-    def __init__(self, store: Store, tape: Tape) -> None:
-        """Take the store that is read."""
+    def __init__(self, store: Store, tape: Tape, name: str = STORE) -> None:
+        """Take the store that is read, and its name in an image."""
+        self._name = name
         self._store = store
         self._tape = tape
 
@@ -178,7 +179,7 @@ class RecordedStore:
             tape.size += size
 
     def __reduce__(self) -> tuple[Callable[[str], object], tuple[str]]:
-        return stand_in, (STORE,)
+        return stand_in, (self._name,)
 
 
 class RecordedCore:

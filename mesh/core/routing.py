@@ -326,6 +326,8 @@ COMMANDS: dict[type[msgspec.Struct], str] = {
     SendReload: RELOADS,
     **dict.fromkeys(BACKUP_COMMANDS, BACKUPS),
     board_commands.WriteBoard: BOARD,
+    board_commands.RowsWritten: BOARD,
+    board_commands.RoomMeasured: BOARD,
     AwaitVector: BOARD,
     CredentialRenewed: BOARD,
     voting_commands.AdoptElectorate: VOTING,

@@ -10,7 +10,6 @@ record, so a forgotten one stays in the last checkpoint until the journal grows 
 """
 
 import contextlib
-import gc
 from collections.abc import Callable
 
 import trio
@@ -24,8 +23,6 @@ from mesh.storage.journal import Journal, checkpoint_rows
 
 EVERY_S = 1.0
 AGE_S = 3600.0
-SHRUNK_BYTES = 1024 * 1024
-"""When most of this many bytes of blackboard entries are gone, their memory is given back."""
 LENGTH_BYTES = 8
 """In a capture, each row comes behind its length."""
 
@@ -42,29 +39,26 @@ class Checkpoints:
 
     async def run(self) -> None:
         """Write a checkpoint whenever one is due, until cancelled."""
-        replica, journal = self._core.board.replica, self._journal
-        held = most = replica.bytes
+        journal = self._journal
+        was_in_journal = True
+        """Whether the checkpoint may hold a whole blackboard, which each start would read."""
         overwritten, old_at = 0, trio.current_time() + AGE_S
         while True:
             groups = journal.groups
             await next_tick(EVERY_S)
-            most = max(most, replica.bytes)
-            if most > SHRUNK_BYTES and replica.bytes < most // 4:
-                gc.collect()  # This also gives back the memory of entries that are gone.
-                most = replica.bytes
-            # Entries that are gone need not be read back, with all that put and deleted them.
-            gone = max(0, held - replica.bytes)
             is_old = journal.groups > overwritten and trio.current_time() >= old_at
-            if not (is_old or journal.should_checkpoint(gone, is_busy=journal.groups > groups)):
+            has_moved = was_in_journal and self._core.board.is_on_disk
+            if not (
+                is_old or has_moved or journal.should_checkpoint(is_busy=journal.groups > groups)
+            ):
                 continue
             self._driver.flush()
             if self._core.has_pending_records:
                 continue
-            captured, replaced = replica.bytes, journal.groups
+            replaced = journal.groups
             with journal.overwriting() if is_old else contextlib.nullcontext():
                 is_written = await self.write()
-            if is_written:
-                held = captured
+            was_in_journal &= not (is_written and has_moved)
             if is_written and is_old:
                 overwritten, old_at = replaced, trio.current_time() + AGE_S
 

@@ -68,6 +68,8 @@ class DiskSpace:
         self._driver = driver
         self._latest = self._told = SpaceMeasured(0, 0, False)
         self._due = 0.0
+        self.on_spare: Callable[[int], None] = lambda spare_bytes: None
+        """Called with `spare_bytes` at each measurement."""
 
     def close(self) -> None:
         """Stop holding the folder."""
@@ -87,6 +89,7 @@ class DiskSpace:
         self._due = trio.current_time() + BUSY_S
         disk = os.fstatvfs(self._folder)
         latest = self._latest = measure(*self._store.sizes(), self._quota_bytes, disk)
+        self.on_spare(spare_bytes(latest.used_bytes, disk))
         told = self._told
         moved = abs(latest.used_bytes - told.used_bytes) + abs(
             latest.limit_bytes - told.limit_bytes

@@ -16,7 +16,7 @@
     before-partitions/   the journals as that release left them
     lock                 held while mesh.json changes
     peers/<name>/        peer.key credential journal.db lock pid peer.log events.jsonl recording/
-                         blobs/ revoked partitions.db known-peers missed-recovery
+                         blobs/ revoked partitions.db board.db known-peers missed-recovery
 
 Sockets live in a short folder per user and mesh, outside: their paths are limited. Where
 nothing else can be written they are in ``run/``.
@@ -79,6 +79,7 @@ class PeerFolder:
         self.credential = path / "credential"
         self.journal = path / "journal.db"
         self.store = path / "partitions.db"
+        self.board = path / "board.db"
         """The peer's replicas of partitions."""
         self.missed_recovery = path / "missed-recovery"
         """The generations that `mesh recover` started while the peer was away."""
@@ -329,6 +330,7 @@ class MeshFolder:
         notify: str | None = None,
         retention_ms: int | None = None,
         disk_quota: int | None = None,
+        board_quota: int | None = None,
     ) -> PeerEntry:
         """Changes what is said of a peer; None leaves as it is, and no change writes nothing.
 
@@ -352,6 +354,7 @@ class MeshFolder:
                 notify=old.notify if notify is None else notify,
                 retention_ms=old.retention_ms if retention_ms is None else retention_ms,
                 disk_quota=old.disk_quota if disk_quota is None else disk_quota,
+                board_quota=old.board_quota if board_quota is None else board_quota,
             )
             if new != old:
                 peers = [new if each.name == name else each for each in mesh.peers]

@@ -279,17 +279,14 @@ class Journal:
         finally:
             rows.close()
 
-    def should_checkpoint(self, gone: int = 0, *, is_busy: bool = False) -> bool:
+    def should_checkpoint(self, *, is_busy: bool = False) -> bool:
         """Whether the journal has outgrown its checkpoint, so that a new one pays.
 
-        `gone`: by about how many bytes the state has shrunk since the last one.
         `is_busy`: work would wait for it, so it is put off until there is twice as much.
         """
         journal, checkpoint = self._journal_bytes, self._current.size
         if is_busy:
             journal //= 2
-        if gone and journal + checkpoint > max(CHECKPOINT_MINIMUM, 3 * (checkpoint - gone)):
-            return True
         return journal > max(CHECKPOINT_MINIMUM, 2 * checkpoint)
 
     def checkpoint(self, records: Iterable[bytes]) -> None:

@@ -5,12 +5,14 @@
                      `store`: held back until its context is known (`causal_delivery`) <------'
                      `replica`: live ops by key; `crdts` says what they read as
 
+All of that is kept in `rows`, which `write_behind` moves to the disk.
 `anti_entropy` finds what a peer lacks, `repair` what version vectors cannot tell,
 `garbage_collection` drops what every member has, `change_feed` tells readers what changed.
 `receipts` make a write count once although it was tried at several peers, `resets` keep a
 deleted sum deleted, and `catch_up` lets a reader wait for what another peer had seen.
 """
 
+import itertools
 import random
 from collections.abc import Iterable, Iterator
 
@@ -18,7 +20,7 @@ import msgspec
 
 from protocols.blackboard import records
 from protocols.blackboard.change_feed import Change, ChangeFeed, Prefix
-from protocols.blackboard.commands import WriteBoard
+from protocols.blackboard.commands import RoomMeasured, RowsWritten, WriteBoard
 from protocols.blackboard.events import EntriesChanged
 from protocols.blackboard.key_versions import KeyVersions
 from protocols.blackboard.log.partial_groups import Group, partial_group
@@ -42,7 +44,12 @@ from protocols.blackboard.messages import (
     Stored,
     WritersShown,
 )
-from protocols.blackboard.parameters import EVENT_KEYS_LIMIT, MEMBERS_LIMIT, BoardParameters
+from protocols.blackboard.parameters import (
+    EVENT_KEYS_LIMIT,
+    MEMBERS_LIMIT,
+    BoardParameters,
+)
+from protocols.blackboard.storage.rows import RowStore
 from protocols.blackboard.store import Store
 from protocols.blackboard.sync.anti_entropy import AntiEntropy
 from protocols.blackboard.sync.catch_up import CatchUp
@@ -52,7 +59,9 @@ from protocols.blackboard.sync.shared_clock import SharedClock
 from protocols.blackboard.values.crdts import Entry
 from protocols.blackboard.values.policies import CompileSchema, Policies
 from protocols.blackboard.values.replica import Replica, Rights
+from protocols.blackboard.write_behind import WriteBehind
 from protocols.blackboard.writes.local_writes import LocalWrites
+from protocols.blackboard.writes.quota import Quota
 from protocols.blackboard.writes.remote_writes import RemoteWrites
 from protocols.blackboard.writes.writers import Writers
 from protocols.board_view import KeysChanged
@@ -86,10 +95,12 @@ class Blackboard:
         trust: Trust,
         compile_schema: CompileSchema,
         version: ActiveVersion,
+        disk: RowStore | None = None,
     ) -> None:
         """Takes the peer's identity and credential chain, whom to trust, and how to check values.
 
         `compile_schema` makes a check of a JSON Schema: see `policies.CompileSchema`.
+        Without a `disk`, the whole blackboard stays in memory and in the journal.
         """
         self._me = keyring.peer
         self._outbox = outbox = Outbox()
@@ -100,9 +111,11 @@ class Blackboard:
         self.replica = Replica(Rights(writers.roles_of))
         self._store = store = Store(self.replica)
         self._policies = policies = Policies(self.replica, compile_schema, writers.own_roles)
-        self._remote_writes = remote_writes = RemoteWrites(keyring, store, writers, outbox)
+        self._write_behind = WriteBehind(store, policies, disk, parameters, version)
+        self.quota = quota = Quota(parameters, self.replica, self._write_behind)
+        self._remote_writes = remote_writes = RemoteWrites(keyring, store, quota, writers, outbox)
         self._local_writes = LocalWrites(
-            keyring, parameters, rng, store, policies, members, outbox, version
+            keyring, parameters, rng, store, quota, policies, members, outbox, version
         )
         self._anti_entropy = anti_entropy = AntiEntropy(
             parameters, rng, store, remote_writes, clock, members, outbox
@@ -123,7 +136,7 @@ class Blackboard:
         self.unread: list[tuple[msgspec.Struct, str]] = []
         """Records of the last restart that hold no ops, each with the reason."""
         self._ends_at: Instant | None = None
-        """When the next entry ends."""
+        """When the next entry ends, or the replica has more work to do."""
 
     # Steps.
 
@@ -141,10 +154,16 @@ class Blackboard:
         match command:
             case WriteBoard():
                 self._clock.step(now)
-                self._local_writes.write(command, self._clock.shared(now))
+                with self.replica.rows:
+                    self._local_writes.write(command, self._clock.shared(now))
                 self._anti_entropy.compare_soon(now.monotonic_ns)
             case AwaitVector():
                 self.catch_up.wait_for(command.vector, now.monotonic_ns)
+            case RowsWritten():
+                if (portion := self._write_behind.written()) is not None:
+                    self._outbox.perform(portion)
+            case RoomMeasured():
+                self.quota.disk_bytes = command.limit_bytes
             case CredentialRenewed():
                 self._writers.renewed(command.credential, now.wall_ns)
             case MemberUp():
@@ -250,7 +269,8 @@ class Blackboard:
         self._anti_entropy.wake(now)
         if (due := self._collector.deadline()) is not None and due <= now.monotonic_ns:
             self._local_writes.correct_surplus(self._clock.shared(now))
-        self._collector.wake(now)
+        with self.replica.rows:
+            self._collector.wake(now)
         self._local_writes.restate_resets(self._collector.take_resets(), self._clock.shared(now))
         self._repair.wake(now.monotonic_ns)
         return self._end(now)
@@ -263,6 +283,7 @@ class Blackboard:
             self._collector.deadline(),
             self._repair.deadline(),
             self.catch_up.deadline(),
+            self._write_behind.deadline(),
             self._ends_at,
         )
         return min((due for due in dues if due is not None), default=None)
@@ -283,6 +304,10 @@ class Blackboard:
             self._ends_at = now.monotonic_ns + max(0, ends_ms - wall_ms) * MILLISECOND_NS
         for prefix in self._policies.take_remasked(replica.changed, wall_ms, bool(promoted)):
             replica.touch_under(prefix)
+        if replica.has_work:
+            replica.work()
+            if replica.has_work:
+                self._ends_at = now.monotonic_ns
         keys = replica.take_changed()
         if keys:
             position = replica.position
@@ -293,9 +318,15 @@ class Blackboard:
             if watched := self.key_versions.watched_among(keys):
                 self._outbox.emit(KeysChanged(watched))
         self.catch_up.finish_input(now)
-        return self._outbox.take()
+        effects = self._outbox.take()
+        return effects + self._write_behind.end_step(effects, now)
 
     # Questions.
+
+    @property
+    def is_on_disk(self) -> bool:
+        """Whether the entries are in the store, so that a snapshot leaves them out."""
+        return self.replica.rows.store is not None
 
     def roles_of(self, writer: bytes) -> tuple[str, ...]:
         """Return the roles in a writer's credentials, also if it is no longer a member."""
@@ -312,6 +343,11 @@ class Blackboard:
         """What the keys under a prefix read as, in their order: see `Replica.scan`."""
         found = self.replica.scan(prefix, self._shared(wall_ms), after, limit, size)
         return found if not self._clock.ahead_ms else [self._told(entry) for entry in found]
+
+    def readings(self, prefix: str, wall_ms: int, after: str) -> Iterator[tuple[str, Entry | None]]:
+        """The same one by one, and also the keys that are absent, so that a reader can pause."""
+        for key, entry in self.replica.readings(prefix, self._shared(wall_ms), after):
+            yield key, entry and self._told(entry)
 
     @property
     def ahead_ms(self) -> int:
@@ -342,14 +378,16 @@ class Blackboard:
         return self._feed.cursor()
 
     def changes(
-        self, prefix: Prefix, cursor: bytes, limit: int, wall_ms: int
+        self, prefix: Prefix, cursor: bytes, limit: int, wall_ms: int, keys: int = 0
     ) -> tuple[list[Change], bytes, bool]:
         """What changed under a prefix since a cursor, the next one, and whether it is all.
 
         Raises:
             Malformed: it is no cursor.
         """
-        found, seen, is_reset = self._feed.changes(prefix, cursor, limit, self._shared(wall_ms))
+        found, seen, is_reset = self._feed.changes(
+            prefix, cursor, limit, self._shared(wall_ms), keys
+        )
         if self._clock.ahead_ms:
             found = [
                 msgspec.structs.replace(each, entry=self._told(each.entry)) if each.entry else each
@@ -392,7 +430,11 @@ class Blackboard:
     # Disk.
 
     def snapshot(self) -> Iterator[msgspec.Struct]:
-        """The records from which the same blackboard comes out."""
+        """The records from which the same blackboard comes out, given its store."""
+        yield from self._journal_only()
+        yield from self._write_behind.snapshot()
+
+    def _journal_only(self) -> Iterator[msgspec.Struct]:
         for credentials in self._writers.known.values():
             for credential in credentials:
                 yield records.WriterKnown(credential)
@@ -401,42 +443,66 @@ class Blackboard:
         for fork in self._remote_writes.forks.values():
             yield records.ForkKept(fork.one, fork.other)
         yield from self._collector.snapshot()
-        yield from self._store.snapshot()
 
-    def export(self) -> Iterator[msgspec.Struct]:
-        """A snapshot for a backup, whose reader also needs to know this peer's own roles."""
-        yield records.WriterKnown(self._writers.own_credential)
-        yield from self.snapshot()
+    def export(self, snapshot: RowStore | None = None) -> Iterator[msgspec.Struct]:
+        """The whole blackboard as it is now, for a backup. Steps may follow while it is read.
+
+        `snapshot` shows the store as it is now. A backup also needs this peer's own roles.
+        """
+        first = [records.WriterKnown(self._writers.own_credential), *self._journal_only()]
+        rows = self.replica.rows
+        return itertools.chain(first, self._store.records(rows.copy_onto(snapshot or rows.store)))
 
     def restore(self, written: Iterable[msgspec.Struct], now: Now) -> None:
-        """Takes back what was on disk."""
+        """Takes back what was on disk.
+
+        Raises:
+            StorageCorrupt: the store is damaged.
+        """
         generation = 0  # under which this peer wrote last
-        for record in written:
+        journal = list(written)
+        for record in journal:
             try:
                 match record:
                     case records.GenerationKept():
                         generation = record.generation
                     case records.WriterKnown():
-                        self._store.reapply(self._writers.restore(record.credential))
+                        self._writers.restore(record.credential)
                     case records.ForkKept():
                         self._remote_writes.restore_fork(record)
                     case (
                         records.FrontierHeard() | records.MemberMet() | records.FrontierForgotten()
                     ):
                         self._collector.restore(record)
-                    case _:
-                        self._store.restore(record, self._me)
             except Malformed as error:
                 self.unread.append((record, f"on the blackboard: {error}"))
+        self._replay(journal)
         self._store.restored()
         self._policies.take_remasked(
             self.replica.changed, now.wall_ns // MILLISECOND_NS, is_rights_new=True
         )
+        for prefix in self._write_behind.remasked():
+            self.replica.touch_under(prefix)
         self.replica.take_changed()
         self._position = self.replica.position
         others = [writer for writer in self._writers.known if writer != self._me]
         self._local_writes.resume(generation, others, now)
         self._ends_at = now.monotonic_ns  # or never, as the first step finds out
+
+    def _replay(self, journal: list[msgspec.Struct]) -> None:
+        """Loads the store, and applies the records that it does not cover."""
+        store = self._store
+        covered = self._write_behind.open(journal, self.unread)
+        for writer in store.chains.generations:
+            store.reapply(writer)  # It may have got a role since the store was written.
+        for record in journal[covered:]:
+            if type(record) in records.OF_STORE:
+                try:
+                    if covered is not None or not store.is_past(record):
+                        store.restore(record, self._me)
+                        self._write_behind.note(record)
+                except Malformed as error:
+                    self.unread.append((record, f"on the blackboard: {error}"))
 
     def check(self) -> None:
         """Asserts the invariants of all parts."""

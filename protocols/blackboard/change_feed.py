@@ -68,11 +68,11 @@ class ChangeFeed:
         return _encoded(seen, store.replica.position)
 
     def changes(
-        self, prefix: Prefix, cursor: bytes, limit: int, wall_ms: int
+        self, prefix: Prefix, cursor: bytes, limit: int, wall_ms: int, keys: int = 0
     ) -> tuple[list[Change], bytes, bool]:
         """What changed under a prefix, the next cursor, and whether it is the whole state.
 
-        An empty cursor has seen nothing.
+        An empty cursor has seen nothing. If `keys` is given, at most so many are looked at.
 
         Raises:
             Malformed: it is no cursor.
@@ -83,13 +83,15 @@ class ChangeFeed:
         limit = min(limit, CHANGES_LIMIT)
         found: list[Change] = []
         after = stopped if here is seen else 0
-        is_new = None if here is seen or is_reset else prefixes_of(seen.vector)
+        vector = prefixes_of(here.vector) if here.began > after else {}
         last, size = after, 0
-        for key, position in self.changed_after(after, here.began, prefix):
-            if len(found) >= limit or size >= CHANGES_BYTES:
+        for count, (key, position) in enumerate(self.changed_after(after, here.began, prefix)):
+            if len(found) >= limit or size >= CHANGES_BYTES or 0 < keys <= count:
                 return found, _encoded(here, last), is_reset
             last = position
-            if key.startswith(prefix) and (is_new is None or self._is_beyond(key, is_new, wall_ms)):
+            if key.startswith(prefix) and (
+                position > here.began or not vector or self._is_beyond(key, vector, wall_ms)
+            ):
                 entry = store.replica.read(key, wall_ms)
                 found.append(Change(key, entry, position))
                 size += entry.size if entry is not None else len(key)
@@ -139,13 +141,10 @@ class ChangeFeed:
 
     def _is_beyond(self, key: str, vector: dict[Chain, int], wall_ms: int) -> bool:
         state = self._store.replica.state(key)
-        # Plain loops: who moves here from another peer has all keys looked at, at once.
-        for ops in state.cells.values() if state is not None else ():
-            for op, _ in ops:
-                is_past = 0 < op.expires_ms <= wall_ms
-                if is_past or op.sequence > vector.get((op.writer, op.generation), 0):
-                    return True
-        return False
+        return state is None or any(
+            0 < op.expires_ms <= wall_ms or op.sequence > vector.get(op.chain, 0)
+            for op, _ in state.live()
+        )
 
     def _decoded(self, cursor: bytes) -> tuple[Cursor, int]:
         if not cursor:

@@ -1,4 +1,4 @@
-"""What clients of this peer ask of its blackboard."""
+"""What clients of this peer ask of its blackboard, and what that exchanges with its store."""
 
 from typing import Annotated
 
@@ -63,3 +63,27 @@ class WriteBoard(msgspec.Struct, frozen=True, gc=False):
     once: Once | None = None
     cause: bytes = b""
     """The cause of the task that writes, if that is part of a chain."""
+
+
+class WriteRows(msgspec.Struct, frozen=True, tag="board.write-rows", gc=False):
+    """The job of changing the store in one synced transaction. `RowsWritten` answers it.
+
+    Attributes:
+        changes: The new value of each row, or None to delete it.
+        clears: Whether all rows are deleted first.
+        keeps_copy: Whether a copy of the store is put aside for the operator before that.
+    """
+
+    changes: dict[bytes, bytes | None]
+    clears: bool = False
+    keeps_copy: bool = False
+
+
+class RowsWritten(msgspec.Struct, frozen=True, gc=False):
+    """The write that was under way is on the disk."""
+
+
+class RoomMeasured(msgspec.Struct, frozen=True, gc=False):
+    """The disk has room for this many bytes of live ops, including the present ones."""
+
+    limit_bytes: int

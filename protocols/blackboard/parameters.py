@@ -2,6 +2,7 @@
 
 import msgspec
 
+from mesh.limits import BOARD_QUOTA
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 
 MEMBERS_LIMIT = 4096
@@ -21,9 +22,9 @@ FORKS_LIMIT = 256
 """Forked writers whose evidence is kept."""
 GENERATIONS_LIMIT = 1024
 """Generations of one writer; more are not taken."""
-COLLECTED_LIMIT = 1024
-"""Ops that are collected in one step."""
-COLLECT_PAUSE_NS = 50 * MILLISECOND_NS
+COLLECTED_LIMIT = 256
+"""Ops that garbage collection looks at in one step."""
+COLLECT_PAUSE_NS = 20 * MILLISECOND_NS
 """Between two such steps, where there is more."""
 ACKS_WANTED = 3
 """Of how many members a writer asks word that they stored a segment."""
@@ -56,5 +57,12 @@ class BoardParameters(msgspec.Struct, frozen=True):
     """Members that were silent for longer hold nothing up; they are reset when they return."""
     reunion_ns: int = 60 * SECOND_NS
     """Who was alone waits so long for all that it remembers before fewer may decide what it has."""
-    total_bytes: int = 256 * 1024 * 1024
+    total_bytes: int = BOARD_QUOTA
     """Live ops of all writers together; what would add to more is refused to local writers."""
+    memory_bytes: int = 256 * 1024 * 1024
+    """The same limit for as long as the blackboard may not use a store."""
+    write_bytes: int = 2 * 1024 * 1024
+    write_interval_ns: int = 5 * SECOND_NS
+    """Changed rows go to the store when they take that much memory, or are this old."""
+    unwritten_bytes: int = 32 * 1024 * 1024
+    """If this much waits for a slow disk, further writes have to wait too."""

@@ -1,4 +1,4 @@
-"""What a blackboard writes to its disk. A restart offers it all to an empty store again."""
+"""What a blackboard writes to the journal. `write_behind` says which records a restart replays."""
 
 import msgspec
 
@@ -101,7 +101,22 @@ class FrontierForgotten(msgspec.Struct, frozen=True, array_like=True, tag="board
     peer: bytes
 
 
+class WriteBegun(msgspec.Struct, frozen=True, array_like=True, tag="board.write-begun"):
+    """The write to the store with this number covers all earlier records, if it has happened."""
+
+    number: int
+
+
+class StoreHolds(msgspec.Struct, frozen=True, array_like=True, tag="board.store-holds"):
+    """Stands in a snapshot for the records that the write with this number has covered."""
+
+    number: int
+
+
+OF_STORE = frozenset((SegmentKept, SpanPassed, HeadSeen, GivenUp, ChainKept, FloorKept, OpsDropped))
+"""The records that a write covers. The others stay in the journal."""
 RECORDS: tuple[type[msgspec.Struct], ...] = (
     WriterKnown, GenerationKept, SegmentKept, SpanPassed, ChainKept, ForkKept, FloorKept,
-    OpsDropped, FrontierHeard, FrontierForgotten, HeadSeen, GivenUp, MemberMet,
+    OpsDropped, FrontierHeard, FrontierForgotten, HeadSeen, GivenUp, MemberMet, WriteBegun,
+    StoreHolds,
 )  # fmt: skip

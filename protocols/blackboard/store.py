@@ -13,14 +13,17 @@ Invariants:
     board-live-digest: the digest is the sum over the live ops that nothing collects.
 """
 
+import itertools
 from collections.abc import Iterator
-from heapq import heapify, heappop, heappush
 
 import msgspec
+from msgspec.structs import replace
 
+from protocols.blackboard.expiries import SPAN_BITS, Expiries, ExpiryState, number_of, plus
 from protocols.blackboard.log.causal_delivery import Gaps, HeldOp, HeldOps, Omission, Omissions
 from protocols.blackboard.log.chains import Chains, ChainState
-from protocols.blackboard.log.ops import EncodedOp, Op, decode_op, decode_ops
+from protocols.blackboard.log.kept_segments import DOT_BYTES, read_op
+from protocols.blackboard.log.ops import EncodedOp, Op, decode_ops, decode_stored
 from protocols.blackboard.log.segments import (
     Segment,
     SegmentPart,
@@ -29,8 +32,7 @@ from protocols.blackboard.log.segments import (
     op_hash,
     read_part,
 )
-from protocols.blackboard.log.version_vectors import Chain, prefixes_of, vector_of
-from protocols.blackboard.messages import LIVE_DIGEST_BYTES
+from protocols.blackboard.log.version_vectors import Chain, covers, prefixes_of, vector_of
 from protocols.blackboard.parameters import OMISSIONS_LIMIT
 from protocols.blackboard.records import (
     ChainKept,
@@ -42,87 +44,36 @@ from protocols.blackboard.records import (
     SpanPassed,
 )
 from protocols.blackboard.removed_keys import Removal, RemovedKeys
-from protocols.blackboard.values.replica import Replica, give_back_room
+from protocols.blackboard.storage.cells import cell_name
+from protocols.blackboard.storage.rows import Rows
+from protocols.blackboard.storage.tables import ENDS, HELD, LEAVES, SET_ASIDE, TOMBSTONES
+from protocols.blackboard.values.key_state import name_for
+from protocols.blackboard.values.replica import Replica, Totals, is_coordination
 from protocols.errors import Malformed
+from protocols.wire import encode
 
 DotKey = tuple[bytes, int, int]
-LIVE_MODULUS = 2**128
-WRITER_BYTES_LIMIT = 512 * 1024 * 1024
-"""Bytes of live ops of one writer; its further ones wait until others are superseded."""
 _NONE: tuple[int, DotKey | None] = (0, None)
-EXPIRIES_LIMIT = 1024
-"""Ends that are told in one step."""
-SPARE_EXPIRIES = 64
-"""Ends of ops that are gone which are kept in any case."""
-SPAN_BITS = 12
-"""Ops that end within the same 4,096 ms are summed up together."""
-
-End = tuple[int, str, str, bytes]
-"""When, of which key, and in which of its cells."""
 
 
-class Expiries:
-    """When live ops end, the soonest first.
+class Summary(msgspec.Struct, array_like=True):
+    """What a store holds in memory, as it is written beside its rows.
 
-    What reads otherwise because its time has run out counts as changed, so that whoever
-    follows a key hears that it is gone, as of a delete. An op that was superseded before its
-    end is found to be gone when that comes; where most are, they are all dropped.
-
-    Peers compare what they hold of such ops, too, by sums over those that end in the same few
-    seconds: of what ends about now one may have dropped some that another still has.
+    Attributes:
+        chains: In the order that gives them their numbers, each with its `KeptSegments.last`.
+        masks: See `Policies.masks`.
     """
 
-    def __init__(self, replica: Replica) -> None:
-        self._replica = replica
-        self._ends: list[End] = []
-        self._live = 0
-        self._sums: dict[int, int] = {}
-        """Of the ids of live ops, by the span in which they end."""
-
-    def came(self, op: Op, identity: int) -> None:
-        """An op with an end is live."""
-        self._live += 1
-        self._add(op, identity)
-        heappush(self._ends, (op.expires_ms, op.key, op.type, op.field))
-
-    def went(self, op: Op, identity: int) -> None:
-        """An op with an end is live no more."""
-        self._live -= 1
-        self._add(op, -identity)
-        if len(self._ends) > 2 * self._live + SPARE_EXPIRIES:
-            self._ends = list(dict.fromkeys(end for end in self._ends if self._is_live(*end)))
-            heapify(self._ends)
-
-    def _add(self, op: Op, identity: int) -> None:
-        span = op.expires_ms >> SPAN_BITS
-        total = self._sums.pop(span, 0) + identity
-        if total:
-            self._sums[span] = total
-
-    def sum_from(self, span: int) -> int:
-        """The sum of the ids of live ops that end in a span or later."""
-        return sum(total for each, total in self._sums.items() if each >= span)
-
-    def _is_live(self, ends_ms: int, key: str, type_: str, field: bytes) -> bool:
-        state = self._replica.state(key)
-        stored = state.cells.get((type_, field), ()) if state is not None else ()
-        return any(op.expires_ms == ends_ms for op, _ in stored)
-
-    @property
-    def next_ms(self) -> int | None:
-        """The wall time of the soonest."""
-        return self._ends[0][0] if self._ends else None
-
-    def take(self, wall_ms: int) -> list[str]:
-        """The keys of which something has ended by now."""
-        keys: dict[str, None] = {}
-        for _ in range(EXPIRIES_LIMIT):
-            if not self._ends or self._ends[0][0] > wall_ms:
-                break
-            end = heappop(self._ends)
-            if self._is_live(*end):
-                keys[end[1]] = None
-        return list(keys)
+    chains: list[tuple[ChainKept, int]]
+    floor: FloorKept
+    totals: Totals
+    expiries: ExpiryState
+    live: bytes
+    live_ops: int
+    collectable: int
+    set_aside: int
+    bytes_by: dict[bytes, int]
+    masks: dict[str, list[bytes]]
 
 
 class Store:
@@ -130,22 +81,21 @@ class Store:
 
     def __init__(self, replica: Replica) -> None:
         self.replica = replica
-        self.chains = Chains()
+        self._rows = replica.rows
+        self.chains = Chains(replica.rows)
         self.held = HeldOps()
         self.gaps = Gaps(self.chains)
         self._sum = 0
-        self._unsummed: dict[bytes, int] = {}
-        """Live ops that came, and went, since the last sum."""
         self.floor: dict[Chain, int] = {}
         """The newest of each chain that was collected for good (`garbage_collection`)."""
-        self.collectable: dict[bytes, Op] = {}
-        """Live ops that are dropped some day without another: tombstones, and those with an end."""
-        self._expiries = Expiries(replica)
+        self.collectable = 0
+        """How many live ops are tombstones or have an end, and so are collected some day."""
+        self._expiries = Expiries(replica.rows)
         self.removed = RemovedKeys()
         self.wall_ms = 0
         """The latest time at which ends were looked for."""
-        self.set_aside: dict[bytes, None] = {}
-        """Ops that are kept and not live, for a cell has too many of their writer."""
+        self.set_aside = 0
+        """How many ops are kept and not live, for a cell has too many of their writer."""
         self.applied = 0
         """How many ops were ever applied in this boot."""
         self.live_ops = 0
@@ -166,27 +116,21 @@ class Store:
         """
         state = self.chains.make(segment.header.chain)
         state.note_header(segment.header, segment.signed)
-        known = state.find(segment)
-        if known is None:
-            if len(ops) < len(segment.ops):
-                wanted = dict.fromkeys(op.sequence for op, _ in ops)
-                first = segment.header.first
-                for at in list(segment.ops):
-                    if at + first not in wanted:
-                        segment.drop(at + first)
-            if segment.ops:
-                state.insert(segment)
-        else:
-            known.merge(segment, (op.sequence for op, _ in ops))
+        first = segment.header.first
+        ids = [state.kept.id_of(op.sequence, segment.hash_at(op.sequence - first)) for op, _ in ops]
+        if ops:
+            cells = [cell_name(name_for(op), op.type, op.field) for op, _ in ops]
+            state.kept.keep(segment, dict(zip(ids, cells, strict=True)))
         header = segment.header
         # What this peer wrote waits for nothing, and is known all at once.
         is_whole = is_own and len(ops) == header.count
-        for op, encoded in ops:
+        for (op, encoded), op_id in zip(ops, ids, strict=True):
             missing = self.gaps.missing(op) if op.context and not is_own else None
             if missing is not None:
+                self._rows.add(HELD + op_id, encoded)
                 self._hold(op, encoded, missing)
                 continue
-            self._apply_one(op, encoded)
+            self._apply_one(op, encoded, op_id)
             if not is_whole:
                 self._know(header.chain, state, op.sequence, op.sequence)
         if is_whole:
@@ -199,11 +143,11 @@ class Store:
         if self.held:
             self._release(chain, first, last)
 
-    def has_room_for(self, ops: list[EncodedOp]) -> bool:
+    def has_room_for(self, ops: list[EncodedOp], writer_bytes: int) -> bool:
         """Whether new ops of a writer fit, and those of them that would be held back."""
         writer, first = ops[0][0].writer, ops[0][0].sequence
         size = sum(len(encoded) for _, encoded in ops)
-        if self.bytes_by.get(writer, 0) + size > WRITER_BYTES_LIMIT:
+        if self.bytes_by.get(writer, 0) + size > writer_bytes:
             return False
         if self.held.has_room(writer, len(ops), size, len(ops), size):
             return True
@@ -226,30 +170,42 @@ class Store:
         while settled:
             for held in self.held.release(*settled.pop()):
                 op = held.op
-                missing = self.gaps.missing(op)
-                if missing is not None:
-                    self._hold(op, held.encoded, missing)
-                    continue
-                self._apply_one(op, held.encoded)
-                its_chain = op.chain
-                self.chains.make(its_chain).know(op.sequence, op.sequence)
-                self._omissions.came(its_chain, op.sequence, op.sequence)
-                settled.append((its_chain, op.sequence, op.sequence))
+                if self._apply_held(op, held.encoded):
+                    settled.append((op.chain, op.sequence, op.sequence))
 
-    def _apply_one(self, op: Op, encoded: bytes) -> None:
+    def _apply_held(self, op: Op, encoded: bytes) -> bool:
+        """Applies an op that was held back, or holds it again; returns whether it is applied."""
+        if (missing := self.gaps.missing(op)) is not None:
+            self._hold(op, encoded, missing)
+            return False
+        op_id = self.id_of(op, encoded)
+        self._rows.delete(HELD + op_id)
+        self._apply_one(op, encoded, op_id)
+        self.chains.make(op.chain).know(op.sequence, op.sequence)
+        self._omissions.came(op.chain, op.sequence, op.sequence)
+        return True
+
+    def id_of(self, op: Op, encoded: bytes) -> bytes:
+        """The name of an op in the rows."""
+        return self.chains.make(op.chain).kept.id_of(op.sequence, op_hash(encoded))
+
+    def _apply_one(self, op: Op, encoded: bytes, op_id: bytes) -> None:
         outcome = self.replica.apply(op, encoded)
         self.applied += 1
         if outcome.is_live:
-            self._count(op, encoded, 1)
+            self._count(op, encoded, op_id, 1)
         else:
-            self.chains.drop(op.chain, op.sequence, encoded)
-        for gone, gone_encoded in outcome.superseded:
-            self._count(gone, gone_encoded, -1)
-            self.chains.drop(gone.chain, gone.sequence, gone_encoded)
+            self.chains.make(op.chain).kept.drop(op_id)
+        for gone, its_encoded in outcome.superseded:
+            its_id = self.id_of(gone, its_encoded)
+            self._count(gone, its_encoded, its_id, -1)
+            self.chains.make(gone.chain).kept.drop(its_id)
         for aside, its_encoded in outcome.set_aside:
             # Others need it, to know its number; so it stays in its segment.
-            self._count(aside, its_encoded, -1)
-            self.set_aside[its_encoded] = None
+            its_id = self.id_of(aside, its_encoded)
+            self._count(aside, its_encoded, its_id, -1)
+            self._rows.add(SET_ASIDE + its_id, its_encoded)
+            self.set_aside += 1
             self.bytes_by[aside.writer] += len(its_encoded)
         if op.context and self.replica.rights.is_void(op):
             return
@@ -266,47 +222,40 @@ class Store:
             found = [each for each in state.live() if each[0].writer == writer] if state else []
             found.sort(key=lambda each: each[0].order)
             for op, encoded in found:
+                op_id = self.id_of(op, encoded)
                 self.replica.remove(op, encoded)
-                self._count(op, encoded, -1)
-                self._apply_one(op, encoded)
+                self._count(op, encoded, op_id, -1)
+                self._apply_one(op, encoded, op_id)
 
-    def _count(self, op: Op, encoded: bytes, sign: int) -> None:
+    def _count(self, op: Op, encoded: bytes, op_id: bytes, sign: int) -> None:
         self.live_ops += sign
         by = self.bytes_by
         by[op.writer] = by.get(op.writer, 0) + sign * len(encoded)
+        number = number_of(op_id[DOT_BYTES:])
         if op.is_lasting:
-            # What comes and goes between two sums is never hashed.
-            if self._unsummed.pop(encoded, 0) != -sign:
-                self._unsummed[encoded] = sign
+            self._sum += sign * number
             return
-        identity = op_hash(encoded)
-        if sign > 0:
-            self.collectable[identity] = op
+        self.collectable += sign
+        if op.is_tombstone and sign > 0:
+            self._rows.add(TOMBSTONES + op_id, _outline(op))
+        elif op.is_tombstone:
+            self._rows.delete(TOMBSTONES + op_id)
+        elif sign > 0:
+            self._expiries.came(op, op_id, number, _outline(op))
         else:
-            del self.collectable[identity]
-        if not op.is_tombstone:
-            (self._expiries.came if sign > 0 else self._expiries.went)(op, _number(identity))
+            self._expiries.went(op, op_id, number)
 
     def expire(self, wall_ms: int) -> int | None:
         """Counts keys of which something has ended as changed; returns when the next op ends."""
         self.wall_ms = max(wall_ms, self.wall_ms)
         for key in self._expiries.take(wall_ms):
             self.replica.touch(key)
-        return self._expiries.next_ms
+        return self._expiries.state.next_ms
 
     @property
     def next_end_ms(self) -> int:
         """The soonest end that readers have not been told of, or 0 if there is none."""
-        return self._expiries.next_ms or 0
-
-    @property
-    def live(self) -> int:
-        """The sum of the ids of the live ops that nothing collects."""
-        for encoded, sign in self._unsummed.items():
-            self._sum += sign * _number(op_hash(encoded))
-        self._unsummed.clear()
-        self._sum %= LIVE_MODULUS
-        return self._sum
+        return self._expiries.state.next_ms or 0
 
     # Stretches that were left out.
 
@@ -406,12 +355,19 @@ class Store:
 
     def live_digest(self) -> bytes:
         """The sum over live ops that peers with equal version vectors compare."""
-        return self.live.to_bytes(LIVE_DIGEST_BYTES, "little")
+        return plus(b"", self._sum)
 
     def ending_digest(self, span: int) -> bytes:
-        """The same of the live ops that end in a span (`Expiries`) or later."""
-        total = self._expiries.sum_from(span) % LIVE_MODULUS
-        return total.to_bytes(LIVE_DIGEST_BYTES, "little")
+        """The same of the live ops that end in a span or later; see `Expiries.sum_from`."""
+        return self._expiries.sum_from(span)
+
+    def live_ids(self, after: bytes) -> Iterator[bytes]:
+        """The ids of the live ops, in order, from after one on."""
+        rows = self._rows
+        tables = [HELD] * bool(self.held) + [SET_ASIDE] * bool(self.set_aside)
+        for key, _ in rows.under(LEAVES, LEAVES + after + b"\0"):
+            if not (tables and any(rows.get(table + key[1:]) for table in tables)):
+                yield key[1:]
 
     def drop(self, ops: tuple[tuple[bytes, int, int, bytes], ...]) -> None:
         """Drops ops that nothing here supersedes: they were collected, or fell to a reset."""
@@ -420,18 +376,18 @@ class Store:
             state = self.chains.get((writer, generation))
             if state is None:
                 continue
-            for segment in list(state.holding(sequence)):
-                encoded = segment.ops[sequence - segment.header.first]
-                if op_hash(encoded) == identity:
-                    op = decode_op(encoded)
-                    if self._remove(op, encoded, last_read):
-                        self._count(op, encoded, -1)
-                    elif encoded in self.set_aside:
-                        del self.set_aside[encoded]
-                        self.bytes_by[op.writer] -= len(encoded)
-                    else:
-                        continue  # What it waits for was accounted for, which no disk knows.
-                    self.chains.drop((writer, generation), sequence, encoded)
+            op_id = state.kept.id_of(sequence, identity)
+            if (encoded := read_op(self._rows, op_id)) is None:
+                continue
+            op = decode_stored(encoded)
+            if self._remove(op, encoded, last_read):
+                self._count(op, encoded, op_id, -1)
+            elif self._rows.pop(SET_ASIDE + op_id):
+                self.set_aside -= 1
+                self.bytes_by[op.writer] -= len(encoded)
+            else:
+                continue  # What it waits for was accounted for, which no disk knows.
+            state.kept.drop(op_id)
 
     def _remove(self, op: Op, encoded: bytes, last_read: dict[str, int]) -> bool:
         """Removes a live op. `last_read` has the position of each key's last visible change."""
@@ -446,18 +402,44 @@ class Store:
             self.removed.add(op.key, Removal(replica.position, last_read[op.key]))
         return True
 
-    def give_back_room(self) -> None:
-        """Frees the memory of tables that once had many more entries than now."""
-        give_back_room(self.collectable)
-        self.replica.give_back_room()
-
     # Disk.
 
-    def snapshot(self) -> Iterator[msgspec.Struct]:
-        """The records from which the same store comes out."""
-        if self.floor:
-            yield FloorKept(vector_of(self.floor))
-        # Before the ops, so that the contexts of all but those held back are known.
+    def summary(self, masks: dict[str, list[bytes]]) -> Summary:
+        """What `load` needs beside the rows. It must be encoded before anything changes."""
+        lasts = [state.kept.last for state in self.chains.states.values()]
+        return Summary(
+            list(zip(self._chain_records(), lasts, strict=True)), FloorKept(vector_of(self.floor)),
+            self.replica.totals, self._expiries.state, self.live_digest(), self.live_ops,
+            self.collectable, self.set_aside, self.bytes_by, masks,
+        )  # fmt: skip
+
+    def load(self, summary: Summary) -> None:
+        """Goes on from stored rows. The writers' roles must be known by now."""
+        for record, last in summary.chains:
+            self.chains.make((record.writer, record.generation)).kept.last = last
+            self._restore_chain(record)
+        self.floor = prefixes_of(summary.floor.floor)
+        self.replica.load(summary.totals)
+        self._expiries.state, self._sum = summary.expiries, number_of(summary.live)
+        self.live_ops, self.collectable = summary.live_ops, summary.collectable
+        self.set_aside, self.bytes_by = summary.set_aside, summary.bytes_by
+        for _, encoded in list(self._rows.under(HELD)):
+            op = decode_stored(encoded)
+            if self._apply_held(op, encoded):
+                self._release(op.chain, op.sequence, op.sequence)
+
+    def records(self, rows: Rows) -> Iterator[msgspec.Struct]:
+        """The records from which the present store comes out. Segments are read as they are taken.
+
+        Args:
+            rows: The replica's rows, or a copy if those may change in the meantime.
+        """
+        floor = [FloorKept(vector_of(self.floor))] if self.floor else []
+        segments = (SegmentKept(segment.part()) for segment in self.chains.segments(rows))
+        # Chains come before the ops, so that the contexts of all but those held back are known.
+        return itertools.chain(floor, list(self._chain_records()), segments)
+
+    def _chain_records(self) -> Iterator[ChainKept]:
         for (writer, generation), state in self.chains.states.items():
             reach, by = self.reach((writer, generation))
             yield ChainKept(
@@ -470,10 +452,14 @@ class Store:
                 by,
                 self.gaps.given_up((writer, generation)),
             )
-        for state in self.chains.states.values():
-            for first in sorted(state.segments):
-                for segment in state.segments[first]:
-                    yield SegmentKept(segment.part())
+
+    def is_past(self, record: msgspec.Struct) -> bool:
+        """Whether a record is so old that `restore` could bring back what was dropped since."""
+        if isinstance(record, SegmentKept):
+            header = decode_header(record.part.header.body)
+            places = record.part.at or range(header.count)
+            return all(self.chains.knows(*header.chain, header.first + at) for at in places)
+        return isinstance(record, FloorKept) and covers(self.floor, prefixes_of(record.floor))
 
     def restore(self, record: msgspec.Struct, me: bytes) -> None:
         """Takes back what was on the disk of this peer.
@@ -486,7 +472,7 @@ class Store:
             case SegmentKept():
                 try:
                     segment = read_part(record.part)
-                    wanted = self.chains.make(segment.header.chain).unkept(segment)
+                    wanted = self.chains.make(segment.header.chain).kept.unkept(segment)
                     ops = decode_ops(segment, wanted)
                 except Malformed:
                     self._mark_part_known(record.part)
@@ -548,22 +534,23 @@ class Store:
         self.chains.check()
         self.gaps.check()
         self.held.check({c: state.told for c, state in self.chains.states.items()})
-        kept = sum(len(segment.ops) for segment in self.chains.segments()) - len(self.set_aside)
-        assert kept == self.live_ops + len(self.held), "board-live-is-signed"
-        total = sum(
-            _number(op_hash(encoded)) for op, encoded in self.replica.live() if op.is_lasting
+        live = {self.id_of(op, encoded): op for op, encoded in self.replica.live()}
+        kept, held, aside, tombstones, ends = (
+            len(list(self._rows.under(table)))
+            for table in (LEAVES, HELD, SET_ASIDE, TOMBSTONES, ENDS)
         )
-        assert total % LIVE_MODULUS == self.live, "board-live-digest"
-        total = sum(
-            _number(op_hash(encoded))
-            for op, encoded in self.replica.live()
-            if op.expires_ms and not op.is_tombstone
-        )
-        assert total == self._expiries.sum_from(0), "board-live-digest: of those that end"
-        live = sum(1 for _ in self.replica.live())
-        assert live == self.live_ops, "board-live-is-signed: the count"
+        assert sorted(live) == list(self.live_ids(b"")), "board-live-is-signed"
+        assert kept == len(live) + held + aside, "board-live-is-signed"
+        counted = (self.live_ops, len(self.held), self.set_aside, self.collectable)
+        assert counted == (len(live), held, aside, tombstones + ends), "board-live-is-signed: count"
+        puts = [(op, number_of(at[DOT_BYTES:])) for at, op in live.items() if not op.is_tombstone]
+        total = sum(number for op, number in puts if op.is_lasting)
+        assert plus(b"", total) == self.live_digest(), "board-live-digest"
+        for span in (0, self._expiries.state.span + 1):
+            total = sum(number for op, number in puts if op.expires_ms >= max(1, span << SPAN_BITS))
+            assert plus(b"", total) == self.ending_digest(span), "board-live-digest: those that end"
 
 
-def _number(identity: bytes) -> int:
-    """An op's hash as the number that is summed up in digests."""
-    return int.from_bytes(identity[:16], "little")
+def _outline(op: Op) -> bytes:
+    """An op for garbage collection, which reads only the values of sums and receipts."""
+    return encode(op if is_coordination(op) else replace(op, value=b"", embedding=b""))

@@ -260,6 +260,7 @@ class Injector:
             # A process that died earlier has left unsynced writes in its host's memory too.
             for peer in world.peers:
                 peer.disk.store.lose_power()
+                peer.disk.board.lose_power()
 
     # Orderly stops.
 

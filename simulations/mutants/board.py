@@ -9,6 +9,7 @@ from protocols.blackboard.sync.garbage_collection import GarbageCollector
 from protocols.blackboard.sync.repair import Repair
 from protocols.blackboard.values.receipts import Receipts
 from protocols.blackboard.values.replica import Rights
+from protocols.blackboard.write_behind import WriteBehind
 from protocols.blackboard.writes import remote_writes
 from protocols.blackboard.writes.local_writes import LocalWrites
 from protocols.blackboard.writes.remote_writes import RemoteWrites
@@ -101,6 +102,11 @@ BOARD_MUTANTS: tuple[Mutant, ...] = (
         "tries of a write that missed each other all count",
         lambda: patch.object(Receipts, "surplus", lambda *_: ()),
         ("board-retries",),
+    ),
+    Mutant(
+        "a checkpoint drops records that the blackboard's store lacks",
+        lambda: patch.object(WriteBehind, "note", nothing),
+        ("board-outages",),
     ),
     Mutant(
         "a blob's lost copy is not made again",

@@ -35,7 +35,7 @@ class Group:
 class DiskImage:
     """A copy of a disk, as a backup holds it. `taken_at` is when it was made."""
 
-    __slots__ = ("boot", "groups", "moved", "store", "taken_at")
+    __slots__ = ("board", "boot", "groups", "moved", "store", "taken_at")
 
     def __init__(
         self,
@@ -44,7 +44,9 @@ class DiskImage:
         groups: tuple[Group, ...],
         moved: int,
         store: StoreImage | None = None,
+        board: StoreImage | None = None,
     ) -> None:
+        self.board = board or StoreImage()
         self.store = store or StoreImage()
         self.taken_at = taken_at
         self.boot = boot
@@ -63,10 +65,13 @@ class Disk:
         slowest_ns: the most that `slow_ns` has ever been.
         stuck_for_ns: where set, the next commit takes so long, and its process with it.
         store: Where the partitions keep their replicas.
+        board: Where the blackboard keeps its rows.
         is_store_a_copy: The store was restored, and its replicas have not been retired on disk.
     """
 
-    def __init__(self, store: SimulatedStore | None = None) -> None:
+    def __init__(
+        self, store: SimulatedStore | None = None, board: SimulatedStore | None = None
+    ) -> None:
         self._groups: list[Group] = []
         self._moved = 0
         """So many groups are in the main file."""
@@ -77,6 +82,7 @@ class Disk:
         self.slow_ns = self.slowest_ns = 0
         self.stuck_for_ns = 0
         self.store = store or SimulatedStore()
+        self.board = board or SimulatedStore()
         self.is_store_a_copy = False
 
     def mend(self) -> None:
@@ -162,6 +168,7 @@ class Disk:
     def lose_power(self, rng: random.Random) -> Instant | None:
         """What was synced is kept, and of the rest a prefix of whole groups."""
         self.store.lose_power()
+        self.board.lose_power()
         synced = 0
         for index, group in enumerate(self._groups):
             if group.synced:
@@ -192,11 +199,14 @@ class Disk:
 
     def copy(self, now: Instant) -> DiskImage:
         """A copy of what is there now."""
-        return DiskImage(now, self.boot, tuple(self._groups), self._moved, self.store.copy())
+        return DiskImage(
+            now, self.boot, tuple(self._groups), self._moved, self.store.copy(), self.board.copy()
+        )
 
     def restore(self, image: DiskImage) -> Instant:
         """Puts a copy in its place; everything since it was made is forgotten."""
         self.store.restore(image.store)
+        self.board.restore(image.board)
         self.is_store_a_copy = bool(image.store.rows)
         self.boot = image.boot
         self._groups = list(image.groups)

@@ -20,6 +20,8 @@ from mesh.core.records import StepRecord, sort_records
 from mesh.core.routing import RECORD_KINDS
 from mesh.core.schemas import compile_schema
 from protocols.auction.commands import SetPrice
+from protocols.blackboard.commands import WriteRows
+from protocols.blackboard.write_behind import LOST
 from protocols.blobs.jobs import JOBS as BLOB_JOBS
 from protocols.credentials import NO_CURVE
 from protocols.errors import Refused, StorageCorrupt
@@ -44,7 +46,7 @@ from simulations.world.observations import (
     WriteInterrupted,
 )
 from simulations.world.relay_envelopes import rewritten, unwrapped
-from simulations.world.store import SimulatedStore
+from simulations.world.store import STEADY, SimulatedStore
 from simulations.world.store_driver import StoreDriver
 from simulations.world.trace import FrameArrived, RecordsWritten, kind_of
 
@@ -90,7 +92,10 @@ class SimulatedPeer:
         self.credential = credential
         self.peer = keyring.peer
         self.address = self.door = f"sim://{host}:{name}" if host else f"sim://{name}"
-        self.disk = Disk(SimulatedStore(random.Random(f"{world.seed} {name} store")))
+        self.disk = Disk(
+            SimulatedStore(random.Random(f"{world.seed} {name} store")),
+            SimulatedStore(random.Random(f"{world.seed} {name} board"), STEADY),
+        )
         self.blobs = BlobFiles()
         self.core: PeerCore | None = None
         self.paused_until: Instant = 0
@@ -136,6 +141,7 @@ class SimulatedPeer:
         assert self.core is None, f"{self.name} is running"
         world, store = self._world, self.disk.store
         store.open()
+        self.disk.board.open()
         core = self.core = PeerCore(
             world.settings,
             self.keyring,
@@ -146,6 +152,7 @@ class SimulatedPeer:
             world.entropy,
             compile_schema,
             store,
+            self.disk.board,
         )
         self._store_driver = StoreDriver(world, self, store, WATCHDOG_NS)
         if skills is not None:
@@ -161,7 +168,8 @@ class SimulatedPeer:
         self.forgot(self.disk.recover())
         try:
             core.restore(self.disk, self.clock())
-        except StorageCorrupt:
+        except StorageCorrupt as error:
+            assert str(error) != LOST, f"board-record-outlives-write: at {self.name}, {error}"
             # It refuses to start, whoever tries; all that it kept is lost to the mesh.
             world.coverage["a damaged journal: the peer refuses to start"] += 1
             self.is_gone = True
@@ -222,6 +230,9 @@ class SimulatedPeer:
             world.coverage["crash during a write to the store"] += 1
             world.observe(self, WriteInterrupted(self.disk.store.under_way))
         self.disk.store.crash()
+        if self.disk.board.under_way is not None:
+            world.coverage["crash during a write of the blackboard"] += 1
+        self.disk.board.crash()
         self.core = None
         self.workers = None
         world.observe(self, PeerStopped(why))
@@ -433,6 +444,8 @@ class SimulatedPeer:
                 case Execute(Write() as write) if self._store_driver is not None:
                     world.observe(self, write)
                     self._store_driver.take(write)
+                case Execute(WriteRows() as rows) if self._store_driver is not None:
+                    self._store_driver.take_rows(rows)
                 case Execute() if isinstance(outward.job, AskVoter):
                     world.observe(self, outward.job)
                 case Execute():

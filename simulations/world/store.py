@@ -37,6 +37,8 @@ from protocols.partitions.storage.store import (
 
 VISIBILITIES = (0.0, 0.0, 0.5, 1.0)
 """Each write draws one of these: the chance that a read sees it while it is under way."""
+STEADY = (0.0, 1.0)
+"""The same for a store whose writes are too large to be undone between any two reads."""
 COLLECTED_ROWS = 8
 """One call of `collect` deletes at most this many rows."""
 
@@ -64,9 +66,12 @@ class SimulatedStore:
         on_durable: Called with each write as soon as no power cut can lose it.
     """
 
-    def __init__(self, rng: random.Random | None = None) -> None:
+    def __init__(
+        self, rng: random.Random | None = None, visibilities: tuple[float, ...] = VISIBILITIES
+    ) -> None:
         """Create an empty store that draws its choices from `rng`."""
         self._rng = rng or random.Random(0)
+        self._visibilities = visibilities
         self._rows: dict[int, dict[bytes, bytes]] = {}
         self._keys: dict[int, list[bytes]] = {}
         self._dropped: set[int] = set()
@@ -92,7 +97,7 @@ class SimulatedStore:
         """Return the rows with `start <= key < end`, up to the limits."""
         self._prepare_read(space)
         found, size = [], 0
-        for key in self._range(space, start, end)[: max(1, max_rows)]:
+        for key in self._range(space, start, end, max(1, max_rows)):
             value = self._rows[space][key]
             found.append(Row(key, value))
             size += len(key) + len(value)
@@ -116,9 +121,10 @@ class SimulatedStore:
             self._show(self._rng.random() < self._visibility)
         assert space not in self._dropped, f"dropped-spaces-are-unused: space {space} is read"
 
-    def _range(self, space: int, start: bytes, end: bytes) -> list[bytes]:
+    def _range(self, space: int, start: bytes, end: bytes, most: int = 2**62) -> list[bytes]:
         keys = self._keys.get(space, [])
-        return keys[bisect_left(keys, start) : bisect_left(keys, end)]
+        first = bisect_left(keys, start)
+        return keys[first : min(first + most, bisect_left(keys, end))]
 
     # What a driver does.
 
@@ -131,7 +137,7 @@ class SimulatedStore:
         """Start a write. Reads may see it from now on."""
         assert self.under_way is None, "one-write-at-a-time: a second write has begun"
         self.under_way = write
-        self._visibility = self._rng.choice(VISIBILITIES)
+        self._visibility = self._rng.choice(self._visibilities)
 
     def finish(self) -> list[ChecksumComputed]:
         """End the write that is under way, and return the checksums that it asks for."""

@@ -9,6 +9,8 @@ from typing import TYPE_CHECKING
 
 import msgspec
 
+from mesh.core.board_rows import write_of
+from protocols.blackboard.commands import RowsWritten, WriteRows
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS
 from protocols.partitions.storage.store import Write, Written
 from simulations.world.observations import WriteBegan
@@ -23,6 +25,8 @@ SYNC_NS = (200 * MICROSECOND_NS, 3 * MILLISECOND_NS)
 STALL_NS = (5 * MILLISECOND_NS, 100 * MILLISECOND_NS)
 STALLS = 0.03
 """The share of writes that take `STALL_NS` longer on a healthy disk."""
+BOARD_NS = (MILLISECOND_NS, 1000 * MILLISECOND_NS)
+"""Nobody waits for a write of the blackboard. Long ones let more crashes fall into them."""
 CHECKSUM_NS = (0, 400 * MILLISECOND_NS)
 COLLECT_NS = (MILLISECOND_NS, 300 * MILLISECOND_NS)
 
@@ -75,6 +79,20 @@ class StoreDriver:
             disk.is_store_a_copy = False
         self._plan_collection()
         self._answer(Written())
+
+    def take_rows(self, job: WriteRows) -> None:
+        """Start a write to the blackboard's store."""
+        self._peer.disk.board.begin(write_of(job))
+        self._world.after(self._rng.randint(*BOARD_NS), self._finish_rows)
+
+    def _finish_rows(self) -> None:
+        if self._peer.core is not self._core:
+            return
+        if self._peer.disk.room == 0:
+            self._stop("disk-full")
+            return
+        self._peer.disk.board.finish()
+        self._answer(RowsWritten())
 
     def _answer(self, answer: msgspec.Struct) -> None:
         peer = self._peer

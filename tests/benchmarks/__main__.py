@@ -30,6 +30,7 @@ BENCHMARKS = (
     "simulation",
     "blackboard",
     "board_growth",
+    "shared_memory",
     "blobs",
     "decisions",
     "workflows",

@@ -36,6 +36,7 @@ from mesh.cli.terminal.hosting_limits import (
 )
 from mesh.cli.terminal.local_peers import ask_peer, open_folder, some_peer
 from mesh.cli.terminal.options import (
+    BoardQuotaOption,
     DirOption,
     JsonOption,
     NoReplicasOption,
@@ -397,6 +398,7 @@ def serve(
         ),
     ] = None,
     quota: QuotaOption = None,
+    board_quota: BoardQuotaOption = None,
     retention: RetentionOption = None,
     at: DirOption = None,
 ) -> None:
@@ -451,6 +453,9 @@ def serve(
         worker_memory=None if wanted.memory is None else worker_limit(wanted.memory),
         blob_quota=None if wanted.blobs is None else bytes_of(wanted.blobs),
         disk_quota=checked_quota(wanted.quota if quota is None else quota),
+        board_quota=checked_quota(
+            wanted.board_quota if board_quota is None else board_quota, "--board-quota"
+        ),
         python=wanted.python,
         labels=wanted.labels,
         secrets=wanted.secrets and checked_secrets(Path(wanted.secrets)),

@@ -19,12 +19,14 @@ def peer_settings(
     notify: str | None,
     retention_s: float | None,
     quota: str | None,
+    board_quota: str | None,
 ) -> dict[str, Any]:
     """The changes to every peer's entry; None leaves what is set."""
     return {
         "worker_memory": _amount(memory),
         "blob_quota": _blob_quota(blobs),
         "disk_quota": checked_quota(quota),
+        "board_quota": checked_quota(board_quota, "--board-quota"),
         "python": _interpreter(python),
         "secrets": secrets and checked_secrets(secrets),
         "notify": notify and checked_target(notify),
@@ -64,14 +66,14 @@ def _blob_quota(blobs: str | None) -> int | None:
         fail(f"--blobs: {error}", USAGE)
 
 
-def checked_quota(quota: str | int | None) -> int | None:
+def checked_quota(quota: str | int | None, option: str = "--quota") -> int | None:
     """Return the bytes of a disk quota, or end the command if it is invalid."""
     from mesh.local.parsing.sizes import disk_quota
 
     try:
         return None if quota is None else disk_quota(quota)
     except ValueError as error:
-        fail(f"--quota: {error}", USAGE)
+        fail(f"{option}: {error}", USAGE)
 
 
 def _interpreter(python: Path | None) -> str | None:

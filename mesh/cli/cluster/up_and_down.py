@@ -15,6 +15,7 @@ from mesh.cli.terminal.hosting_limits import forbidden_lines, limit_words
 from mesh.cli.terminal.local_peers import open_folder
 from mesh.cli.terminal.options import (
     BlobsOption,
+    BoardQuotaOption,
     DirOption,
     JsonOption,
     LabelsOption,
@@ -69,6 +70,7 @@ def up(
     memory: MemoryOption = None,
     blobs: BlobsOption = None,
     quota: QuotaOption = None,
+    board_quota: BoardQuotaOption = None,
     retention: RetentionOption = None,
     python: PythonOption = None,
     labels: LabelsOption = None,
@@ -93,7 +95,7 @@ def up(
     from protocols.errors import ConfigurationError
 
     begin = time.monotonic()
-    workers = peer_settings(memory, blobs, python, secrets, notify, retention, quota)
+    workers = peer_settings(memory, blobs, python, secrets, notify, retention, quota, board_quota)
     founding = founding_settings(partitions, replicas)
     path = at or Path(os.environ.get("MESH_DIR") or ".mesh")
     # It imports while keys are made, and ends with this process at the latest.
@@ -111,6 +113,7 @@ def up(
         "--agents": agents, "--recording": recording, "--memory": memory, "--blobs": blobs,
         "--python": python, "--labels": labels, "--secrets": secrets,
         "--notify": notify, "--retention": retention, "--quota": quota,
+        "--board-quota": board_quota,
     }  # fmt: skip
     _tell_kept(runs, [option for option, value in given.items() if value is not None])
     try:

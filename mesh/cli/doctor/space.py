@@ -17,6 +17,19 @@ def look(peers: list[Seen]) -> Iterator[Finding]:
             known[peer.id] = {"name": peer.name, **peer.status["space"]}
     for space in sorted(known.values(), key=lambda each: each["name"]):
         yield _finding(space)
+    for peer in peers:
+        if (board := peer.status.get("blackboard")) and board["level"] != "ok":
+            yield _board_finding(peer.name, board)
+
+
+def _board_finding(name: str, board: dict[str, Any]) -> Finding:
+    found = f"its blackboard holds {size(board['used'])} of at most {size(board['limit'])}"
+    remedy = f"delete entries that are no longer needed, or {board['remedy']}"
+    if board["level"] == "short":
+        why = "the blackboard is nearly full, and will refuse new entries when it is"
+        return Finding(CHECK, name, "warning", found, why, remedy)
+    why = "the blackboard is full, so it has room only for claims, counters and pheromones"
+    return Finding(CHECK, name, "problem", found, why, remedy)
 
 
 def _finding(space: dict[str, Any]) -> Finding:

@@ -132,6 +132,14 @@ QuotaOption = Annotated[
         "With 0, the default, they may use the disk except for a reserve.",
     ),
 ]
+BoardQuotaOption = Annotated[
+    str | None,
+    typer.Option(
+        "--board-quota",
+        metavar="AMOUNT",
+        help="How much the entries of the blackboard may take. The default, or 0, is 16GiB.",
+    ),
+]
 PythonOption = Annotated[
     Path | None,
     typer.Option(

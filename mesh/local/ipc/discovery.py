@@ -61,6 +61,7 @@ class PeerEntry(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
         recording_mb: how many MiB its flight recording may take; 0 records nothing.
         blob_quota: how many bytes its blobs may take.
         disk_quota: how many bytes its partitions may use; 0 for as many as its disk has room for.
+        board_quota: how many bytes the entries of its blackboard may take; 0 for the default.
         retention_ms: how long it keeps ended runs whose skill does not say; 0 for the default.
         worker_memory: how many bytes a worker may hold whose agents do not say; 0 for no limit.
         python: the interpreter of agent files that do not say; "" for the peer's own.
@@ -79,6 +80,7 @@ class PeerEntry(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):
     recording_mb: int = RECORDING_MB
     blob_quota: int = BLOB_QUOTA
     disk_quota: int = 0
+    board_quota: int = 0
     retention_ms: int = 0
     worker_memory: int = 0
     python: str = ""

@@ -13,6 +13,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.refusals import UNAVAILABLE
 from mesh.runtime.partitions import PeerStore
+from mesh.storage.board_file import BoardFile
 from mesh.storage.folder import PeerFolder
 from protocols.backups import (
     BackupReceived,
@@ -55,12 +56,14 @@ class BackupSource:
         driver: CommandSink,
         place: PeerFolder,
         store: PeerStore,
+        board: BoardFile,
         leaders: LeaderClient,
     ) -> None:
         self._core = core
         self._driver = driver
         self._place = place
         self._store = store
+        self._board = board
         self._leaders = leaders
         self._known = KnownPeers(core, place.path)
         self._spools: dict[int, tuple[Spool, trio.CancelScope]] = {}
@@ -115,7 +118,10 @@ class BackupSource:
         self._driver.submit(HoldMessages(cut))
         if len(self._spools) >= SPOOLS_LIMIT:
             self._end(min(self._spools, key=lambda each: self._spools[each][1].deadline))
-        self._spools[cut] = (Spool(self._core, self._place, self._store, cut), trio.CancelScope())
+        self._spools[cut] = (
+            Spool(self._core, self._place, self._store, self._board, cut),
+            trio.CancelScope(),
+        )
         nursery.start_soon(self._keep, cut, *self._spools[cut])
         return self._use(cut)
 

@@ -9,7 +9,7 @@ import hashlib
 import os
 import shutil
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 import msgspec
 import trio
@@ -21,6 +21,7 @@ from mesh.runtime.backups.descriptions import LEDGER, LENGTH_BYTES, Captured, Sp
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.refusals import UNAVAILABLE
 from mesh.runtime.partitions import PeerStore
+from mesh.storage.board_file import BoardFile
 from mesh.storage.capture import Capture
 from mesh.storage.files import make_private_folder
 from mesh.storage.folder import PeerFolder
@@ -33,7 +34,7 @@ from protocols.wire import encode
 
 FOLDER = "backup-spool"
 FAILED = "BackupFailed"
-PAGE_ROWS, PAGE_BYTES = 1000, 256 * 1024
+PAGE_ROWS, PAGE_RECORDS, PAGE_BYTES = 1000, 200, 256 * 1024
 """How much is read in one turn of the event loop."""
 RESERVE_BYTES = 256 * 1024 * 1024
 """A spool leaves this much of the disk free, because a full disk stops the peer."""
@@ -42,7 +43,9 @@ RESERVE_BYTES = 256 * 1024 * 1024
 class Spool:
     """The state of a peer as it was when this object was made. `fill` must be called next."""
 
-    def __init__(self, core: PeerCore, place: PeerFolder, store: PeerStore, cut: int) -> None:
+    def __init__(
+        self, core: PeerCore, place: PeerFolder, store: PeerStore, board_file: BoardFile, cut: int
+    ) -> None:
         self._core = core
         self._blobs = place.blobs
         self._folder = place.path / FOLDER / str(cut)
@@ -62,6 +65,7 @@ class Spool:
         with contextlib.ExitStack() as opened:
             snapshot = opened.enter_context(store.snapshot())
             self._rows = {number: rows.copy_onto(snapshot) for number, rows in self._led.items()}
+            self._board = core.board.export(opened.enter_context(board_file.snapshot()))
             self._capture = opened.enter_context(contextlib.closing(Capture(self._serialise)))
             self._opened = opened.pop_all()
 
@@ -76,6 +80,9 @@ class Spool:
                     await trio.to_thread.run_sync(self._append, section, bytes(rows))
                 while self._rows:
                     await self._copy_partition(*self._rows.popitem())
+                records, self._board = self._board, iter(())
+                for entries in _pages(BOARD, records):
+                    await trio.to_thread.run_sync(self._append, BOARD, encode(entries))
             self._is_filled = True
         except (MeshError, OSError) as error:
             self._failure = refusal_of(error)
@@ -164,15 +171,19 @@ def _led_rows(core: PeerCore) -> dict[int, LeaderRows]:
     return led
 
 
+def _pages(machine: str, records: Iterable[msgspec.Struct]) -> Iterator[list[Row]]:
+    page: list[Row] = []
+    size = 0
+    for record in records:
+        page.append(Row(b"", encode_entries([(machine, record)])))
+        if (size := size + len(page[-1].value)) >= PAGE_BYTES or len(page) >= PAGE_RECORDS:
+            yield page
+            page, size = [], 0
+    yield page
+
+
 def _pages_of_machines(core: PeerCore) -> Iterator[tuple[str, list[Row]]]:
-    snapshots = {BLOBS: core.blobs.snapshot, TASKS: core.tasks.snapshot, BOARD: core.board.export}
-    for name, snapshot in snapshots.items():
-        page: list[Row] = []
-        size = 0
-        for record in snapshot():
-            page.append(Row(b"", encode_entries([(name, record)])))
-            if (size := size + len(page[-1].value)) >= PAGE_BYTES:
-                yield name, page
-                page, size = [], 0
-        yield name, page
+    for name, records in (BLOBS, core.blobs.snapshot()), (TASKS, core.tasks.snapshot()):
+        for page in _pages(name, records):
+            yield name, page
     yield LEDGER, [Row(b"", core.log.state())]

@@ -34,6 +34,7 @@ from mesh.core.commands import Announce
 from mesh.core.outward import Accuse
 from mesh.core.peer import PeerCore
 from mesh.core.recorded_core import (
+    BOARD_STORE,
     RecordedCore,
     RecordedEntropy,
     RecordedKeyring,
@@ -45,6 +46,7 @@ from mesh.core.records import SetAside
 from mesh.core.restoring import restored_core
 from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
+from mesh.limits import BOARD_QUOTA
 from mesh.local.exit_statuses import NEEDS_REPAIR, RESTART
 from mesh.local.ipc.discovery import DAMAGED_FILE, RECORDING_MB, PeerEntry, SeedEntry, note_restart
 from mesh.local.messages import Welcome
@@ -56,6 +58,7 @@ from mesh.runtime.access.tokens import TokenHost, TokenService
 from mesh.runtime.activity_log import ActivityLog
 from mesh.runtime.backups.coordinator import BackupCoordinator
 from mesh.runtime.backups.source import BackupSource
+from mesh.runtime.board_store import BoardStore
 from mesh.runtime.checkpoints import Checkpoints
 from mesh.runtime.driver import Core, Driver, SystemClock, end_hung_process
 from mesh.runtime.event_log import Accusations, EventLog
@@ -126,6 +129,8 @@ from mesh.storage.recorder import Recorder
 from mesh.storage.set_aside import keep_aside
 from mesh.storage.version_file import read_version
 from mesh.storage.watchdog import Watchdog
+from protocols.blackboard.commands import WriteRows
+from protocols.blackboard.parameters import BoardParameters
 from protocols.blobs.parameters import BlobParameters
 from protocols.errors import ConfigurationError, MeshError, StorageCorrupt
 from protocols.gossip.commands import Contact, Join
@@ -266,6 +271,9 @@ class PeerProcess:
         self._store = PeerStore(
             self._place.store, self._material.root, self._keyring.peer, self._watchdog
         )
+        self._board_store = BoardStore(
+            self._place.board, self._material.root, self._keyring.peer, self._watchdog
+        )
         self._journal = Journal(
             self._place.journal,
             self._material.root,
@@ -304,6 +312,7 @@ class PeerProcess:
                 RecordedEntropy(os.urandom, tape),
                 compile_schema,
                 RecordedStore(self._store.reader, tape),
+                RecordedStore(self._board_store.file, tape, BOARD_STORE),
             )
 
         with reading_back():
@@ -323,8 +332,10 @@ class PeerProcess:
         with self._recorded(tape) as core:
             self._driver = Driver(core, self._journal, self._clock)
             self._store.begin(self._driver, self._entry.disk_quota)
+            self._board_store.begin(self._driver, self._core.board, self._store.space)
             await self._serve(boot, rng)
         self._store.close()
+        self._board_store.close()
         self._journal.close()
         self._watchdog.stop()
         self._events.close()
@@ -464,7 +475,12 @@ class PeerProcess:
             self._folder, self._core, self._driver, self._issuer, self._views, self._clock.now
         )
         self._backup_source = BackupSource(
-            self._core, self._driver, self._place, self._store, self._leaders
+            self._core,
+            self._driver,
+            self._place,
+            self._store,
+            self._board_store.file,
+            self._leaders,
         )
         self._backups = BackupCoordinator(
             self._core, self._driver, self._material.root, self._views.name_of
@@ -513,6 +529,7 @@ class PeerProcess:
                 nursery.start_soon(self._transport.run)
                 nursery.start_soon(self._blobs.run)
                 nursery.start_soon(self._store.run, self._driver)
+                nursery.start_soon(self._board_store.run)
                 await nursery.start(self._server.serve, socket)
                 note_restart(self._place.path, is_expected=False)
                 await nursery.start(self._workers.run)
@@ -632,8 +649,9 @@ class PeerProcess:
         """Takes work for this peer's disk or its workers."""
         if isinstance(job, Write):
             self._store.write(job)
-            return
-        if not (self._ballots.execute(job) or self._blobs.execute(job)):
+        elif isinstance(job, WriteRows):
+            self._board_store.write(job)
+        elif not (self._ballots.execute(job) or self._blobs.execute(job)):
             self._workers.execute(job)
 
     def accuse(self, accusation: Accuse) -> None:
@@ -800,6 +818,7 @@ class PeerProcess:
         own["blobs_lacking_copies"] = self._core.blobs.count_lacking_copies()
         own["starved"] = self._driver.overload.is_starved
         own["forbidden_skills"] = self._workers.forbidden
+        own["blackboard"] = self._board_store.status()
         own |= self._store.space.status(self._core, self._views.name_of)
         return self._draining.shown(self._views.status()) | own
 
@@ -810,7 +829,8 @@ def core_settings(entry: PeerEntry, has_temporary_disk: bool = False) -> CoreSet
     if entry.retention_ms:
         tasks = TaskParameters(runs_age_ns=entry.retention_ms * MILLISECOND_NS)
     blobs = BlobParameters(quota_bytes=entry.blob_quota, is_temporary=has_temporary_disk)
-    return CoreSettings(tasks=tasks, blobs=blobs)
+    board = BoardParameters(total_bytes=entry.board_quota or BOARD_QUOTA)
+    return CoreSettings(tasks=tasks, board=board, blobs=blobs)
 
 
 def bind(serving: Serving, transport: Transport, known: str) -> tuple[str, str]:

@@ -92,6 +92,7 @@ class ServeFile(msgspec.Struct, frozen=True):
     memory: str | int | None = None
     blobs: str | int | None = None
     quota: str | int | None = None
+    board_quota: str | int | None = None
     retention: str | float | None = None
     recording: Annotated[int, msgspec.Meta(ge=0)] | None = None
     labels: list[str] | None = None
@@ -211,6 +212,7 @@ def _refuse_unfit(found: ServeFile) -> None:
         "memory": worker_limit,
         "blobs": bytes_of,
         "quota": disk_quota,
+        "board_quota": disk_quota,
         "retention": retention_ms_of,
     }
     for key, check in checks.items():

@@ -11,7 +11,7 @@ from collections.abc import Callable, Generator
 from contextlib import closing
 from pathlib import Path
 
-from mesh.storage.database import Database
+from mesh.storage.database import Database, FileKind
 from mesh.storage.errors import StorageFailed
 from mesh.storage.store.tables import SPACE_BYTES, STORE, prefix_of, space_of, value_in
 from mesh.storage.watchdog import Watchdog
@@ -44,13 +44,15 @@ class StoreReader:
             a caller catches it.
     """
 
-    def __init__(self, path: Path, watchdog: Watchdog | None = None) -> None:
+    def __init__(
+        self, path: Path, watchdog: Watchdog | None = None, kind: FileKind = STORE
+    ) -> None:
         """Open a store that a `StoreWriter` of this process has open.
 
         Raises:
             StorageFailed: The file cannot be opened.
         """
-        self._database = Database(path, STORE, watchdog)
+        self._database = Database(path, kind, watchdog)
         self.on_failure: Callable[[StorageCorrupt], None] = lambda error: None
         self._is_inspecting = False
 

@@ -24,7 +24,7 @@ from functools import cache, partial
 from itertools import chain, islice
 from pathlib import Path
 
-from mesh.storage.database import Database
+from mesh.storage.database import Database, FileKind
 from mesh.storage.files import sync_file, sync_folder
 from mesh.storage.schema import PUT_META, count_in, migrate, read_meta
 from mesh.storage.stamp import Stamp
@@ -96,6 +96,7 @@ class StoreWriter:
         peer: bytes,
         watchdog: Watchdog | None = None,
         page_limit: int | None = None,
+        kind: FileKind = STORE,
     ) -> None:
         """Open the store of `peer` in `mesh`. A missing or empty file becomes an empty store.
 
@@ -105,6 +106,7 @@ class StoreWriter:
             peer: The id of the peer.
             watchdog: Told of every call that may hang. The caller starts and stops it.
             page_limit: The most 4 KiB pages that the file may have, or None for no limit.
+            kind: What it holds. Only a partition store has to notice that it is a copy.
 
         Raises:
             ConfigurationError: The store belongs to another peer, or a newer release wrote it.
@@ -116,7 +118,7 @@ class StoreWriter:
         self._is_busy = False
         self._rested_at = 0.0
         self._stamp = Stamp(path)
-        self._database = Database(path, STORE, watchdog)
+        self._database = Database(path, kind, watchdog)
         with contextlib.ExitStack() as opened:
             opened.callback(self._database.close)
             with self._reporting("open"):
@@ -128,7 +130,9 @@ class StoreWriter:
                 self._syncs = SyncCount(path, self._database)
                 opened.callback(self._syncs.close)
                 self._store_sync_count()
-                self._compare_stamp(mesh, peer)
+                meta = read_meta(self._database, mesh, peer)
+                if kind is STORE:
+                    self._compare_stamp(meta)
                 # A killed process may have left writes that were never synced, or whose sync
                 # failed. The checkpoint writes them again and syncs them.
                 self._database.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
@@ -152,8 +156,7 @@ class StoreWriter:
             finding = [(PUT_META, ("is_copy", 1))] if self._syncs.has_lost_writes else []
             self._commit([*finding, (_upsert(1), self._syncs.next_row())], sync=True)
 
-    def _compare_stamp(self, mesh: bytes, peer: bytes) -> None:
-        meta = read_meta(self._database, mesh, peer)
+    def _compare_stamp(self, meta: dict[str, object]) -> None:
         self.is_copy = bool(count_in(self._database, meta, "is_copy"))
         stamp = self._stamp.read()
         if stamp and meta.get("stamp") in (stamp, self._stamp.read_inodes()):
@@ -235,7 +238,7 @@ class StoreWriter:
     def close(self) -> None:
         """Close the file. This is safe after a failure, and safe twice."""
         database = self._database
-        database.failure = database.failure or f"the {STORE.name} {self.path} is closed"
+        database.failure = database.failure or f"the {database.kind.name} {self.path} is closed"
         database.watch()
         try:
             self._opened.close()

@@ -10,9 +10,10 @@ Invariants:
         writer forked. Of an op that several of a forked writer's hold, one keeps it.
 """
 
-from bisect import bisect_left, bisect_right, insort
-from collections.abc import Iterator
+import itertools
+from collections.abc import Iterable, Iterator
 
+from protocols.blackboard.log.kept_segments import CHAIN_BYTES, DOT_BYTES, KeptSegments
 from protocols.blackboard.log.segments import (
     NO_HEADER,
     Header,
@@ -23,15 +24,18 @@ from protocols.blackboard.log.segments import (
 )
 from protocols.blackboard.log.version_vectors import CHAINS_LIMIT, Chain, IntervalSet
 from protocols.blackboard.parameters import GENERATIONS_LIMIT
+from protocols.blackboard.storage.rows import Rows
+from protocols.blackboard.storage.tables import PRUNED, SEGMENTS
 from protocols.errors import Malformed
 
 
 class ChainState:
     """One writer's generation, as far as it is known here."""
 
-    __slots__ = ("_firsts", "_reach", "head", "head_header", "known", "segments", "told")
+    __slots__ = ("head", "head_header", "kept", "known", "told")
 
-    def __init__(self) -> None:
+    def __init__(self, kept: KeptSegments) -> None:
+        self.kept = kept
         self.known = IntervalSet()
         """The numbers that are applied, or superseded by what is applied."""
         self.told = self.known
@@ -39,14 +43,6 @@ class ChainState:
 
         The same object, while there are none of them.
         """
-        self.segments: dict[int, tuple[Segment, ...]] = {}
-        """Segments with ops that are kept, by the first number; several after a fork.
-
-        The garbage collector stops visiting tuples, which keeps its pauses short on a large board.
-        """
-        self._firsts: list[int] = []
-        self._reach = 0
-        """How many numbers the longest has of those that overlap; 0 without a fork."""
         self.head: SignedHeader | None = None
         self.head_header: Header | None = None
 
@@ -55,76 +51,6 @@ class ChainState:
         self.known.add(first, last)
         if self.told is not self.known:
             self.told.add(first, last)
-
-    def from_number(self, sequence: int) -> Iterator[Segment]:
-        """The segments that hold something from this number on, in order."""
-        start = max(0, bisect_right(self._firsts, sequence - self._reach) - 1)
-        for at in range(start, len(self._firsts)):
-            for segment in self.segments[self._firsts[at]]:
-                if segment.header.last >= sequence:
-                    yield segment
-
-    def holding(self, sequence: int) -> Iterator[Segment]:
-        """The segments that keep the op of this number; several after a fork."""
-        for segment in self._overlapping(sequence, sequence):
-            if sequence - segment.header.first in segment.ops:
-                yield segment
-
-    def _overlapping(self, first: int, last: int) -> Iterator[Segment]:
-        """The segments that have some of these numbers, the nearest first."""
-        at = bisect_right(self._firsts, last)
-        while at > 0:
-            at -= 1
-            low = self._firsts[at]
-            beside = self.segments[low]
-            for segment in beside:
-                if segment.header.last >= first:
-                    yield segment
-            if low + max(self._reach, *(each.header.count for each in beside)) <= first:
-                break
-
-    def find(self, segment: Segment) -> Segment | None:
-        """The kept segment with the same header, if there is one."""
-        for each in self.segments.get(segment.header.first, ()):
-            if each.signed.body == segment.signed.body:
-                return each
-        return None
-
-    def unkept(self, segment: Segment) -> list[int]:
-        """The numbers of a segment's ops that are not kept, in order.
-
-        A writer that forks may sign an op twice, under two headers: it is kept under the one
-        that came first.
-        """
-        first = segment.header.first
-        numbers = [first + at for at in sorted(segment.ops)]
-        for other in self._overlapping(first, segment.header.last):
-            low, kept = other.header.first, other.ops
-            numbers = [
-                each for each in numbers if kept.get(each - low) != segment.ops[each - first]
-            ]
-        return numbers
-
-    def insert(self, segment: Segment) -> None:
-        """Keeps a segment."""
-        header = segment.header
-        for other in self._overlapping(header.first, header.last):
-            self._reach = max(self._reach, header.count, other.header.count)
-        beside = self.segments.get(header.first, ())
-        if not beside:
-            insort(self._firsts, header.first)
-        self.segments[header.first] = (*beside, segment)
-
-    def remove(self, segment: Segment) -> None:
-        """Drops a segment of which no op is kept any more."""
-        first = segment.header.first
-        beside = self.segments[first]
-        at = beside.index(segment)
-        if len(beside) > 1:
-            self.segments[first] = beside[:at] + beside[at + 1 :]
-        else:
-            del self.segments[first]
-            del self._firsts[bisect_left(self._firsts, first)]
 
     def note_header(self, header: Header, signed: SignedHeader) -> None:
         """Remembers the newest header."""
@@ -138,16 +64,11 @@ class ChainState:
 
     def find_fork(self, header: Header, signed: SignedHeader) -> SignedHeader | None:
         """A known header of this chain that proves a fork, together with this one."""
-        known: list[tuple[Header, SignedHeader]] = []
-        if self.head is not None and self.head_header is not None:
-            known.append((self.head_header, self.head))
-        at = bisect_right(self._firsts, header.last + 1)
-        while at > 0:
-            at -= 1
-            beside = self.segments[self._firsts[at]]
-            known += [(each.header, each.signed) for each in beside]
-            if all(each.header.last < header.first for each in beside):
-                break
+        if self.head is None or self.head_header is None:
+            return None
+        known: Iterable[tuple[Header, SignedHeader]] = [(self.head_header, self.head)]
+        if header.first <= min(self.head_last, self.kept.last + 1):
+            known = itertools.chain(known, self.kept.headers_in(header.first - 1, header.last + 1))
         for other, other_signed in known:
             if other_signed.body != signed.body and is_fork(header, signed, other, other_signed):
                 return other_signed
@@ -189,7 +110,10 @@ def is_linked(header: Header) -> bool:
 class Chains:
     """The chains of all writers."""
 
-    def __init__(self) -> None:
+    def __init__(self, rows: Rows) -> None:
+        self._rows = rows
+        self._numbered: list[Chain] = []
+        """Rows name a chain by its place in this list, which is also its place in `states`."""
         self.states: dict[Chain, ChainState] = {}
         self.generations: dict[bytes, int] = {}
         """How many chains each writer has."""
@@ -202,7 +126,8 @@ class Chains:
         """What is known of a chain; a new state where nothing is."""
         state = self.states.get(chain)
         if state is None:
-            state = self.states[chain] = ChainState()
+            state = self.states[chain] = ChainState(KeptSegments(self._rows, len(self._numbered)))
+            self._numbered.append(chain)
             self.generations[chain[0]] = self.generations.get(chain[0], 0) + 1
         return state
 
@@ -225,28 +150,21 @@ class Chains:
         state = self.states.get((writer, generation))
         return state is not None and sequence in state.known
 
-    def segments(self) -> Iterator[Segment]:
-        """Every segment that is kept."""
-        for state in self.states.values():
-            for beside in state.segments.values():
-                yield from beside
+    def dot_of(self, op_id: bytes) -> tuple[bytes, int, int]:
+        """Return the writer, the generation and the number in an op's id."""
+        chain = self._numbered[int.from_bytes(op_id[:CHAIN_BYTES])]
+        return *chain, int.from_bytes(op_id[CHAIN_BYTES:DOT_BYTES])
 
-    def drop(self, chain: Chain, sequence: int, encoded: bytes) -> None:
-        """Drops an op from its segment. Its bytes tell it from that of another branch."""
-        state = self.states.get(chain)
-        if state is None:
-            return
-        for segment in list(state.holding(sequence)):
-            if segment.ops[sequence - segment.header.first] == encoded:
-                segment.drop(sequence)
-                if not segment.ops:
-                    state.remove(segment)
+    def segments(self, rows: Rows | None = None) -> Iterator[Segment]:
+        """Yield every segment that is kept, or that was when a copy of the rows was made."""
+        for number in range(len(self._numbered)):
+            yield from KeptSegments(rows or self._rows, number).from_number(1)
 
     def check(self) -> None:
         """Asserts the invariants."""
-        for state in self.states.values():
-            for first, beside in state.segments.items():
-                for segment in beside:
-                    assert segment.ops, "board-tree-is-whole: a segment without ops"
-                    assert segment.header.first == first, "board-tree-is-whole: a wrong place"
-                    segment.check()
+        segments = hashes = 0
+        for segment in self.segments():
+            segment.check()
+            segments, hashes = segments + 1, hashes + segment.hashes
+        for table, count in (SEGMENTS, segments), (PRUNED, hashes):
+            assert count == len(list(self._rows.under(table))), "board-tree-is-whole: spare rows"

@@ -10,6 +10,7 @@ writer saw and of all that those superseded. Live ops are those that no other su
 
 import math
 import struct
+from bisect import bisect_left
 from collections.abc import Collection, Iterable
 from contextlib import suppress
 from typing import Annotated
@@ -147,6 +148,32 @@ def decode_op(encoded: bytes | msgspec.Raw) -> Op:
     if op.context:
         _check_context(op)
     return op
+
+
+def decode_stored(encoded: bytes) -> Op:
+    """Return the op that `decode_op` has returned for these bytes, without checking it again."""
+    if encoded[0] == _CAUSED_HEADER:
+        with suppress(Malformed):
+            return decode_as(_caused_decoder, encoded, "an op")
+    try:
+        return _decoder.decode(encoded)
+    except RecursionError:
+        return _decoder.decode(_known_fields(encoded))
+
+
+def _known_fields(encoded: bytes) -> bytes:
+    """Cut off an op's extra fields. A liar can nest one so that only some callers can skip it."""
+    header_bytes = {0xDC: 3, 0xDD: 5}.get(encoded[0], 1)
+    short = bytes((0x90 + len(Op.__struct_fields__),)) + encoded[header_bytes:]
+
+    def has_all(length: int) -> bool:
+        try:
+            _decoder.decode(short[:length])
+        except msgspec.DecodeError as error:
+            return "truncated" not in str(error)
+        return True
+
+    return short[: bisect_left(range(len(short)), True, key=has_all)]
 
 
 def decode_ops(segment: Segment, wanted: list[int]) -> list[EncodedOp]:

@@ -24,7 +24,7 @@ def partial_group(chains: Chains) -> Group | None:
         for first, last in state.known.missing(1, state.head_last):
             left -= 1
             for edge in (first, last + 1):
-                segment = next(state.from_number(edge), None)
-                if left < 0 or (segment is not None and segment.header.first < edge):
+                header, _ = next(state.kept.headers_in(edge, edge), (None, None))
+                if left < 0 or (header is not None and header.first < edge):
                     return chain, first
     return None

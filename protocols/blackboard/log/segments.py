@@ -15,7 +15,14 @@ from typing import Annotated
 
 import msgspec
 
-from protocols.blackboard.log.merkle import HASH_BYTES, LEAVES_LIMIT, PrunedTree, root_from, root_of
+from protocols.blackboard.log.merkle import (
+    HASH_BYTES,
+    LEAVES_LIMIT,
+    Place,
+    PrunedTree,
+    root_from,
+    root_of,
+)
 from protocols.errors import Malformed
 from protocols.identity import Keyring
 from protocols.wire import PeerIdField, SignatureField, decode_as, encode
@@ -109,7 +116,7 @@ def write_segment(
     body = encode(header)
     signed = SignedHeader(body, keyring.sign(SEGMENT_DOMAIN, body))
     held = dict(enumerate(ops))
-    return Segment(header, signed, held, PrunedTree.of(len(ops), held, ()))
+    return Segment(header, signed, held, PrunedTree.of(len(ops), held, ()), dict(enumerate(ids)))
 
 
 def read_part(part: SegmentPart) -> "Segment":
@@ -131,7 +138,7 @@ def read_part(part: SegmentPart) -> "Segment":
     leaves = {at: op_hash(op) for at, op in held.items()}
     if root_from(header.count, leaves, hashes) != header.root:
         raise Malformed("a blackboard segment's operations are not those that were signed")
-    return Segment(header, part.header, held, PrunedTree.of(header.count, held, hashes))
+    return Segment(header, part.header, held, PrunedTree.of(header.count, held, hashes), leaves)
 
 
 class Segment(msgspec.Struct, eq=False, gc=False):
@@ -142,11 +149,21 @@ class Segment(msgspec.Struct, eq=False, gc=False):
     ops: dict[int, bytes]
     """Encoded ops by their place in the segment."""
     _tree: PrunedTree
+    _leaves: dict[int, bytes] = {}
+    """The hashes of its ops, as far as they are at hand."""
+
+    def hash_at(self, at: int) -> bytes:
+        """Return the hash of the op at a place."""
+        return self._leaves.get(at) or op_hash(self.ops[at])
 
     @property
     def hashes(self) -> int:
         """How many hashes it keeps in place of ops."""
         return self._tree.size
+
+    def pruned(self) -> Iterable[tuple[Place, bytes]]:
+        """Return those hashes with their places in the tree."""
+        return self._tree.pruned()
 
     def drop(self, sequence: int) -> None:
         """Drops an op; its hash stays."""

@@ -22,9 +22,9 @@ from collections.abc import Collection, Iterator
 import msgspec
 
 from protocols.blackboard.events import BoardSynced
+from protocols.blackboard.expiries import SPAN_BITS
 from protocols.blackboard.log.chains import ChainState
-from protocols.blackboard.log.ops import decode_op
-from protocols.blackboard.log.segments import Segment, SegmentPart, SignedHeader
+from protocols.blackboard.log.segments import SegmentPart, SignedHeader
 from protocols.blackboard.log.version_vectors import (
     CHAINS_LIMIT,
     Chain,
@@ -43,10 +43,10 @@ from protocols.blackboard.parameters import (
     BoardParameters,
 )
 from protocols.blackboard.records import GivenUp
-from protocols.blackboard.store import SPAN_BITS, Store
+from protocols.blackboard.store import Store
 from protocols.blackboard.sync.shared_clock import SharedClock
 from protocols.blackboard.writes.remote_writes import RemoteWrites
-from protocols.machine import MILLISECOND_NS, Instant, Now
+from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
 
 JITTER_PERCENT = 20
@@ -55,6 +55,8 @@ LEFT_OUT_LIMIT = 65_536
 """Spans that one reset counts as known; where more were left out, another follows."""
 HEADS_LIMIT = 64
 """Chains that one question asks for only because something waits for a header of them."""
+LEAST_BYTES_PER_SECOND = 256 * 1024
+"""A member that sends at least this fast may send a whole blackboard in one session."""
 PART_BYTES = 300
 """About what a part takes beside its ops."""
 
@@ -98,11 +100,14 @@ class Session(msgspec.Struct):
     """What is known of the chains that are asked for, or was described already."""
     ends: Instant
     latest: Instant
-    """It ends by then, whatever comes: others know something, too."""
+    """It ends by then, but for the time that it earns: others know something, too."""
     is_first: bool = False
     """Begun when that peer was first met in this boot."""
     left_out: list[tuple[Chain, int, int]] = []
     """What is taken on trust to be superseded, or collected."""
+    received: int = 0
+    resumes_at: Instant | None = None
+    """When a piece is asked for again that the disk had no room for."""
     asked_at: Instant = 0
     repeat_ns: int = REPEAT_NS
     """While a reader waits, a question is repeated after this time, which then doubles."""
@@ -253,7 +258,7 @@ class AntiEntropy:
         self._ask_next(self._session, now)
 
     def _ask_next(self, session: Session, now: Instant) -> None:
-        session.asked_at = now
+        session.asked_at, session.resumes_at = now, None
         have = tuple(
             Reach(*chain, spans.prefix, spans.told) for chain, spans in session.have.items()
         )
@@ -276,6 +281,11 @@ class AntiEntropy:
             return None
         self._remote_writes.take(link, delta.parts, now.monotonic_ns)
         self._remote_writes.take_heads(link, delta.heads, now.monotonic_ns)
+        if self._remote_writes.lacked_room:
+            session.resumes_at = now.monotonic_ns + REPEAT_NS
+            session.ends = self._end_of(session, now.monotonic_ns)
+            return None
+        session.received += sum(PART_BYTES + sum(map(len, part.ops)) for part in delta.parts)
         store = self._store
         moved = False
         for each in delta.described:
@@ -297,8 +307,7 @@ class AntiEntropy:
                     named = None if by is None else (by.writer, by.generation, by.sequence)
                     store.leave_out(chain, gap.first, gap.last, named)
         if delta.is_more and moved:
-            soon = now.monotonic_ns + self._parameters.want_timeout_ns
-            session.ends = min(soon, session.latest)
+            session.ends = self._end_of(session, now.monotonic_ns)
             self._ask_next(session, now.monotonic_ns)
             return None
         self._session = None
@@ -306,6 +315,16 @@ class AntiEntropy:
         if session.is_first and link in self._unmet:
             self._synced(link)
         return session
+
+    def _end_of(self, session: Session, now: Instant) -> Instant:
+        """When a session ends unless another piece comes.
+
+        A vector tells only so many gaps, so the next session may have to repeat this one. A member
+        that keeps sending therefore earns time, up to what the whole blackboard needs.
+        """
+        whole = self._store.replica.bytes + PART_BYTES * self._store.live_ops
+        earned_ns = min(session.received, whole) * SECOND_NS // LEAST_BYTES_PER_SECOND
+        return min(now + self._parameters.want_timeout_ns, session.latest + earned_ns)
 
     def _synced(self, link: bytes) -> None:
         del self._unmet[link]
@@ -320,6 +339,8 @@ class AntiEntropy:
             self._turns.kept_waiting(self._session.peer, at)
             self._session = None
             self._store.forget_omissions()
+        if (session := self._session) and session.resumes_at and session.resumes_at <= at:
+            self._ask_next(session, at)
         if self._next_at is None or at < self._next_at:
             return
         for (writer, generation), number in self._store.give_up_overdue():
@@ -349,7 +370,7 @@ class AntiEntropy:
         """When `wake` is wanted next."""
         dues = [due for due in (self._next_at,) if due is not None]
         if self._session is not None:
-            dues.append(self._session.ends)
+            dues += (self._session.ends, self._session.resumes_at or self._session.ends)
         return min(dues, default=None)
 
 
@@ -420,10 +441,8 @@ class _DeltaBuilder:
     def _parts(
         self, state: ChainState, low: int, high: int
     ) -> Iterator[tuple[list[int], SegmentPart, int]]:
-        for segment in state.from_number(low):
+        for segment in state.kept.from_number(low, high):
             first = segment.header.first
-            if first > high:
-                return
             numbers = [first + at for at in sorted(segment.ops)]
             wanted = [number for number in numbers if low <= number <= high]
             if wanted:
@@ -437,16 +456,21 @@ class _DeltaBuilder:
         self._omitted += 1
 
 
-def parts_of(store: Store, ops: list[bytes]) -> Iterator[tuple[SegmentPart, int]]:
-    """Live ops as parts of their signed segments, each with the size of its ops."""
-    found: dict[int, tuple[Segment, dict[int, None], int]] = {}
-    for encoded in ops:
-        op = decode_op(encoded)
-        state = store.chains.get(op.chain)
-        for segment in state.holding(op.sequence) if state is not None else ():
-            if segment.ops[op.sequence - segment.header.first] == encoded:
-                _, numbers, size = found.get(id(segment), (segment, {}, 0))
-                numbers[op.sequence] = None
-                found[id(segment)] = (segment, numbers, size + len(encoded))
-    for segment, numbers, size in found.values():
-        yield segment.part(numbers), size
+def take_parts(store: Store, wanted: dict[bytes, None]) -> tuple[SegmentPart, ...]:
+    """Removes about one delta's worth of ids, and returns those ops as parts of their segments."""
+    parts, size = [], 0
+    while wanted and size < DELTA_BYTES:
+        op_id = next(iter(wanted))
+        writer, generation, sequence = store.chains.dot_of(op_id)
+        kept = store.chains.make((writer, generation)).kept
+        for segment in kept.from_number(sequence, sequence):
+            numbers: dict[int, None] = {}
+            for at, encoded in segment.ops.items():
+                number, size = segment.header.first + at, size + len(encoded)
+                if (its_id := kept.id_of(number, segment.hash_at(at))) in wanted:
+                    numbers[number] = wanted.pop(its_id)
+            if numbers:
+                parts.append(segment.part(numbers))
+        wanted.pop(op_id, None)
+        size += PART_BYTES
+    return tuple(parts)

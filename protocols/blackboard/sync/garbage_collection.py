@@ -19,7 +19,9 @@ from collections.abc import Callable, Collection, Iterator
 
 import msgspec
 
-from protocols.blackboard.log.ops import Op
+from protocols.blackboard.log.kept_segments import CHAIN_BYTES
+from protocols.blackboard.log.merkle import HASH_BYTES
+from protocols.blackboard.log.ops import Op, decode_stored
 from protocols.blackboard.log.version_vectors import (
     Chain,
     covers,
@@ -42,6 +44,8 @@ from protocols.blackboard.records import (
     MemberMet,
     OpsDropped,
 )
+from protocols.blackboard.storage.rows import end_of
+from protocols.blackboard.storage.tables import ENDS, TOMBSTONES
 from protocols.blackboard.store import Store
 from protocols.blackboard.sync.shared_clock import SharedClock
 from protocols.blackboard.values.crdts import resets_to_restate
@@ -115,6 +119,8 @@ class GarbageCollector:
         self.mine: Statement | None = None
         """What this peer stated last, also before a restart."""
         self._next_at: Instant | None = None
+        self._resume_at = b""
+        """The row at which collecting goes on, if the last step has not looked at all."""
         self._resets: dict[Op, None] = {}
 
     # Stating.
@@ -286,7 +292,7 @@ class GarbageCollector:
 
     def collect(self, now: Now) -> int:
         """Drops tombstones and ended ops that everybody has; returns how many."""
-        store, clock = self._store, self._clock
+        store, start, self._resume_at = self._store, self._resume_at, b""
         if not store.collectable:
             return 0
         heard, floor = self._quorum(now), store.floor
@@ -295,9 +301,7 @@ class GarbageCollector:
         frontier = least([store.chains.prefixes(), *(each.vector for each in heard)])
         gone, is_needed = [], self._needed_receipts(len(heard), now)
         sums: list[Op] = []
-        for identity, op in store.collectable.items():
-            if not op.is_tombstone and not clock.has_passed(op.expires_ms + EXPIRED_FOR_MS, now):
-                continue
+        for identity, op in self._candidates(start, frontier, now):
             if is_receipt(op) and is_needed(op):
                 continue
             dots = (*op.context, op.dot)
@@ -312,8 +316,6 @@ class GarbageCollector:
             for writer, generation, sequence in dots:
                 chain = (writer, generation)
                 floor[chain] = max(sequence, floor.get(chain, 0))
-            if len(gone) >= COLLECTED_LIMIT:
-                break
         if gone:
             store.drop(tuple(gone))
             self._outbox.persist(OpsDropped(tuple(gone)))
@@ -321,6 +323,26 @@ class GarbageCollector:
         for op in sums:
             self._review_resets(op, now)
         return len(gone)
+
+    def _candidates(
+        self, start: bytes, frontier: dict[Chain, int], now: Now
+    ) -> Iterator[tuple[bytes, Op]]:
+        """Yields the next ops that have ended, and then tombstones, each with its hash."""
+        rows, left = self._store.replica.rows, COLLECTED_LIMIT
+        for table in (ENDS, TOMBSTONES):
+            found = rows.under(table, start)
+            while row := next(found, None):
+                key, op = row[0], decode_stored(row[1])
+                if (left := left - 1) < 0:
+                    self._resume_at = key
+                    return
+                if table == ENDS:
+                    if not self._clock.has_passed(op.expires_ms + EXPIRED_FOR_MS, now):
+                        break
+                elif op.sequence > frontier.get(op.chain, 0):
+                    found = rows.under(table, end_of(key[: 1 + CHAIN_BYTES]))
+                    continue
+                yield key[-HASH_BYTES:], op
 
     def _may_be_needed(self, reset: Op, now: Now) -> bool:
         """Whether a reset's series has survived, or may have in an op that is still on its way."""
@@ -386,11 +408,11 @@ class GarbageCollector:
         at = now.monotonic_ns
         if self._next_at is None or at < self._next_at:
             return
-        if self.collect(now) >= COLLECTED_LIMIT:
+        self.collect(now)
+        if self._resume_at:
             # The rest in a moment, however much it is: others have their turn in between.
             self._next_at = at + COLLECT_PAUSE_NS
             return
-        self._store.give_back_room()
         if self._is_outdated():
             self._make_statement(now)
             assert self.mine is not None, "a statement was made"

@@ -4,7 +4,8 @@ Two peers whose vectors are equal and whose live ops are not have been told diff
 things: by a writer that forked, or by somebody who left out what nothing supersedes.
 They compare all live ops by coded symbols (`reconciliation`), or where much differs by
 all hashes, and send each other what is missing. A forked writer's ops are taken so. A large
-board takes a second to look at, so that is done a slice at a time.
+board takes long to look at, so ops are hashed, sent and dropped a slice at a time. An op that comes
+or goes in the meantime may be missed, as it would be if the two peers looked at different times.
 
 A peer that does not dominate the floor of f + 1 members, or whose digest is not that of
 f + 1 members (and of more than agree with it) at one vector, cannot tell by itself what
@@ -20,12 +21,12 @@ Invariants:
 
 import random
 from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
 
 import msgspec
 
 from protocols.blackboard.events import PeerReset
-from protocols.blackboard.log.ops import decode_op
-from protocols.blackboard.log.segments import SegmentPart, op_hash
+from protocols.blackboard.log.kept_segments import DOT_BYTES
 from protocols.blackboard.log.version_vectors import (
     Chain,
     Reach,
@@ -36,6 +37,7 @@ from protocols.blackboard.log.version_vectors import (
     reaches_of,
 )
 from protocols.blackboard.messages import (
+    HASHES_BYTES_LIMIT,
     AskHashes,
     AskOps,
     AskSketch,
@@ -44,10 +46,10 @@ from protocols.blackboard.messages import (
     Push,
     Sketch,
 )
-from protocols.blackboard.parameters import DELTA_BYTES, BoardParameters
+from protocols.blackboard.parameters import COLLECTED_LIMIT, BoardParameters
 from protocols.blackboard.records import OpsDropped, SpanPassed
 from protocols.blackboard.store import Store
-from protocols.blackboard.sync.anti_entropy import AntiEntropy, Turns, parts_of
+from protocols.blackboard.sync.anti_entropy import AntiEntropy, Turns, take_parts
 from protocols.blackboard.sync.garbage_collection import GarbageCollector
 from protocols.blackboard.sync.reconciliation import (
     FIRST_SYMBOLS,
@@ -67,9 +69,14 @@ SLICE = 512
 """Ops that are looked at in one step."""
 JOBS_LIMIT = 16
 """Comparisons that are worked on; more are dropped, and asked for again."""
+TIMEOUT_OPS = 10_000
+"""A comparison gets its timeout once more for each so many live ops."""
+COUNTED_LIMIT = 10_000
+"""The most ops that `PeerReset` reports."""
 HASHES_PER_PAGE = 65_536
 SLICE_NS = 10 * MILLISECOND_NS
 """Between two slices of a comparison other things have their turn."""
+_BUCKET_SHIFT = 8 * (ITEM_BYTES - 1)
 
 
 class SketchJob:
@@ -77,11 +84,12 @@ class SketchJob:
 
     Attributes:
         peer: for whom.
-        by_item: the ops by their keyed hashes.
+        by_item: the ids of the ops by their keyed hashes.
+        is_done: whether all ops are hashed.
     """
 
     def __init__(
-        self, peer: bytes, session: int, salt: bytes, first: int, count: int, ops: list[bytes]
+        self, peer: bytes, session: int, salt: bytes, first: int, count: int, store: Store
     ) -> None:
         """`count` 0: only the hashes are wanted."""
         self.peer = peer
@@ -92,31 +100,31 @@ class SketchJob:
         self.by_item: dict[int, bytes] = {}
         self.after = b""
         self.wanted = b""
-        self._ops = ops
-        self._at = 0
-
-    @property
-    def is_done(self) -> bool:
-        """Whether all ops are hashed."""
-        return self._at >= len(self._ops)
+        self.is_done = False
+        self._store = store
+        self._last = b""
+        self._buckets: dict[int, list[int]] = {}
+        """The keyed hashes by their first byte, so that a page need not sort them all."""
 
     def work(self) -> None:
-        """Hashes the next slice of ops."""
+        """Hashes the next slice of ops, tombstones included: a member may lack one."""
         items = []
-        for encoded in self._ops[self._at : self._at + SLICE]:
-            item = item_of(self.salt, op_hash(encoded))
-            self.by_item[item] = encoded
+        for op_id in islice(self._store.live_ids(self._last), SLICE):
+            item = item_of(self.salt, op_id[DOT_BYTES:])
+            self.by_item[item] = self._last = op_id
+            self._buckets.setdefault(item >> _BUCKET_SHIFT, []).append(item)
             items.append(item)
-        self._at += SLICE
+        self.is_done = len(items) < SLICE
         self.symbols.add(items)
 
     def hashes(self, most: int) -> tuple[bytes, bool]:
         """A page of the keyed hashes, in order, after `after`; and whether there are more."""
         start = int.from_bytes(self.after, "big") if self.after else -1
-        found = [item for item in sorted(self.by_item) if item > start]
-        return b"".join(item.to_bytes(ITEM_BYTES, "big") for item in found[:most]), len(
-            found
-        ) > most
+        found: list[int] = []
+        for bucket in sorted(self._buckets):
+            if bucket >= start >> _BUCKET_SHIFT and len(found) <= most:
+                found += sorted([item for item in self._buckets[bucket] if item > start])
+        return b"".join([item.to_bytes(ITEM_BYTES) for item in found[:most]]), len(found) > most
 
 
 class Comparison(msgspec.Struct):
@@ -137,6 +145,8 @@ class Comparison(msgspec.Struct):
     left_out: Sequence[tuple[Chain, int, int]]
     theirs: bytes = b""
     is_by_hashes: bool = False
+    only_mine: list[bytes] = []
+    """At the end of a reset: the ids of the ops that the other lacks, until they are dropped."""
 
 
 def items_in(hashes: bytes) -> Iterator[int]:
@@ -169,9 +179,12 @@ class Repair:
         self._outbox = outbox
         self._number = rng.getrandbits(32)
         self._comparison: Comparison | None = None
+        self._dropping: Comparison | None = None
         self._turns = Turns(parameters.want_timeout_ns)
         self._jobs: list[tuple[SketchJob, Callable[[SketchJob], None]]] = []
         self._work_at: Instant = 0
+        self._showing: dict[bytes, dict[bytes, None]] = {}
+        """The ids of the ops that are still to be sent, by member."""
         self._compared_at: dict[bytes, Instant] = {}
         self._healer = b""
         """Whose ops count as new whatever is known of their numbers; after a reset."""
@@ -184,6 +197,8 @@ class Repair:
 
         Returns whether anti-entropy may ask the member for ops.
         """
+        if self._dropping is not None:
+            return False
         collector = self._collector
         if not self._anti_entropy.is_asking(now.monotonic_ns):
             self._resetting = None  # It was interrupted.
@@ -212,7 +227,7 @@ class Repair:
     def _expiring_differ(self, digest: BoardDigest) -> bool:
         """Whether a member has other ops with an end than this peer."""
         mine = self._store.ending_digest(digest.ending_from)
-        return bool(digest.ending) and digest.ending != mine
+        return bool(digest.ending and mine) and digest.ending != mine
 
     def _begin_reset(self, link: bytes, above: list[bytes], now: Instant) -> bool:
         """Begins to be reset to a member, unless another answer has to come first."""
@@ -268,7 +283,7 @@ class Repair:
         self._compared_at[link] = now
         self._number += 1
         salt = self._rng.randbytes(16)
-        ends = now + self._parameters.compare_timeout_ns
+        ends = now + self._parameters.compare_timeout_ns * (1 + self._store.live_ops // TIMEOUT_OPS)
         self._comparison = Comparison(
             link, self._number, salt, ends, FIRST_SYMBOLS, within, by, left_out
         )
@@ -284,9 +299,7 @@ class Repair:
     def _sketch_job(
         self, peer: bytes, session: int, salt: bytes, first: int, count: int
     ) -> SketchJob:
-        # Also those that somebody collects: a tombstone may be what one of them lacks.
-        ops = [encoded for _, encoded in self._store.replica.live()]
-        return SketchJob(peer, session, salt, first, count, ops)
+        return SketchJob(peer, session, salt, first, count, self._store)
 
     def _enqueue(self, job: SketchJob, then: Callable[[SketchJob], None]) -> None:
         self._jobs = [each for each in self._jobs if each[0].peer != job.peer or each[1] != then]
@@ -388,49 +401,60 @@ class Repair:
         self._comparison = None
         self._turns.answered(comparison.peer)
         if only_theirs:
-            wanted = b"".join(item.to_bytes(ITEM_BYTES, "big") for item in sorted(only_theirs))
+            most = HASHES_BYTES_LIMIT // ITEM_BYTES  # The next comparison finds the rest.
+            wanted = b"".join(
+                item.to_bytes(ITEM_BYTES, "big") for item in sorted(only_theirs[:most])
+            )
             self._outbox.send(comparison.peer, AskOps(comparison.number, comparison.salt, wanted))
-        mine = [job.by_item[item] for item in sorted(only_mine) if item in job.by_item]
+        mine = [job.by_item[item] for item in only_mine if item in job.by_item]
         if comparison.within is None:
             self._show(comparison.peer, mine)
             return
-        # Only now: who is interrupted before has to begin again. What waited for these on a
+        self._healer = comparison.peer
+        self._dropping, comparison.only_mine = comparison, mine
+        self._drop_some(comparison)
+
+    def _drop_some(self, reset: Comparison) -> None:
+        """Drops a slice of what the member lacks, and ends the reset with the last one."""
+        assert reset.within is not None, "board-reset-is-agreed"
+        ids = reset.only_mine[-COLLECTED_LIMIT:]
+        del reset.only_mine[-COLLECTED_LIMIT:]
+        # Only at the end: who is interrupted before has to begin again. What waited for these on a
         # disk is applied by them, and may be among what is dropped.
-        for chain, first, last in comparison.left_out:
+        for chain, first, last in () if reset.only_mine else reset.left_out:
             self._store.mark_known(chain, first, last)
             self._outbox.persist(SpanPassed(*chain, first, last))
         gone = []
-        for encoded in mine:
-            op = decode_op(encoded)
-            if op.sequence <= comparison.within.get(op.chain, 0):
-                gone.append((*op.dot, op_hash(encoded)))
+        for op_id in ids:
+            writer, generation, sequence = self._store.chains.dot_of(op_id)
+            if sequence <= reset.within.get((writer, generation), 0):
+                gone.append((writer, generation, sequence, op_id[DOT_BYTES:]))
         if gone:
             self._store.drop(tuple(gone))
             self._outbox.persist(OpsDropped(tuple(gone)))
-        self._collector.adopt_floors(comparison.agreed_by)
-        self._tell_reset(comparison.agreed_by, comparison.within)
-        self._healer = comparison.peer
+        if not reset.only_mine:
+            self._dropping = None
+            self._collector.adopt_floors(reset.agreed_by)
+            self._outbox.emit(PeerReset(reset.agreed_by, self._count_own(reset.within)))
 
-    def _tell_reset(self, agreed_by: tuple[bytes, ...], within: dict[Chain, int]) -> None:
-        reapplied = sum(
-            1
-            for op, _ in self._store.replica.live()
-            if op.writer == self._me and op.sequence > within.get(op.chain, 0)
+    def _count_own(self, within: dict[Chain, int]) -> int:
+        """How many of this peer's own ops lie beyond a vector, up to `COUNTED_LIMIT`."""
+        found = (
+            leaf
+            for chain, state in self._store.chains.states.items()
+            if chain[0] == self._me
+            for leaf in state.kept.leaves(within.get(chain, 0) + 1, state.head_last)
         )
-        self._outbox.emit(PeerReset(agreed_by, reapplied))
+        return len(list(islice(found, COUNTED_LIMIT)))
 
-    def _show(self, peer: bytes, ops: list[bytes]) -> None:
+    def _show(self, peer: bytes, ids: list[bytes]) -> None:
         """Sends a member ops with their proofs, whatever its version vector says."""
-        parts: list[SegmentPart] = []
-        size = 0
-        for part, ops_bytes in parts_of(self._store, ops):
-            parts.append(part)
-            size += ops_bytes
-            if size >= DELTA_BYTES:
-                self._outbox.send(peer, Push(tuple(parts), is_reconciled=True))
-                parts, size = [], 0
-        if parts:
-            self._outbox.send(peer, Push(tuple(parts), is_reconciled=True))
+        wanted = self._showing.pop(peer, {})
+        wanted.update(dict.fromkeys(ids))
+        if parts := take_parts(self._store, wanted):
+            self._outbox.send(peer, Push(parts, is_reconciled=True))
+        if wanted and len(self._showing) < JOBS_LIMIT:
+            self._showing[peer] = wanted
 
     def answer_ops(self, link: bytes, wanted: AskOps) -> None:
         """Sends a member the ops with the hashes that it names."""
@@ -469,6 +493,7 @@ class Repair:
             self._healer = b""
         self._jobs = [each for each in self._jobs if each[0].peer != peer]
         self._compared_at.pop(peer, None)
+        self._showing.pop(peer, None)
 
     # Time.
 
@@ -477,6 +502,13 @@ class Repair:
         if self._comparison is not None and self._comparison.ends <= now:
             self._turns.kept_waiting(self._comparison.peer, now)
             self._comparison = None
+        if self._dropping is not None:
+            self._drop_some(self._dropping)
+            self._work_at = now + SLICE_NS
+            return
+        if self._showing:
+            self._show(next(iter(self._showing)), [])
+            self._work_at = now + SLICE_NS
         if self._jobs:
             job, then = self._jobs[0]
             job.work()
@@ -488,7 +520,7 @@ class Repair:
     def deadline(self) -> Instant | None:
         """When `wake` is wanted next."""
         dues = []
-        if self._jobs:
+        if self._jobs or self._showing or self._dropping is not None:
             dues.append(self._work_at)
         if self._comparison is not None:
             dues.append(self._comparison.ends)

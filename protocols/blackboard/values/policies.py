@@ -9,7 +9,7 @@ ever. A policy that is none counts as none.
 """
 
 import json
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from typing import Annotated, Any
 
 import msgspec
@@ -156,6 +156,13 @@ class Policies:
                 if not wanted:
                     del self._wanted[name]
         return moved
+
+    def masks(self, writers: Collection[bytes]) -> dict[str, list[bytes]]:
+        """Return those of some writers whose ops show, for each prefix whose policy names roles."""
+        return {
+            _prefix_in(name): sorted(filter(self._replica.rights.mask(roles), writers))
+            for name, roles in sorted(self._wanted.items(), reverse=True)
+        }
 
     @property
     def decoded(self) -> int:

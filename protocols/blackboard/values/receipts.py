@@ -24,7 +24,10 @@ from typing import Annotated
 
 import msgspec
 
-from protocols.blackboard.log.ops import PUT, Op
+from protocols.blackboard.log.ops import PUT, Op, decode_stored
+from protocols.blackboard.log.segments import op_hash
+from protocols.blackboard.storage.rows import Rows
+from protocols.blackboard.storage.tables import REPEATED, TRIES
 from protocols.wire import CountField, encode
 
 RECEIPTS = "board.receipts"
@@ -106,43 +109,56 @@ def correction_in(op: Op) -> tuple[int, int] | None:
 class Receipts:
     """An index of the live receipts. Reading a key looks only at those of repeated edits."""
 
-    def __init__(self) -> None:
-        self._writes: dict[bytes, dict[tuple[int, str], Tries]] = {}
+    def __init__(self, rows: Rows) -> None:
+        self._rows = rows
         self.repeated: dict[str, dict[tuple[bytes, int], Tries]] = {}
-        """The edits that have several receipts, by their key."""
+        """The edits that have several receipts, by their key. Only these are held in memory."""
+
+    def load(self) -> None:
+        """Find the repeated edits in the rows."""
+        for row, _ in self._rows.under(REPEATED):
+            tries = self._read(row[1:])
+            receipt = next(iter(tries.values()))
+            self.repeated.setdefault(receipt.key, {})[receipt.write, receipt.index] = tries
 
     def update(self, op: Op, is_live: bool) -> str:
         """Note that an op has come or gone. Return the key that may read differently now, or ""."""
         if (receipt := receipt_in(op)) is None:
             return ""
         write, index, key = receipt.write, receipt.index, receipt.key
-        edits = self._writes.setdefault(write, {})
-        tries = edits.setdefault((index, key), {})
+        edit, encoded = _edit_name(write, index, key), encode(op)
+        tries = self.of_edit(write, index, key)
         was_repeated = len(tries) > 1
-        if is_live:
+        if is_live and op not in tries:
             tries[op] = receipt
-        else:
-            tries.pop(op, None)
-        if not tries:
-            del edits[index, key]
-            if not edits:
-                del self._writes[write]
+            self._rows.add(TRIES + edit + op_hash(encoded), encoded)
+        elif not is_live and tries.pop(op, None) is not None:
+            self._rows.delete(TRIES + edit + op_hash(encoded))
         if len(tries) > 1:
             self.repeated.setdefault(key, {})[write, index] = tries
+            self._rows.put(REPEATED + edit, b"")
         elif was_repeated:
+            self._rows.delete(REPEATED + edit)
             del self.repeated[key][write, index]
             if not self.repeated[key]:
                 del self.repeated[key]
         return key if was_repeated or len(tries) > 1 else ""
 
+    def _read(self, prefix: bytes) -> Tries:
+        ops = [decode_stored(encoded) for _, encoded in self._rows.under(TRIES + prefix)]
+        return {op: _receipt_decoder.decode(op.value) for op in ops}
+
     def of_edit(self, write: bytes, index: int, key: str) -> Tries:
         """Return the receipts of one edit of a write."""
-        return self._writes.get(write, {}).get((index, key), {})
+        repeated = self.repeated.get(key, {}).get((write, index))
+        return repeated or self._read(_edit_name(write, index, key))
 
     def only_try(self, write: bytes) -> list[Op]:
         """Return the receipts of those edits of a write that have just one."""
         return [
-            op for tries in self._writes.get(write, {}).values() if len(tries) == 1 for op in tries
+            op
+            for op, each in self._read(_short(write)).items()
+            if (write, each.index) not in self.repeated.get(each.key, ())
         ]
 
     def surplus(self, key: str, is_shown: Callable[[bytes], bool] | None) -> Iterator[Receipt]:
@@ -151,3 +167,11 @@ class Receipts:
             shown = [each for op, each in tries.items() if is_shown is None or is_shown(op.writer)]
             shown.sort(key=lambda each: (each.attempt, each.effect))
             yield from (each for each in shown if each.effect != shown[-1].effect)
+
+
+def _edit_name(write: bytes, index: int, key: str) -> bytes:
+    return _short(write) + index.to_bytes(8) + _short(key.encode())
+
+
+def _short(name: bytes) -> bytes:
+    return hashlib.blake2b(name, digest_size=16).digest()

@@ -21,18 +21,18 @@ Invariants:
     board-order-is-complete: every key with live ops is in the order of changes, once.
 """
 
-import sys
-from bisect import bisect_left, bisect_right
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
-from itertools import islice, takewhile
-from typing import Any
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import islice, product
 
 import msgspec
 
 from protocols.blackboard.keys import COUNTER, LOG, PHEROMONE
 from protocols.blackboard.log.ops import PUT, EncodedOp, Op, cause_of, names
+from protocols.blackboard.storage.rows import Rows
+from protocols.blackboard.storage.tables import CHANGES, KEYS
 from protocols.blackboard.values.crdts import Entry, Reading, is_there, read
+from protocols.blackboard.values.key_state import NO_KEY, KeyState, name_for, name_of
 from protocols.blackboard.values.pheromones import deposit_of
 from protocols.blackboard.values.receipts import Receipt, Receipts, is_receipt
 from protocols.credentials import ROLE_POLICIES
@@ -46,10 +46,10 @@ RolesOf = Callable[[bytes], tuple[str, ...]]
 Shown = Callable[[bytes], bool]
 """Whether what a writer wrote shows."""
 
-SPARE_BYTES = 256 * 1024
-"""What a table may take for entries that are gone."""
-CHANGED_LIMIT = 1000
-"""Where more keys came or went since the last look, all are sorted: that is quicker."""
+MESH_PREFIX = "mesh/"
+PORTION_OPS = 512
+"""About how many ops one step looks at when it goes through all keys under a prefix."""
+POSITION_BYTES = 8
 METERS_LIMIT = 256
 """Prefixes whose bytes are counted; the one that was begun first makes room for another."""
 BESIDE_LIMIT = 64
@@ -85,55 +85,6 @@ def everybody(writer: bytes) -> tuple[str, ...]:
     return (ROLE_POLICIES,)
 
 
-def give_back_room(table: dict[Any, Any]) -> None:
-    """Frees what a table takes for entries that are gone: Python keeps it until one is added."""
-    if sys.getsizeof(table) > SPARE_BYTES + 512 * len(table):
-        entries = tuple(table.items())
-        table.clear()
-        table.update(entries)
-
-
-class SortedKeys:
-    """The keys of a replica in their order, for who reads page after page.
-
-    They are sorted when somebody asks, and then only those that came or went since: a writer
-    pays for a note of it, and a page costs the same however many keys there are.
-    """
-
-    def __init__(self, keys: Collection[str]) -> None:
-        self._keys = keys
-        self._ordered: list[str] = []
-        self._changed: dict[str, None] = {}
-
-    def changed(self, key: str) -> None:
-        """A key came or went."""
-        if len(self._changed) <= CHANGED_LIMIT:
-            self._changed[key] = None
-
-    def under(self, prefix: str, after: str) -> Iterator[str]:
-        """The keys that begin with a prefix, from after one on; none may come or go meanwhile."""
-        self._settle()
-        keys = self._ordered
-        start = bisect_right(keys, after) if after >= prefix else bisect_left(keys, prefix)
-        for at in range(start, len(keys)):
-            if not keys[at].startswith(prefix):
-                return
-            yield keys[at]
-
-    def _settle(self) -> None:
-        if len(self._changed) > CHANGED_LIMIT:
-            self._ordered = sorted(self._keys)
-        else:
-            for key in self._changed:
-                at = bisect_left(self._ordered, key)
-                was_there = at < len(self._ordered) and self._ordered[at] == key
-                if key in self._keys and not was_there:
-                    self._ordered.insert(at, key)
-                elif was_there and key not in self._keys:
-                    del self._ordered[at]
-        self._changed.clear()
-
-
 class ApplyOutcome(msgspec.Struct):
     """What became of an op, and of others by it.
 
@@ -145,127 +96,89 @@ class ApplyOutcome(msgspec.Struct):
     set_aside: Sequence[EncodedOp] = ()
 
 
-_ALONE = ApplyOutcome(True)
-
-
-class KeyState(msgspec.Struct, eq=False, gc=False):
-    """The live ops of one key.
-
-    Nothing in it is tracked by Python's garbage collector, whose full collections would otherwise
-    pause a peer for longer with every key. That is why the ops of a cell are a tuple.
+class Totals(msgspec.Struct, array_like=True):
+    """What a replica knows without reading its rows.
 
     Attributes:
-        cells: those of each cell.
-        puts: how many of them put something.
-        newest: the greatest stamp that was ever applied.
-        position: of its last change, by the replica's count.
-        type: of its cells; empty where they are, or once were, of several.
+        size: The bytes of all live ops.
+        coordination_size: Those of the ops for which `is_coordination` holds.
+        meters: Those of one writer under a prefix, by prefix and writer.
+        unmetered: For each meter that is not complete yet, the last key that it includes.
+        untouched: For each prefix whose keys are being counted as changed, the last such key.
     """
 
-    cells: dict[Cell, tuple[EncodedOp, ...]] = {}
-    puts: int = 0
-    newest: int = 0
+    keys: int = 0
     position: int = 0
-    type: str | None = None
-
-    def live(self) -> Iterator[EncodedOp]:
-        """The live ops of all cells."""
-        for stored in self.cells.values():
-            yield from stored
-
-    def putting(self) -> Iterator[Op]:
-        """The ops that put something, about newest first; deletes cost nothing."""
-        left = self.puts
-        for stored in reversed(self.cells.values()):
-            if not left:
-                break
-            for op, _ in stored:
-                if op.action == PUT:
-                    left -= 1
-                    yield op
+    size: int = 0
+    coordination_size: int = 0
+    meters: dict[tuple[str, bytes], int] = {}
+    unmetered: dict[tuple[str, bytes], str] = {}
+    untouched: dict[str, str] = {}
 
 
 class Replica:
     """All live ops, by key and cell.
 
     Attributes:
-        bytes: of all live ops as they were signed.
-        position: how many changes there were; grows with each.
+        rows: hold the ops, and the order of the keys and of their changes.
+        salt: a random number below 2**62 that is drawn at each start; see `mark`.
         rights: what its writer's roles let an op do.
         policies: the keys of policies that have live ops.
         receipts: finds the live receipts, which belong to no key.
     """
 
     def __init__(self, rights: Rights | None = None) -> None:
-        self._keys: dict[str, KeyState] = {}
-        self._sorted = SortedKeys(self._keys)
-        self.rights = rights or Rights(everybody)
-        self.receipts = Receipts()
-        self._receipt_ops = KeyState()
-        self.bytes = 0
-        self.position = 0
+        self.rows = Rows()
+        self.totals = Totals()
         self.salt = 0
-        """A random number for this boot, from which marks are made."""
+        self.rights = rights or Rights(everybody)
+        self.receipts = Receipts(self.rows)
         self.policies: dict[str, None] = {}
         self.mask: Callable[[str, int], Shown | None] = lambda key, wall_ms: None
         """Whose ops show at a key at a time; None for everybody's."""
-        self._meters: dict[tuple[str, bytes], int] = {}
-        self._order: dict[str, int] = {}
-        """Every key with live ops and the position of its last change, the newest last."""
         self.changed: dict[str, None] = {}
         """Keys that changed since `take_changed`."""
+
+    def load(self, totals: Totals) -> None:
+        """Go on from stored rows, and the totals that were stored with them."""
+        self.totals = totals
+        self.policies = dict.fromkeys(self.keys(POLICIES_PREFIX))
+        self.receipts.load()
 
     # Changing.
 
     def apply(self, op: Op, encoded: bytes) -> ApplyOutcome:
         """Applies an op, all of whose context is known here."""
-        state = self._state_of(op)
-        if state is None:
-            state = self._keys[op.key] = KeyState()
-            self._sorted.changed(op.key)
-            if op.key.startswith(POLICIES_PREFIX):
-                self.policies[op.key] = None
-        if op.stamp > state.newest:
+        state = self._state(name_for(op))
+        is_newest = op.stamp > state.newest
+        if is_newest:
             state.newest = op.stamp
-        cell = (op.type, op.field)
-        rivals = state.cells.get(cell)
-        if rivals is None:
-            # Nothing stands beside it: by far the most common case.
-            state.cells[cell] = ((op, encoded),)
-            state.puts += op.action == PUT
-            if state.type != op.type:
-                state.type = op.type if state.type is None else ""
-            self._count(op, len(encoded))
-            self._changed(op.key, state)
-            return _ALONE
-        is_live = True
-        for other, data in rivals:
-            if data == encoded or self.supersedes(other, op):
+        rivals = state.in_cell(op.type, op.field)
+        is_live, gone, kept = True, list[EncodedOp](), list[EncodedOp]()
+        for each in rivals:
+            if each[1] == encoded or self.supersedes(each[0], op):
                 is_live = False
-                break
-        gone = [each for each in rivals if self.supersedes(op, each[0])] if op.context else []
-        for each in gone:
-            self._take_out(state, each)
+            (gone if self.supersedes(op, each[0]) else kept).append(each)
+        set_aside: list[EncodedOp] = []
         if is_live:
-            state.cells[cell] = (*state.cells.get(cell, ()), (op, encoded))
-            state.puts += op.action == PUT
-            state.type = op.type if state.type in (None, op.type) else ""
-            self._count(op, len(encoded))
-        set_aside: Sequence[EncodedOp] = ()
-        if is_live and len(state.cells[cell]) > BESIDE_LIMIT:
-            set_aside = self._set_aside(state, cell, op.writer)
+            kept.append((op, encoded))
+            if len(kept) > BESIDE_LIMIT:
+                its = [each for each in kept if each[0].writer == op.writer]
+                its.sort(key=lambda each: (each[0].generation, each[0].sequence, each[1]))
+                set_aside = its[:-BESIDE_LIMIT]
+                kept = [each for each in kept if each not in set_aside]
         if is_live or gone:
+            state.replace(rivals, kept)
             self._changed(op.key, state)
+        elif is_newest:
+            state.save()
+        for other, data in gone:
+            self._count(other, -len(data))
+        if is_live:
+            self._count(op, len(encoded))
+        for other, data in set_aside:
+            self._count(other, -len(data))
         return ApplyOutcome(is_live, gone, set_aside)
-
-    def _set_aside(self, state: KeyState, cell: Cell, writer: bytes) -> list[EncodedOp]:
-        """Removes the oldest of a writer's ops in a cell that are beyond `BESIDE_LIMIT`."""
-        its = [each for each in state.cells[cell] if each[0].writer == writer]
-        its.sort(key=lambda each: (each[0].generation, each[0].sequence, each[1]))
-        gone = its[:-BESIDE_LIMIT]
-        for each in gone:
-            self._take_out(state, each)
-        return gone
 
     def supersedes(self, one: Op, other: Op) -> bool:
         """Whether an op takes the place of another of its cell.
@@ -280,68 +193,97 @@ class Replica:
 
     def touch(self, key: str) -> None:
         """Counts a key as changed although its ops have not."""
-        self._changed(key, self._keys[key])
+        if (state := self.state(key)) is not None:
+            self._changed(key, state)
 
     def touch_under(self, prefix: str) -> None:
-        """Counts all keys at a prefix and below it as changed: their policy has."""
-        for key in [key for key in self._order if is_under(key, prefix)]:
-            self.touch(key)
+        """Has `work` count all keys at a prefix and below it as changed: their policy has."""
+        self.totals.untouched[prefix] = ""
+
+    @property
+    def has_work(self) -> bool:
+        """Whether `work` has anything to do."""
+        return bool(self.totals.untouched or self.totals.unmetered)
+
+    def work(self) -> None:
+        """Goes through the next portion of a prefix whose policy has changed."""
+        untouched = self.totals.untouched
+        if untouched:
+            prefix = next(iter(untouched))
+            states, last = self._portion(prefix, untouched.pop(prefix))
+            for state in states:
+                self._changed(state.name.decode(), state)
+            if last:
+                untouched[prefix] = last
+        elif self.totals.unmetered:
+            self._measure(*next(iter(self.totals.unmetered)))
+
+    def _portion(self, prefix: str, after: str) -> tuple[list[KeyState], str]:
+        """The next keys at a prefix and below it, and where to go on if there may be more."""
+        found, ops = [], 0
+        for key, state in self.states(prefix, after):
+            if is_under(key, prefix):
+                found.append(state)
+            if (ops := ops + state.ops) >= PORTION_OPS:
+                return found, key
+        return found, ""
 
     def remove(self, op: Op, encoded: bytes) -> bool:
         """Drops an op that nothing supersedes; returns whether it was live."""
-        state = self._state_of(op)
-        if state is None or (op, encoded) not in self._in_cell_of(state, op):
+        state = self._state(name_for(op))
+        cell = state.in_cell(op.type, op.field)
+        kept = [each for each in cell if each[1] != encoded]
+        if len(kept) == len(cell):
             return False
-        self._take_out(state, (op, encoded))
+        state.replace(cell, kept)
         self._changed(op.key, state)
+        self._count(op, -len(encoded))
         return True
 
-    def _state_of(self, op: Op) -> KeyState | None:
-        return self._receipt_ops if is_receipt(op) else self._keys.get(op.key)
+    def _state(self, name: bytes) -> KeyState:
+        return KeyState.of(self.rows, name, self.rows.get(KEYS + name))
 
     def beside(self, op: Op) -> Sequence[EncodedOp]:
         """The live ops in the cell of an op."""
-        state = self._state_of(op)
-        return () if state is None else self._in_cell_of(state, op)
-
-    def _in_cell_of(self, state: KeyState, op: Op) -> Sequence[EncodedOp]:
-        return state.cells.get((op.type, op.field), ())
-
-    def _take_out(self, state: KeyState, stored: EncodedOp) -> None:
-        op, encoded = stored
-        self._count(op, -len(encoded))
-        cell = (op.type, op.field)
-        ops = list(state.cells[cell])
-        ops.remove(stored)
-        state.puts -= op.action == PUT
-        if ops:
-            state.cells[cell] = tuple(ops)
-        else:
-            del state.cells[cell]
+        return self._state(name_for(op)).in_cell(op.type, op.field)
 
     def _count(self, op: Op, size: int) -> None:
-        self.bytes += size
-        if is_receipt(op):
-            if (key := self.receipts.update(op, is_live=size > 0)) in self._keys:
-                self.touch(key)
-            return
-        for prefix, writer in self._meters:
-            if writer == op.writer and is_under(op.key, prefix):
-                self._meters[prefix, writer] += size
+        totals = self.totals
+        totals.size += size
+        if is_coordination(op):
+            totals.coordination_size += size
+            if is_receipt(op):
+                if key := self.receipts.update(op, is_live=size > 0):
+                    self.touch(key)
+                return
+        for meter in totals.meters:
+            if self._is_metered(op, *meter):
+                totals.meters[meter] += size
+
+    def _is_metered(self, op: Op, prefix: str, writer: bytes) -> bool:
+        return (
+            writer == op.writer
+            and is_under(op.key, prefix)
+            and op.key <= self.totals.unmetered.get((prefix, writer), op.key)
+        )
 
     def _changed(self, key: str, state: KeyState) -> None:
-        if state is self._receipt_ops:
-            return
-        self.position += 1
-        state.position = self.position
-        self.changed[key] = None
-        self._order.pop(key, None)
-        if state.cells:
-            self._order[key] = self.position
-        else:
-            del self._keys[key]
-            self._sorted.changed(key)
-            self.policies.pop(key, None)
+        if state.name != NO_KEY:
+            totals = self.totals
+            if state.position:
+                self.rows.delete(CHANGES + state.position.to_bytes(POSITION_BYTES))
+                totals.keys -= 1
+            state.position = totals.position = totals.position + 1
+            state.mark = self.salt + state.position
+            self.changed[key] = None
+            if state.ops:
+                self.rows.add(CHANGES + state.position.to_bytes(POSITION_BYTES), state.name)
+                totals.keys += 1
+                if key.startswith(POLICIES_PREFIX):
+                    self.policies[key] = None
+            else:
+                self.policies.pop(key, None)
+        state.save()
 
     def take_changed(self) -> list[str]:
         """The keys that changed since the last call."""
@@ -353,13 +295,13 @@ class Replica:
 
     def __len__(self) -> int:
         """How many keys have live ops, tombstones too."""
-        return len(self._keys)
+        return self.totals.keys
 
     def live(self) -> Iterator[EncodedOp]:
         """All live ops."""
-        for state in self._keys.values():
+        for _, state in self.states():
             yield from state.live()
-        yield from self._receipt_ops.live()
+        yield from self._state(NO_KEY).live()
 
     def uncorrected(self, wall_ms: int) -> Iterator[tuple[Receipt, Op]]:
         """The surplus that only receipts keep out of a reading, each with the op that holds it."""
@@ -375,60 +317,73 @@ class Replica:
                     yield each, op
 
     def _put_at(self, receipt: Receipt, field: bytes, is_shown: Shown | None) -> Op | None:
-        state = self._keys.get(receipt.key)
+        state = self.state(receipt.key)
         if state is not None and receipt.type in (COUNTER, LOG, PHEROMONE):
-            for op, _ in state.cells.get((receipt.type, field), ()):
+            for op, _ in state.in_cell(receipt.type, field):
                 if op.action == PUT and (is_shown is None or is_shown(op.writer)):
                     return op
         return None
 
     def state(self, key: str) -> KeyState | None:
         """The live ops of a key."""
-        return self._keys.get(key)
+        name = name_of(key)
+        row = self.rows.get(KEYS + name)
+        return None if row is None else KeyState.of(self.rows, name, row)
 
-    def keys(self) -> Iterator[str]:
-        """The keys that have live ops."""
-        return iter(self._keys)
+    def states(self, prefix: str = "", after: str = "") -> Iterator[tuple[str, KeyState]]:
+        """The keys with live ops that begin with a prefix, in order, from after one on."""
+        first = KEYS + name_of(prefix)
+        for key, row in self.rows.scan(max(first, KEYS + name_of(after) + b"\0"), first + NO_KEY):
+            yield key[1:].decode(), KeyState.of(self.rows, key[1:], row)
+
+    def keys(self, prefix: str = "", after: str = "") -> Iterator[str]:
+        """The same keys, without their states."""
+        return (key for key, _ in self.states(prefix, after))
 
     def keys_under(self, prefix: str, after: str, limit: int) -> list[str]:
-        """The next keys with live ops that begin with a prefix, in their order."""
-        return list(islice(self._sorted.under(prefix, after), limit))
+        """The first of those keys."""
+        return list(islice(self.keys(prefix, after), limit))
 
     def mark(self, key: str) -> int:
-        """A number for the present state of a key, which no other state has in any boot."""
-        return self.salt + self._keys[key].position
+        """A number that changes with a key, or 0 if that has no ops.
+
+        Unlike a position, it does not come back for another state after a crash or a restore.
+        """
+        return self._state(name_of(key)).mark
 
     def marks(self, after: str, limit: int) -> list[tuple[str, int]]:
-        """The first keys after one, in their order, each with its mark."""
-        return [(key, self.mark(key)) for key in islice(self._sorted.under("", after), limit)]
+        """The next keys in order, each with its mark. No values are read."""
+        return [(key, state.mark) for key, state in islice(self.states("", after), limit)]
 
-    def changed_after(self, position: int) -> Iterable[tuple[str, int]]:
-        """The keys that changed after a position, in that order, each with that of its change.
-
-        Few are looked for from the end. Nothing may change before all are taken.
-        """
-        order = self._order
-        if 8 * (self.position - position) > len(order):
-            return (each for each in order.items() if each[1] > position)
-        found = list(takewhile(lambda each: each[1] > position, reversed(order.items())))
-        found.reverse()
-        return found
+    def changed_after(self, position: int) -> Iterator[tuple[str, int]]:
+        """The keys that changed after a position, in that order, each with that of its change."""
+        if position < self.position:
+            start = CHANGES + (position + 1).to_bytes(POSITION_BYTES)
+            for row, name in self.rows.under(CHANGES, start):
+                yield name.decode(), int.from_bytes(row[1:])
 
     def bytes_under(self, prefix: str, writer: bytes) -> int:
-        """Bytes of a writer's live ops at a prefix and below; counted along once it was asked."""
-        meter = (prefix, writer)
-        if meter not in self._meters:
-            if len(self._meters) >= METERS_LIMIT:
-                del self._meters[next(iter(self._meters))]
-            self._meters[meter] = self._sum_under(*meter)
-        return self._meters[meter]
+        """Bytes of a writer's live ops at a prefix and below; counted along once it was asked.
 
-    def _sum_under(self, prefix: str, writer: bytes) -> int:
-        return sum(
-            len(encoded)
-            for op, encoded in self.live()
-            if op.writer == writer and is_under(op.key, prefix) and not is_receipt(op)
+        If a prefix has many keys by then, the answer is too low until `work` has measured them.
+        """
+        meter, totals = (prefix, writer), self.totals
+        if meter not in totals.meters:
+            if len(totals.meters) >= METERS_LIMIT:
+                oldest = next(iter(totals.meters))
+                del totals.meters[oldest]
+                totals.unmetered.pop(oldest, None)
+            totals.meters[meter] = 0
+            self._measure(*meter)
+        return totals.meters[meter]
+
+    def _measure(self, prefix: str, writer: bytes) -> None:
+        states, last = self._portion(prefix, self.totals.unmetered.pop((prefix, writer), ""))
+        self.totals.meters[prefix, writer] += sum(
+            len(encoded) for state in states for op, encoded in state.live() if op.writer == writer
         )
+        if last:
+            self.totals.unmetered[prefix, writer] = last
 
     def read(self, key: str, wall_ms: int) -> Entry | None:
         """What a key reads as at a time; None where it is absent.
@@ -436,8 +391,11 @@ class Replica:
         Where writers that did not know of each other made it of two types, that of the
         newest op shows.
         """
-        state = self._keys.get(key)
-        if state is None or not state.cells:
+        state = self.state(key)
+        return None if state is None else self._read(key, state, wall_ms)
+
+    def _read(self, key: str, state: KeyState, wall_ms: int) -> Entry | None:
+        if not state.puts:
             return None
         found: tuple[str, Reading] | None = None
         is_shown = self.mask(key, wall_ms)
@@ -470,6 +428,10 @@ class Replica:
             cause_of(newest),
         )
 
+    def readings(self, prefix: str, wall_ms: int, after: str) -> Iterator[tuple[str, Entry | None]]:
+        """The keys with live ops under a prefix, in order, each with what it reads as."""
+        return ((key, self._read(key, state, wall_ms)) for key, state in self.states(prefix, after))
+
     def scan(
         self, prefix: str, wall_ms: int, after: str = "", limit: int = 1000, size: int = 0
     ) -> list[Entry]:
@@ -479,8 +441,7 @@ class Replica:
         """
         found: list[Entry] = []
         left = size
-        for key in self._sorted.under(prefix, after):
-            entry = self.read(key, wall_ms)
+        for _, entry in self.readings(prefix, wall_ms, after):
             if entry is not None:
                 found.append(entry)
                 left -= entry.size
@@ -488,36 +449,47 @@ class Replica:
                     break
         return found
 
-    def give_back_room(self) -> None:
-        """Frees the memory of tables that once had many more entries than now."""
-        give_back_room(self._keys)
-        give_back_room(self._order)
-
     def check(self) -> None:
         """Asserts the invariants."""
-        size = 0
-        for state in (*self._keys.values(), self._receipt_ops):
-            assert state.cells or state is self._receipt_ops, "board-replica-bytes: an empty key"
-            puts = sum(1 for op, _ in state.live() if op.action == PUT)
-            assert puts == state.puts, "board-replica-bytes: the puts"
-            for op, encoded in state.live():
-                size += len(encoded)
-                for other, _ in self._in_cell_of(state, op):
+        totals, live = self.totals, list[EncodedOp]()
+        for state in (*dict(self.states()).values(), self._state(NO_KEY)):
+            assert state.ops or state.name == NO_KEY, "board-replica-bytes: an empty key"
+            before = len(live)
+            for cell in state.cells():
+                live += cell
+                for (op, _), (other, _) in product(cell, cell):
                     assert not self.supersedes(other, op), "board-live-is-not-superseded"
-            for ops in state.cells.values():
-                by_writer = Counter(op.writer for op, _ in ops)
+                by_writer = Counter(op.writer for op, _ in cell)
                 assert max(by_writer.values()) <= BESIDE_LIMIT, "board-cell-bounded"
-        assert size == self.bytes, "board-replica-bytes"
+            puts = [op.action == PUT for op, _ in live[before:]]
+            assert (len(puts), sum(puts)) == (state.ops, state.puts), "board-replica-bytes: counts"
+        assert sum(len(encoded) for _, encoded in live) == totals.size, "board-replica-bytes"
         self.check_order()
-        assert len(self._meters) <= METERS_LIMIT, "board-meters-bounded"
-        for meter, counted in self._meters.items():
-            assert counted == self._sum_under(*meter), "board-meters-bounded: the count"
+        assert len(totals.meters) <= METERS_LIMIT, "board-meters-bounded"
+        for meter, counted in totals.meters.items():
+            ops = [data for op, data in live if self._is_metered(op, *meter) and not is_receipt(op)]
+            assert counted == sum(map(len, ops)), "board-meters-bounded: the count"
 
     def check_order(self) -> None:
         """Asserts the invariant that readers of changes rest on."""
-        assert self._order.keys() == self._keys.keys(), "board-order-is-complete"
-        positions = list(self._order.values())
-        assert positions == sorted(positions), "board-order-is-complete: by position"
+        positions = [(key, state.position) for key, state in self.states()]
+        assert positions == sorted(self.changed_after(0)), "board-order-is-complete"
+        assert len(positions) == len(self), "board-order-is-complete: the count"
+
+    @property
+    def position(self) -> int:
+        """How many changes there were."""
+        return self.totals.position
+
+    @property
+    def bytes(self) -> int:
+        """The size of all live ops as they were signed."""
+        return self.totals.size
+
+
+def is_coordination(op: Op) -> bool:
+    """Whether an op may use the room that a full blackboard reserves (`quota`)."""
+    return op.type in (COUNTER, PHEROMONE) or op.key.startswith(MESH_PREFIX)
 
 
 def is_under(key: str, prefix: str) -> bool:
@@ -527,7 +499,9 @@ def is_under(key: str, prefix: str) -> bool:
 
 def _by_type(state: KeyState, is_shown: Shown | None) -> dict[str, dict[bytes, list[Op]]]:
     found: dict[str, dict[bytes, list[Op]]] = {}
-    for (type_, field), stored in state.cells.items():
+    # Only a sum depends on tombstones, which are its resets.
+    for stored in state.cells(with_deleted=state.type in ("", COUNTER, PHEROMONE)):
+        type_, field = stored[0][0].type, stored[0][0].field
         ops = [stored[0][0]] if len(stored) == 1 else [op for op, _ in stored]
         if is_shown is not None:
             ops = [op for op in ops if is_shown(op.writer)]

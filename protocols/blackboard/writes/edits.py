@@ -44,6 +44,7 @@ from protocols.blackboard.values.crdts import (
     is_there,
     reset_of,
 )
+from protocols.blackboard.values.key_state import KeyState
 from protocols.blackboard.values.pheromones import (
     AMOUNT_LIMIT,
     DEFAULT_HALF_LIFE_MS,
@@ -61,7 +62,7 @@ from protocols.blackboard.values.receipts import (
     Receipt,
     digest_of,
 )
-from protocols.blackboard.values.replica import Cell, KeyState, Replica
+from protocols.blackboard.values.replica import Cell, Replica
 from protocols.blackboard.values.resets import RESET_SUFFIX, SUMS, furthest, is_reset
 from protocols.errors import Malformed, Refused
 from protocols.wire import encode
@@ -223,11 +224,11 @@ class OpBuilder:
         if state is None:
             return ""
         if state.type and state.type != PHEROMONE:
-            # One put that lasts makes it what it is; all of a long list need not be read.
+            # One put that is there makes it what it is; all of a long list need not be read.
             is_shown = self._replica.mask(key, self._wall_ms)
             for op in state.putting():
                 if (
-                    op.is_lasting
+                    is_there(op, self._wall_ms)
                     and not is_correction(op)
                     and (is_shown is None or is_shown(op.writer))
                 ):
@@ -298,11 +299,9 @@ class OpBuilder:
         state = self._state
         is_shown = self._replica.mask(key, self._wall_ms)
         cells: dict[Cell, None] = {}
-        for cell, stored in state.cells.items() if state is not None else ():
-            if any(
-                op.action == PUT and (is_shown is None or is_shown(op.writer)) for op, _ in stored
-            ):
-                cells[cell] = None
+        for op in state.putting() if state is not None else ():
+            if is_shown is None or is_shown(op.writer):
+                cells[op.type, op.field] = None
         for op in self._made.get(key, ()):
             _update(cells, op)
         return cells
@@ -435,7 +434,7 @@ class OpBuilder:
         made = self._made_in.get((key, type_, field))
         if made:
             return made[-1] if is_there(made[-1], self._wall_ms) else None
-        live = [op for op, _ in state.cells.get((type_, field), ())] if state is not None else []
+        live = [op for op, _ in state.in_cell(type_, field)] if state is not None else []
         mine = (op for op in live if op.writer == self._writer)
         return next((op for op in mine if is_there(op, self._wall_ms)), None)
 
@@ -445,7 +444,7 @@ class OpBuilder:
         made = self._made_in.get((key, type_, field), [])
         if state is None:
             return made[:]
-        return [*(op for op, _ in state.cells.get((type_, field), ())), *made]
+        return [*(op for op, _ in state.in_cell(type_, field)), *made]
 
     def _add(
         self,

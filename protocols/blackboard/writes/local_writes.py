@@ -40,6 +40,7 @@ from protocols.blackboard.values.policies import Policies
 from protocols.blackboard.values.receipts import ADDING, RECEIPTS, REMEMBERED_MS, digest_of
 from protocols.blackboard.values.resets import RESETS
 from protocols.blackboard.writes.edits import OpBuilder, make_ops
+from protocols.blackboard.writes.quota import Quota
 from protocols.errors import Refused
 from protocols.identity import Keyring
 from protocols.machine import MILLISECOND_NS, Instant, Now
@@ -85,6 +86,7 @@ class LocalWrites:
         parameters: BoardParameters,
         rng: random.Random,
         store: Store,
+        quota: Quota,
         policies: Policies,
         members: Collection[bytes],
         outbox: Outbox,
@@ -95,6 +97,7 @@ class LocalWrites:
         self._parameters = parameters
         self._rng = rng
         self._store = store
+        self._quota = quota
         self._policies = policies
         self._outbox = outbox
         self.generation = 0
@@ -232,8 +235,7 @@ class LocalWrites:
                 "request, and delete a key that has many parts with long names a few parts at a "
                 "time",
             )
-        if store.replica.bytes + size > self._parameters.total_bytes:
-            self._check_room(ops)
+        self._quota.admit_local(ops)
         header, part = self._sign(generation, ops, sync=command.durability == "disk")
         self._replicate(command.request, header, part, now)
 
@@ -257,7 +259,7 @@ class LocalWrites:
 
     def _confirm_again(self, command: WriteBoard, receipt: Op, now: Now) -> None:
         """Ends a request that was applied before, once that is as durable as a new write."""
-        segment = next(iter(self._store.chains.make(receipt.chain).holding(receipt.sequence)))
+        segment = next(self._store.chains.make(receipt.chain).kept.from_number(receipt.sequence))
         header = segment.header
         if command.durability == "disk":
             self._outbox.persist(records.HeadSeen(segment.signed), sync=True)
@@ -348,23 +350,6 @@ class LocalWrites:
         start = self._rng.randrange(len(alive)) if alive else 0
         for index, peer in enumerate(alive[start:] + alive[:start]):
             self._outbox.send(peer, Push((part,), is_ack_wanted=index < ACKS_WANTED))
-
-    def _check_room(self, ops: list[EncodedOp]) -> None:
-        """Refuses ops that add to a full blackboard; deletes are always taken.
-
-        Raises:
-            Refused: OverQuota.
-        """
-        replica, most = self._store.replica, self._parameters.total_bytes
-        cells = {(op.key, op.type, op.field): op for op, _ in ops}
-        grown = -sum(len(encoded) for op in cells.values() for _, encoded in replica.beside(op))
-        grown += sum(len(encoded) for op, encoded in ops if not op.is_tombstone)
-        if grown > 0 and replica.bytes + grown > most:
-            raise Refused(
-                "OverQuota",
-                f"the blackboard is full: it is in every peer's memory, and holds {most >> 20} MiB "
-                "at most; delete some of it, and keep large things in blobs",
-            )
 
     def stored(self, generation: int, last: int) -> None:
         """A member says that it stored a segment of this peer, up to the number `last`."""

@@ -25,6 +25,7 @@ from protocols.blackboard.parameters import (
 )
 from protocols.blackboard.records import ForkKept, HeadSeen, SegmentKept
 from protocols.blackboard.store import Store
+from protocols.blackboard.writes.quota import Quota
 from protocols.blackboard.writes.writers import Writers
 from protocols.errors import Malformed
 from protocols.identity import Keyring
@@ -37,11 +38,16 @@ class RemoteWrites:
 
     Attributes:
         forks: the writers that forked, and what shows it.
+        lacked_room: whether the last `take` left ops out because the disk is full or behind.
     """
 
-    def __init__(self, keyring: Keyring, store: Store, writers: Writers, outbox: Outbox) -> None:
+    def __init__(
+        self, keyring: Keyring, store: Store, quota: Quota, writers: Writers, outbox: Outbox
+    ) -> None:
         self._keyring = keyring
         self._store = store
+        self._quota = quota
+        self.lacked_room = False
         self._writers = writers
         self._outbox = outbox
         self.forks: dict[bytes, ForkShown] = {}
@@ -66,6 +72,7 @@ class RemoteWrites:
                 mistake, or somebody's lie, unless what superseded them was collected.
             is_trusted: ops count as new whatever is known of their numbers (`repair`).
         """
+        self.lacked_room = False
         kept: list[Header] = []
         unknown: dict[bytes, None] = {}
         for part in parts:
@@ -201,7 +208,10 @@ class RemoteWrites:
         if not wanted:
             return True
         ops = self._decode(segment, wanted)
-        if ops is None or not self._store.has_room_for(ops):
+        if ops is None or not self._store.has_room_for(ops, self._quota.writer_bytes):
+            return False
+        if not self._quota.admits_remote(ops):
+            self.lacked_room = True
             return False
         part = segment.part(dict.fromkeys(wanted))
         self._store.keep(segment, ops)
@@ -250,6 +260,6 @@ def _wanted(state: ChainState | None, segment: Segment, anew_from: int | None) -
         return [segment.header.first + at for at in sorted(segment.ops)]
     return [
         each
-        for each in state.unkept(segment)
+        for each in state.kept.unkept(segment)
         if each not in state.known or (anew_from is not None and each >= anew_from)
     ]

@@ -74,7 +74,7 @@ class _Writing:
 
     def __init__(self, folder: Path, keyring: type[Ed25519Keyring]) -> None:
         self.local_s = self.remote_s = 0.0
-        self._boards = Boards(2)
+        self._boards = Boards(2, has_stores=False)
         for number, peer in enumerate(self._boards.peers):
             # The same peer, with a keyring of the kind that is measured.
             peer.keyring = keyring(bytes([number + 1]) * 32, MESH)

@@ -55,7 +55,7 @@ STEPS = ("put", "read by prefix", "start again", "catch up", "delete", "collect"
 def measured(size: int) -> list[Figure]:
     """What each step costs with so many entries."""
     calm_collector()
-    boards = Boards(2, BoardParameters())
+    boards = Boards(2, BoardParameters(), has_stores=False)
     for peer in boards.peers:
         peer.__class__ = _Light
         peer.restart(boards.now)

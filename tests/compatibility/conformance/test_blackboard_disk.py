@@ -23,8 +23,9 @@ from protocols.blackboard.parameters import BoardParameters
 from protocols.blackboard.sync.garbage_collection import FRONTIER_DOMAIN
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.trust import Trust
-from protocols.versions import FIRST_VERSION, ActiveVersion
+from protocols.versions import FIRST_VERSION, NEWEST_VERSION, ActiveVersion
 from protocols.wire import encode
+from simulations.world.store import SimulatedStore, StoreImage
 from tests.compatibility.conformance.board_segments import (
     GENERATION,
     MESH,
@@ -36,6 +37,8 @@ from tests.compatibility.conformance.board_segments import (
 from tests.support.protocols.boards import chain_of
 
 FROZEN = Path(__file__).parent / "frozen/blackboard_disk.json"
+STORED = json.loads((FROZEN.parent / "blackboard_rows.json").read_text())
+"""The same blackboard in mesh version 9: the rows of its store, and its journal."""
 READINGS = {
     "default/a": {"n": 1, "s": "é"},
     "default/b": [1.5, None],
@@ -94,11 +97,18 @@ def test_what_is_written_today_are_the_frozen_bytes(frozen: list[str]) -> None:
 
 
 def test_every_kind_of_record_is_frozen(frozen: list[str]) -> None:
-    found = decode_records(map(bytes.fromhex, frozen), {"board": records.RECORDS})["board"]
+    both = frozen + STORED["journal"]
+    found = decode_records(map(bytes.fromhex, both), {"board": records.RECORDS})["board"]
     assert {type(each) for each in found} == set(records.RECORDS)
 
 
-def test_a_peer_that_starts_on_frozen_bytes_has_what_they_held(frozen: list[str]) -> None:
+@pytest.mark.parametrize("version", [FIRST_VERSION, NEWEST_VERSION])
+def test_a_peer_that_starts_on_frozen_bytes_has_what_they_held(frozen, version) -> None:
+    store = SimulatedStore()
+    if version == NEWEST_VERSION:
+        rows = {bytes.fromhex(key): bytes.fromhex(value) for key, value in STORED["rows"].items()}
+        store.restore(StoreImage({0: rows}))
+        frozen = STORED["journal"]
     found = decode_records(map(bytes.fromhex, frozen), {"board": records.RECORDS})["board"]
     parameters = BoardParameters()
     board = Blackboard(
@@ -108,7 +118,8 @@ def test_a_peer_that_starts_on_frozen_bytes_has_what_they_held(frozen: list[str]
         random.Random(1),
         Trust(MESH),
         compile_schema,
-        ActiveVersion(FIRST_VERSION),
+        ActiveVersion(version),
+        store,
     )
     board.restore(found, Now(0, WALL_MS * MILLISECOND_NS))
     entries = board.scan("", WALL_MS)

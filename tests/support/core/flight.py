@@ -5,10 +5,12 @@ from pathlib import Path
 
 import msgspec
 
+from mesh.core.board_rows import write_of
 from mesh.core.commands import Announce
 from mesh.core.outward import Execute, Notify, Outward
 from mesh.core.peer import PeerCore
 from mesh.core.recorded_core import (
+    BOARD_STORE,
     RecordedCore,
     RecordedEntropy,
     RecordedKeyring,
@@ -20,6 +22,7 @@ from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
 from mesh.storage.capture import Serialise
 from mesh.storage.recorder import steps_bytes_for
+from protocols.blackboard.commands import RowsWritten, WriteRows
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.partitions.founding import found
 from protocols.partitions.membership.placement import Site
@@ -77,10 +80,12 @@ class Flight:
         boot: int = 1,
         store: SimulatedStore | None = None,
         sink=None,
+        board: SimulatedStore | None = None,
     ) -> None:
         """The store, which has to be empty, is given one partition with this core as its voter."""
         lone = LoneCore(7)
         self._store = store = store or SimulatedStore()
+        self._board = board
         tape = Tape()
         self.now = lone.now
         self.told: list[str] = []
@@ -98,6 +103,7 @@ class Flight:
             RecordedEntropy(lone.rng.randbytes, tape),
             compile_schema,
             RecordedStore(store, tape),
+            board and RecordedStore(board, tape, BOARD_STORE),
         )
         store.apply(found(lone.peer, [Site(lone.peer, "127.0.0.1")], partitions=1))
         self.inner.restore((), self.now)
@@ -154,5 +160,8 @@ class Flight:
             case Execute(Write() as write):
                 for answer in (Written(), *self._store.apply(write)):
                     self.core.submit(answer, self.now)
+            case Execute(WriteRows() as rows):
+                self._board.apply(write_of(rows))
+                self.core.submit(RowsWritten(), self.now)
             case Notify(TasksSettled(settled=settled)):
                 self.settled += len(settled)

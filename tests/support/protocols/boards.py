@@ -7,14 +7,15 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+from mesh.core.board_rows import write_of
 from mesh.core.schemas import compile_schema
 from protocols.blackboard.blackboard import Blackboard
-from protocols.blackboard.commands import Edit, Once, WriteBoard
+from protocols.blackboard.commands import Edit, Once, RowsWritten, WriteBoard, WriteRows
 from protocols.blackboard.log.segments import op_hash
 from protocols.blackboard.messages import AskDelta, BoardDigest, Push
 from protocols.blackboard.parameters import BoardParameters
 from protocols.blackboard.records import RECORDS
-from protocols.effects import Blame, Effect, Emit, Persist, Send
+from protocols.effects import Blame, Effect, Emit, Perform, Persist, Send
 from protocols.identity import Ed25519Keyring
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.signals import CredentialRenewed
@@ -22,13 +23,14 @@ from protocols.statements import Revocation
 from protocols.trust import Trust, Verdict
 from protocols.versions import NEWEST_VERSION, ActiveVersion
 from protocols.wire import encode, seal
+from simulations.world.store import SimulatedStore
 from tests.support.protocols.chains import make_chain
 from tests.support.protocols.members import down, up
 
 MESH = Ed25519Keyring(b"r" * 32, bytes(32)).peer
 ROOT = Ed25519Keyring(b"r" * 32, MESH)
 WALL_S = 1_000_000
-QUICK = BoardParameters(horizon_ms=20_000, frontier_interval_ns=SECOND_NS)
+QUICK = BoardParameters(horizon_ms=20_000, frontier_interval_ns=SECOND_NS, write_bytes=4000)
 
 
 def chain_of(peer: bytes, *roles: str, ends_s: int = 2 * WALL_S) -> bytes:
@@ -44,7 +46,9 @@ def revoke(trust: Trust, peer: bytes) -> None:
 class Peer:
     """One blackboard, its disk, and what it said."""
 
-    def __init__(self, seed: int, parameters: BoardParameters = QUICK) -> None:
+    def __init__(
+        self, seed: int, parameters: BoardParameters = QUICK, has_store: bool = True
+    ) -> None:
         self.keyring = Ed25519Keyring(bytes([seed]) * 32, MESH)
         self.peer = self.keyring.peer
         self._parameters = parameters
@@ -55,6 +59,9 @@ class Peer:
         self.trust = Trust(MESH)
         self.version = ActiveVersion(NEWEST_VERSION)
         self.disk: list[bytes] = []
+        self.store = SimulatedStore()
+        self._has_store = has_store
+        self.is_store_stuck = False
         self.told: list[msgspec.Struct] = []
         self.blamed: list[tuple[bytes, str]] = []
         self.board = self._blackboard()
@@ -74,6 +81,7 @@ class Peer:
             self.trust,
             compile_schema,
             self.version,
+            self.store if self._has_store else None,
         )
 
     def absorb(self, effects: Iterable[Effect]) -> list[tuple[bytes, msgspec.Struct]]:
@@ -84,6 +92,8 @@ class Peer:
                     sent.append((effect.to, effect.message))
                 case Persist():
                     self.disk.append(encode(effect.record))
+                case Perform(WriteRows() as job):
+                    self.store.begin(write_of(job))
                 case Emit():
                     self.told.append(effect.event)
                 case Blame():
@@ -94,6 +104,7 @@ class Peer:
         """A new process on its disk, or on a copy of it."""
         if disk is not None:
             self.disk = list(disk)
+        self.store.open()
         self.board = self._blackboard()
         decoder = msgspec.msgpack.Decoder(functools.reduce(operator.or_, RECORDS))
         self.board.restore([decoder.decode(data) for data in self.disk], now)
@@ -111,9 +122,11 @@ Loses = Callable[[Peer, Peer, msgspec.Struct], bool]
 class Boards:
     """Some peers; messages arrive in the order in which they were sent."""
 
-    def __init__(self, count: int, parameters: BoardParameters = QUICK) -> None:
+    def __init__(
+        self, count: int, parameters: BoardParameters = QUICK, has_stores: bool = True
+    ) -> None:
         self.now = Now(SECOND_NS, WALL_S * SECOND_NS)
-        self.peers = [Peer(seed + 1, parameters) for seed in range(count)]
+        self.peers = [Peer(seed + 1, parameters, has_stores) for seed in range(count)]
         self.by_id = {peer.peer: peer for peer in self.peers}
         self.loses: Loses = lambda sender, receiver, message: False
         self.sent: list[msgspec.Struct] = []
@@ -164,6 +177,10 @@ class Boards:
             answers = target.board.receive(source.peer, source.peer, decoded, self.clock(target))
             target.board.check()
             queue += [(target, on, answer) for on, answer in target.absorb(answers)]
+        for peer in self.peers:
+            if peer.store.under_way is not None and not peer.is_store_stuck:
+                peer.store.finish()
+                self.carry(peer, peer.board.submit(RowsWritten(), self.clock(peer)))
 
     def write(self, peer: Peer, *edits: Edit, once: Once | None = None) -> int:
         """A request at a peer; its number."""

@@ -39,7 +39,7 @@ class Overwriting:
     def __init__(self, folder: Path, keys: int) -> None:
         self._rng = random.Random(1)
         self._keys = keys
-        self._boards = Boards(2)
+        self._boards = Boards(2, has_stores=False)
         self._places = [folder / str(number) for number in range(2)]
         self._journals = []
         for place, peer in zip(self._places, self._boards.peers, strict=True):

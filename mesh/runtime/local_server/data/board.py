@@ -8,7 +8,8 @@ a question waits for a change; so nothing piles up here for those that are slow.
 import base64
 import binascii
 import unicodedata
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
 from typing import Annotated, Any, Literal, Protocol
 
 import msgspec
@@ -37,6 +38,8 @@ ENTRIES_LIMIT = 10_000
 """Entries in one answer."""
 PAGE_BYTES = 8 * 1024 * 1024
 """About what the entries of one page have at most, where whoever asks knows of pages."""
+TURN_KEYS = 1500
+"""How many keys a request looks at before the peer's other work has a turn."""
 WAIT_LIMIT_MS = 60_000
 MICRO = 1_000_000
 
@@ -51,16 +54,14 @@ class Board(Protocol):
     def read(self, key: str, wall_ms: int) -> Entry | None:
         """What a key reads as."""
 
-    def scan(
-        self, prefix: str, wall_ms: int, after: str = "", limit: int = 1000, size: int = 0
-    ) -> list[Entry]:
+    def readings(self, prefix: str, wall_ms: int, after: str) -> Iterator[tuple[str, Entry | None]]:
         """What keys under a prefix read as."""
 
     def cursor(self) -> bytes:
         """From here on."""
 
     def changes(
-        self, prefix: Prefix, cursor: bytes, limit: int, wall_ms: int
+        self, prefix: Prefix, cursor: bytes, limit: int, wall_ms: int, keys: int = 0
     ) -> tuple[list[Change], bytes, bool]:
         """What changed since."""
 
@@ -192,21 +193,38 @@ class BoardService:
         cause = None if entry is None else decode_cause(entry.cause)
         return {"key": key, "chain": "" if cause is None else cause.chain.hex()}
 
-    def scan(self, arguments: Any) -> list[dict[str, Any]] | dict[str, Any]:
+    async def scan(self, arguments: Any) -> list[dict[str, Any]] | dict[str, Any]:
         """Answers ``board.scan``."""
         wanted = checked(arguments, _Scan)
-        wall_ms, size = self._wall_ms(), PAGE_BYTES if wanted.paged else 0
+        size = PAGE_BYTES if wanted.paged else 0
         found: list[Entry] = []
         used, is_more = 0, False
         for prefix in narrowed(wanted.prefix.lstrip("/"), wanted.within):
             left = wanted.limit - len(found)
-            page = self._board.scan(prefix, wall_ms, wanted.after, left, size and size - used)
+            page = await self._page(prefix, wanted.after, left, size and size - used)
             found += page
             used += sum(entry.size for entry in page)
             if is_more := len(found) >= wanted.limit or 0 < size <= used:
                 break
         shown = [self.shown(entry, wanted.embeddings) for entry in found]
         return {"entries": shown, "more": is_more} if wanted.paged else shown
+
+    async def _page(self, prefix: str, after: str, limit: int, size: int) -> list[Entry]:
+        found, taken = [], 0
+        while True:
+            count = 0
+            for key, entry in islice(
+                self._board.readings(prefix, self._wall_ms(), after), TURN_KEYS
+            ):
+                after, count = key, count + 1
+                if entry is not None:
+                    found.append(entry)
+                    taken += entry.size
+                    if len(found) >= limit or 0 < size <= taken:
+                        return found
+            if count < TURN_KEYS:
+                return found
+            await self._waits.sleep(0)
 
     async def write(self, arguments: Any) -> dict[str, Any]:
         """Answers ``board.write``, when it is stored."""
@@ -233,10 +251,7 @@ class BoardService:
         while True:
             changed = self._changed
             try:
-                begun = self._board.begun(cursor)
-                found, cursor, is_reset = self._board.changes(
-                    prefix, cursor, wanted.limit, self._wall_ms()
-                )
+                begun, found, cursor, is_reset = await self._changes(prefix, cursor, wanted.limit)
             except Malformed as error:
                 raise Refused(
                     "BadCursor", f"{error}: use a cursor that was returned with a change"
@@ -254,6 +269,26 @@ class BoardService:
             "cursor": _text(cursor),
             "reset": is_reset,
         }
+
+    async def _changes(
+        self, prefix: Prefix, cursor: bytes, limit: int
+    ) -> tuple[bytes, list[Change], bytes, bool]:
+        """Return a cursor for single changes, and what `Board.changes` returns, in turns."""
+        begun, found, is_reset, size = b"", dict[str, Change](), False, 0
+        while True:
+            before = cursor
+            more, cursor, starts_afresh = self._board.changes(
+                prefix, before, limit - len(found), self._wall_ms(), TURN_KEYS
+            )
+            if starts_afresh or not begun:
+                begun, found, is_reset, size = self._board.begun(before), {}, starts_afresh, 0
+            for change in more:
+                found.pop(change.key, None)
+                found[change.key] = change
+                size += change.entry.size if change.entry else 0
+            if len(found) >= limit or size >= PAGE_BYTES or cursor == self._board.cursor():
+                return begun, list(found.values()), cursor, is_reset
+            await self._waits.sleep(0)
 
     def _spelled(self, text: str) -> str:
         """A key as it is spelled on the blackboard, however its accents were typed.

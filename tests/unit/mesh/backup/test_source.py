@@ -11,6 +11,7 @@ from trio.testing import MockClock
 
 from mesh.runtime.backups import source, spool
 from mesh.runtime.backups.descriptions import LENGTH_BYTES, SpoolStatus
+from mesh.storage.board_file import BoardFile
 from protocols.backups import BackupReceived, BackupRequest, SendBackup
 from protocols.partitions.routes import FIRST_GENERATION
 from protocols.partitions.storage.leader_rows import LeaderRows
@@ -34,7 +35,9 @@ class Scripted:
         self.reply, self.replies = trio.open_memory_channel(1000)
         (path / "blobs").mkdir()
         place = SimpleNamespace(path=path, blobs=path / "blobs")
-        self.source = source.BackupSource(self.core, self, place, self, self)
+        self.source = source.BackupSource(
+            self.core, self, place, self, BoardFile(place.path / "board.db", b"", b""), self
+        )
 
     def rows(self, partition):
         return self.led

@@ -1,8 +1,11 @@
-"""A large blackboard does not make Python's full garbage collections long."""
+"""A large blackboard is not in a core's memory, and makes no garbage collection long."""
 
 import gc
 from types import FunctionType, ModuleType
 
+from mesh.core.image import freeze, state_digest
+from simulations.reexecute import reexecute
+from simulations.world.store import SimulatedStore
 from tests.support.core.flight import Flight
 from tests.support.core.large_states import fill_board, settle
 
@@ -31,3 +34,18 @@ def test_the_collector_tracks_no_object_for_each_key(tmp_path):
     before = tracked_objects(flight.inner)
     fill_board(flight, keys=KEYS, size=10, together=1)
     assert tracked_objects(flight.inner) - before < 0.1 * KEYS
+
+
+def test_images_and_snapshots_leave_the_entries_out_and_the_recording_replays(tmp_path):
+    flight = Flight(tmp_path, board=SimulatedStore())
+    for _ in range(2):
+        fill_board(flight, keys=KEYS, size=4000)
+        settle(flight)
+        settle(flight)
+        assert len(flight.inner.board.scan("s/", 0)) == KEYS
+    image = []
+    freeze(flight.inner, image.append)
+    assert sum(map(len, [*image, *flight.inner.snapshot()])) < KEYS * 400
+    flight.core.close(in_order=True)
+    replayed = reexecute(tmp_path)
+    assert (replayed.ending, replayed.state) == ("closed", state_digest(flight.inner))

@@ -71,7 +71,7 @@ async def test_old_records_leave_the_files_and_an_idle_peer_writes_no_more(
     tmp_path, journal, monkeypatch, autojump_clock
 ):
     monkeypatch.setattr(checkpoints_module, "AGE_S", 20)
-    core = mock.Mock(has_pending_records=False, **{"board.replica.bytes": 0})
+    core = mock.Mock(has_pending_records=False, **{"board.is_on_disk": False})
     core.snapshot.return_value = [b"kept"]
     journal.append([StepRecord(2, b"a secret" * 2000, True)])
 

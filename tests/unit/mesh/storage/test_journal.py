@@ -110,7 +110,6 @@ def test_a_checkpoint_is_due_when_the_journal_outgrows_it(
     assert not journal.should_checkpoint()
     journal.append(records(1, b"x" * 1900))
     assert not journal.should_checkpoint()
-    assert journal.should_checkpoint(gone=100), "most of what it holds is gone"
     journal.append(records(2, b"x" * 300))
     assert journal.should_checkpoint()
     journal.append(records(3, b"x" * 2000))

@@ -257,7 +257,7 @@ def test_a_head_shows_a_fork() -> None:
 def test_a_liar_that_fills_what_is_held_back_leaves_room_for_others(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    boards = Boards(4)
+    boards = Boards(4, has_stores=False)
     a, b, c, liar = boards.peers
     for number in range(4):
         boards.put(a, f"other-{number}", number)

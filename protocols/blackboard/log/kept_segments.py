@@ -1,0 +1,158 @@
+"""The signed segments of one chain of which some op is still kept, as rows.
+
+A segment has a row for its header, one for each kept op, and one for each pruned subtree of its
+Merkle tree. So dropping an op costs the same however large its segment is. The row of an op only
+says in which cell its bytes are.
+
+A writer that forks may sign one op under two headers. It is kept under the one that came first.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+
+import msgspec
+
+from protocols.blackboard.log.merkle import Place, PrunedTree, merged_upwards, widths
+from protocols.blackboard.log.segments import (
+    Header,
+    Segment,
+    SignedHeader,
+    decode_header,
+    header_hash,
+    op_hash,
+)
+from protocols.blackboard.storage.cells import read_cell
+from protocols.blackboard.storage.rows import Rows
+from protocols.blackboard.storage.tables import HELD, LEAVES, PRUNED, SEGMENTS, SET_ASIDE
+from protocols.wire import encode
+
+CHAIN_BYTES, NUMBER_BYTES, HEADER_HASH_BYTES = 4, 8, 16
+DOT_BYTES = CHAIN_BYTES + NUMBER_BYTES
+"""The ids of ops and segments begin with a chain and a number."""
+
+_decode_leaf = msgspec.msgpack.Decoder(tuple[bytes, int, int, bytes]).decode
+"""A leaf has its segment's id, its place there, the segment's length, and the name of its cell."""
+_decode_signed = msgspec.msgpack.Decoder(SignedHeader).decode
+
+
+def read_op(rows: Rows, op_id: bytes) -> bytes | None:
+    """Return the bytes of an op, or None if it is not kept."""
+    leaf = rows.get(LEAVES + op_id)
+    return None if leaf is None else _bytes_of(rows, op_id, _decode_leaf(leaf)[3])
+
+
+def _bytes_of(rows: Rows, op_id: bytes, cell: bytes) -> bytes:
+    for encoded in read_cell(rows, cell):
+        if op_hash(encoded) == op_id[DOT_BYTES:]:
+            return encoded
+    found = rows.get(HELD + op_id) or rows.get(SET_ASIDE + op_id)
+    assert found is not None, "board-live-is-signed: a kept op is neither live nor held"
+    return found
+
+
+class KeptSegments:
+    """The kept segments of one chain. Each `Segment` that it returns is a copy.
+
+    Attributes:
+        last: No segment that was ever kept goes beyond this number, so new ones need no reads.
+    """
+
+    __slots__ = ("_chain", "_rows", "last")
+
+    def __init__(self, rows: Rows, chain_number: int) -> None:
+        self._rows = rows
+        self._chain = chain_number.to_bytes(CHAIN_BYTES)
+        self.last = 0
+
+    def id_of(self, sequence: int, identity: bytes = b"") -> bytes:
+        """Return the id of the op with this number and hash."""
+        return self._chain + sequence.to_bytes(NUMBER_BYTES) + identity
+
+    def from_number(self, first: int, last: int = 2**62) -> Iterator[Segment]:
+        """Yield the segments that keep an op with one of these numbers, in order."""
+        ahead: dict[bytes, None] = {}
+        for key, leaf in self.leaves(first, last):
+            segment_id = _decode_leaf(leaf)[0]
+            if segment_id not in ahead:
+                dot = key[1 : 1 + DOT_BYTES]
+                ahead = {each: None for each in (*ahead, segment_id) if each >= dot}
+                yield self._load(segment_id)
+
+    def unkept(self, segment: Segment) -> list[int]:
+        """Return the numbers of those ops of a segment that are not kept, in order."""
+        first = segment.header.first
+        return [
+            first + at
+            for at in sorted(segment.ops)
+            if first > self.last
+            or not self._rows.get(LEAVES + self.id_of(first + at, segment.hash_at(at)))
+        ]
+
+    def headers_in(self, first: int, last: int) -> Iterator[tuple[Header, SignedHeader]]:
+        """Yield the kept headers that cover any of these numbers. After a fork, some of them."""
+        start = SEGMENTS + self.id_of(first)
+        for _, row in self._rows.under(SEGMENTS + self._chain, start):
+            signed = _decode_signed(row)
+            other = decode_header(signed.body)
+            if other.first > last:
+                return
+            yield other, signed
+
+    def keep(self, segment: Segment, cells: Mapping[bytes, bytes]) -> None:
+        """Keep some new ops of a segment, which are given as their ids and their cells' names."""
+        rows, header = self._rows, segment.header
+        segment_id = self.id_of(header.last, header_hash(segment.signed)[:HEADER_HASH_BYTES])
+        numbers = {int.from_bytes(each[CHAIN_BYTES:DOT_BYTES]): each for each in cells}
+        if header.first <= self.last and rows.get(SEGMENTS + segment_id):
+            other, segment = segment, self._load(segment_id)
+            for place, _ in segment.pruned():
+                rows.delete(_pruned_key(segment_id, place))
+            segment.merge(other, numbers)
+        else:
+            rows.add(SEGMENTS + segment_id, encode(segment.signed))
+            for at in [at for at in segment.ops if at + header.first not in numbers]:
+                segment.drop(at + header.first)
+        for place, value in segment.pruned():
+            rows.add(_pruned_key(segment_id, place), value)
+        for number, op_id in numbers.items():
+            leaf = (segment_id, number - header.first, header.count, cells[op_id])
+            rows.add(LEAVES + op_id, encode(leaf))
+        self.last = max(self.last, header.last)
+
+    def drop(self, op_id: bytes) -> None:
+        """Keep only the hash of an op. A segment goes with its last op."""
+        rows = self._rows
+        if (leaf := rows.pop(LEAVES + op_id)) is None:
+            return
+        segment_id, at, count, _ = _decode_leaf(leaf)
+        sizes = widths(count)
+        place, value = merged_upwards(
+            sizes, (0, at), op_id[DOT_BYTES:], lambda each: rows.pop(_pruned_key(segment_id, each))
+        )
+        if place[0] == len(sizes) - 1:
+            rows.delete(SEGMENTS + segment_id)
+        else:
+            rows.add(_pruned_key(segment_id, place), value)
+
+    def leaves(self, first: int, last: int) -> Iterator[tuple[bytes, bytes]]:
+        """Yield the rows of the kept ops with these numbers."""
+        return self._rows.scan(LEAVES + self.id_of(first), LEAVES + self.id_of(last + 1))
+
+    def _load(self, segment_id: bytes) -> Segment:
+        rows = self._rows
+        row = rows.get(SEGMENTS + segment_id)
+        assert row is not None, "board-live-is-signed: an op without its header"
+        signed = _decode_signed(row)
+        header, ops = decode_header(signed.body), {}
+        for key, leaf in self.leaves(header.first, header.last):
+            its_segment, at, _, cell = _decode_leaf(leaf)
+            if its_segment == segment_id:
+                ops[at] = _bytes_of(rows, key[1:], cell)
+        hashes: Iterable[bytes] = ()
+        if len(ops) < header.count:
+            hashes = [value for _, value in rows.under(PRUNED + segment_id)]
+        return Segment(header, signed, ops, PrunedTree.of(header.count, ops, hashes))
+
+
+def _pruned_key(segment_id: bytes, place: Place) -> bytes:
+    level, position = place
+    return PRUNED + segment_id + (position << level << 8 | level).to_bytes(3)

@@ -1,0 +1,1 @@
+"""The rows that hold a blackboard, and how they reach the disk."""

@@ -1,0 +1,59 @@
+"""Real peers keep their blackboard in a file, which fills up, is damaged, and is replaced."""
+
+import sqlite3
+from contextlib import closing
+
+import pytest
+
+from mesh import Refused
+from tests.support.processes.rig import local_mesh, until
+
+TEXT = "x" * 40_000
+
+
+def documents(first, count):
+    return {f"docs/{number}": TEXT for number in range(first, first + count)}
+
+
+def test_doctor_warns_first_and_a_full_blackboard_still_coordinates(tmp_path):
+    with local_mesh(tmp_path / ".mesh", 1) as mesh:
+
+        def levels():
+            rows = mesh.cli("doctor", expect=None).rows
+            return [row["level"] for row in rows if "--board-quota" in str(row)]
+
+        mesh.cli("down")
+        mesh.cli("up", "--detach", "--board-quota", "32MB")
+        with mesh.client() as client:
+            for first in range(0, 700, 50):
+                client.board.put_many(documents(first, 50))
+            assert levels() == ["warning"]
+            client.board.put_many(documents(700, 97))
+            with pytest.raises(Refused, match="blackboard is full"):
+                client.board.put_many(documents(800, 2))
+            assert levels() == ["problem"]
+            assert client.options(strategy="board").call("echo", a=1) == {"a": 1}
+        mesh.kill_all()
+        mesh.up()
+        with mesh.client() as client:
+            assert {e.key: e.value for e in client.board.ls("docs/")} == documents(0, 797)
+
+
+def test_a_damaged_store_stops_its_peer_and_is_fetched_again(tmp_path):
+    with local_mesh(tmp_path / ".mesh", 2) as mesh:
+        place = mesh.folder.peer_folder("peer-2")
+        with mesh.client("peer-2") as client:
+            client.board.put_many(documents(0, 60))
+        log = place.path / "journal.db-wal"
+        until(lambda: b"board.store-holds" in log.read_bytes(), "a checkpoint")
+        mesh.cli("down", "peer-2")
+        with closing(sqlite3.connect(place.board)) as database, database:
+            database.execute("UPDATE rows SET crc = crc + 1")
+        assert mesh.cli("up", "--detach", expect=None).status
+        assert "move the files board.db* away" in mesh.log("peer-2")
+        for path in place.path.glob("board.db*"):
+            path.unlink()
+        mesh.up()
+        assert "board.db, is missing" in mesh.log("peer-2")
+        with mesh.client("peer-2") as client:
+            until(lambda: len(list(client.board.ls("docs/"))) == 60, "the entries")
