@@ -1,10 +1,11 @@
 """Which changes of the blackboard start a reaction, and what its handler is given."""
 
 from dataclasses import dataclass
+from typing import Annotated
 
 import pytest
 
-from mesh import Agent, Bid, Context, NoRetry, Refused
+from mesh import Agent, Bid, Context, NoRetry, Refused, Sensitive
 from mesh.testing import LocalMesh
 from tests.behaviour.reactions.watchers import settled, watching
 
@@ -219,3 +220,44 @@ def test_a_handler_with_other_inputs_or_a_repeated_name_is_refused():
         agent.on("jobs/", name="one")(lambda job: None)
     with pytest.raises(ValueError, match="another name="):
         agent.on("more/")(agent.on("jobs/", name="two")(lambda key: None))
+
+
+def test_cancelling_a_task_under_limits_frees_its_key():
+    agent, seen = watching(seconds=50, concurrency=1, budget={"tokens": 5})
+    with LocalMesh(agents=agent) as mesh:
+        mesh.client.board.put("jobs/a", 1)
+        settled(mesh, pending=1)
+        (first,) = mesh.client.tasks(tags={"key": "jobs/a"})
+        mesh.client.board.put("jobs/a", 2)
+        mesh.client.handle(first["task"]).cancel()
+        mesh.run(5)
+        assert seen == [("a", 1), ("a", 2)]
+        assert settled(mesh)["failed"] == 0
+
+
+def test_a_sensitive_value_is_masked_in_its_task():
+    agent = Agent("a")
+
+    @agent.on("jobs/")
+    async def pay(value: Annotated[str, Sensitive]) -> None:
+        raise NoRetry(f"declined {value}")
+
+    with LocalMesh(agents=agent) as mesh:
+        mesh.client.board.put_many({"jobs/a": "card-4242", "jobs/b": ["card-4242"]})
+        assert settled(mesh)["failed"] == 2
+        shown = [mesh.client.task(row["task"]) for row in mesh.client.tasks("dead")]
+    assert "card-4242" not in str(shown)
+
+
+def test_a_loop_through_deletes_of_a_counter_stops_at_the_hop_limit():
+    agent = Agent("a")
+
+    @agent.on("jobs/", deletes=True, hops=6)
+    async def flip(ctx: Context, key: str) -> None:
+        await (ctx.board.increment(key) if ctx.change.is_deleted else ctx.board.delete(key))
+
+    with LocalMesh(agents=agent) as mesh:
+        mesh.client.board.increment("jobs/a")
+        mesh.run(3)
+        (row,) = mesh.client.reactions()
+        assert (row["done"], row["failed"]) == (6, 1)

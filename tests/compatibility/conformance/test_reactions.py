@@ -1,0 +1,33 @@
+"""The frozen rows of reactions. Another digest or partition would handle every key again."""
+
+from protocols.blackboard.key_versions import _digest_of
+from protocols.blackboard.log.ops import Op
+from protocols.blackboard.values.crdts import Entry
+from protocols.board_view import Extent
+from protocols.tasks.bounds import ReactionTerms
+from protocols.tasks.reactions.key_state import KeyState
+from protocols.tasks.reactions.share import ReactionProgress, Share, partition_of_key
+from protocols.tasks.rows.rows import PartitionRows
+
+
+def test_a_reaction_has_its_frozen_rows():
+    rows, terms = PartitionRows(0, None, None), ReactionTerms("r", "a/")
+    share = Share(
+        0, rows, ReactionProgress(1, "s", ticket=5, started=2, done=3, failed=4), 0, terms
+    )
+    state = KeyState(Extent(b"o", b"c", 7), handled=b"h", recent=(b"r",), task="t", is_due=True)
+    share.set_queued("a/k", state, is_queued=True)
+    share.put("a/k", state)
+    share.save()
+    assert {key: value.hex() for key, value in rows.changes.items()} == {
+        b"U/r": "9701a1730601020304",
+        b"V/0000000000000001ka/k": "9893c4016fc4016307c4016891c40172a174c2c30600",
+        b"V/0000000000000001q0000000000000006": "612f6b",
+    }
+
+
+def test_a_key_has_its_frozen_partition_and_digest():
+    assert [partition_of_key("r", f"a/{key}", 16) for key in "abc"] == [1, 5, 12]
+    for kind, frozen in {"register": "4d78b14157cbdfec", "pheromone": "fb4e7b2b3d20773c"}.items():
+        op = Op(b"w", 1, 1, "a/k", kind, b"", "put", b"\x01", (), 9)
+        assert _digest_of(Entry("a/k", kind, b"\x01", b"w", 0), [op]).hex() == frozen
