@@ -13,7 +13,8 @@ from mesh.runtime.local_server.search.tables import as_json, select
 from mesh.runtime.local_server.search.vectors import Array, VectorFile, load_numpy
 from mesh.runtime.local_server.search.words import terms_of
 
-DIGITS = 6
+COSINE_DIGITS, DIGITS = 6, 10
+"""Other scores need more digits, because a common word adds only about `LEAST_WEIGHT`."""
 ROUNDING = 1e-4
 """More than the difference between an estimated score and the precise one."""
 WIDER = 8
@@ -54,7 +55,7 @@ class Ranker:
             slots = numpy.array(sorted(self._select("slot", rows, dimensions=dimensions)), int)
         if not len(slots) or not len(slots := self._nearest(file, vector, slots)):
             return []
-        scores = file.cosines(vector, slots).round(DIGITS) + 0.0
+        scores = file.cosines(vector, slots).round(COSINE_DIGITS) + 0.0
         scored = as_json(dict(zip(slots.tolist(), scores.tolist(), strict=True)))
         rows = f"select k.key as key, j.value as score from {_BY_SLOT} cast(j.key as integer)"
         return self._best(rows, slots=scored, dimensions=dimensions)
@@ -108,7 +109,7 @@ class Ranker:
         """Ranks the entries that have a word of each group, by the words of all groups."""
         few = "" if self._filter.few is None else f"and +words.rowid in ({self._filter.few})"
         rows = (
-            "select key, round(-bm25(words), 6) as score "
+            f"select key, round(-bm25(words), {DIGITS}) as score "
             "from words cross join keys k on k.id = words.rowid "
             f"where words match :terms {few} and {self._filter.test}"
         )

@@ -133,10 +133,11 @@ class VectorFile:
         """Returns cosines in single precision, whose rounding depends on a vector's slot."""
         numpy = load_numpy()
         wanted = numpy.frombuffer(vector, "<f4")
+        # A matrix product would start threads, which spin on the cores that the peer needs.
         if len(slots) * SCAN_SHARE < len(self._used):
-            return numpy.concatenate([rows @ wanted for rows in self._copies(slots)])
+            return numpy.concatenate([numpy.vecdot(rows, wanted) for rows in self._copies(slots)])
         with numpy.errstate(all="ignore"):  # A free slot may hold anything.
-            return (self._mapped()[: len(self._used)] @ wanted)[slots]
+            return numpy.vecdot(self._mapped()[: len(self._used)], wanted)[slots]
 
     def cosines(self, vector: bytes, slots: Array) -> Array:
         """Returns cosines in double precision, which are the same at every peer."""

@@ -104,7 +104,7 @@ def bm25(values, text):
         for key, count in having.items():
             length = 0.25 + 0.75 * len(documents[key]) / (total / len(documents))
             scores[key] = scores.get(key, 0) + weight * (count * 2.2 / (count + 1.2 * length))
-    return {key: round(score, 6) for key, score in scores.items()}
+    return {key: round(score, 10) for key, score in scores.items()}
 
 
 def cosine(one, other):

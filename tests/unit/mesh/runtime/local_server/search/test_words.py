@@ -36,3 +36,10 @@ def test_words_are_found_in_any_script_and_are_never_syntax(board, name, queries
     board.write(*(put(f"t/{key}", text) for key, text in TEXTS.items()))
     for query in queries:
         assert board.keys(text=query) == ([f"t/{name}"] if name else []), query
+
+
+def test_a_word_that_all_entries_have_still_ranks_them(board):
+    board.write(put("t/1", "a late parcel, and a refund"), put("t/2", "refund"))
+    first, second = board.search(text="refund")
+    assert first["key"] == "t/2"
+    assert first["score"] > second["score"] > 0
