@@ -10,7 +10,8 @@ count. The only excuse is a write that may have been lost with its writer's disk
 
 Invariants:
     reaction-unfounded: a handler gets only states that were written and that its reaction selects.
-        It never gets one that does not fit its type, or that is beyond the hop limit.
+        It never gets one that does not fit its type, or that is beyond the hop limit. All
+        attempts of a task get the same state.
     reaction-repeated: no version of a key creates two tasks, and a level creates one for each rise.
     reaction-went-back: no task is for an older state of its key than an earlier task was.
     reaction-overlap: a task starts after the earlier tasks for its key have ended.
@@ -75,6 +76,7 @@ class _Task(msgspec.Struct):
     started: float
     ended: float = math.inf
     has_run: bool = False
+    has_changed: bool = False
     state: State = None
     reads: list[State] = []
 
@@ -144,6 +146,7 @@ class ReactionHistory:
         """Take note of what a task did."""
         task = self._tasks[seen.reaction, seen.key].setdefault(seen.task, _Task(seen.task, time))
         if seen.what == "start":
+            task.has_changed |= task.has_run and task.state != seen.state
             task.has_run, task.state = True, seen.state
         elif seen.what == "read":
             task.reads.append(seen.state)
@@ -208,6 +211,8 @@ def _check_causes(rule: Rule, writes: _Writes, tasks: list[_Task]) -> Findings:
         is_written = any(each.key.startswith(rule.prefix) for each in earlier)
         if not is_written or (task.has_run and not _selects(rule, state)):
             yield "reaction-unfounded", f"got {state} in {task.id}"
+        elif task.has_changed:
+            yield "reaction-unfounded", f"got {state} in only some attempts of {task.id}"
 
 
 def _check_counts(rule: Rule, writes: _Writes, tasks: list[_Task]) -> Findings:

@@ -15,6 +15,8 @@ from mesh.local.ipc.discovery import sockets
 from mesh.local.messages import Hello, Ping
 from tests.benchmarks.figures import Figure
 
+GONE = (ConnectionError, FileNotFoundError, ProcessLookupError)
+
 
 def _waited_s(pid: int) -> float:
     """Return how long a process's main thread and this thread have waited for a core (Linux)."""
@@ -23,7 +25,8 @@ def _waited_s(pid: int) -> float:
 
 
 def _ping(path: Path, took: list[tuple[float, float]]) -> None:
-    with socket.socket(socket.AF_UNIX) as sock:
+    """Ping one peer for as long as it lives."""
+    with socket.socket(socket.AF_UNIX) as sock, contextlib.suppress(*GONE):
         sock.connect(str(path))
         pid = struct.unpack("3i", sock.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))[0]
         sock.sendall(pack(Hello(role="client")))
@@ -31,7 +34,8 @@ def _ping(path: Path, took: list[tuple[float, float]]) -> None:
             time.sleep(0.02)
             waited_s, began = _waited_s(pid), time.monotonic()
             sock.sendall(pack(Ping(request=1)))
-            sock.recv(1, socket.MSG_PEEK)
+            if not sock.recv(1, socket.MSG_PEEK):
+                return
             whole_s = time.monotonic() - began
             took.append((whole_s, whole_s - (_waited_s(pid) - waited_s)))
 

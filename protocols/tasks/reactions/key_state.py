@@ -57,6 +57,8 @@ def observe(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: W
         state.below_ms = 0
         state.is_due = terms.deletes and bool(state.recent and state.recent[-1])
         return
+    if version.is_new and not version.is_included and version.digest != state.handled:
+        state.below_ms = 0  # What had raised the level may be lost, and a missed alarm is worse.
     has_only_decayed = version.half_life_ms and state.handled and not version.is_new
     if _stays_above(state, version, terms.above) or has_only_decayed:
         state.handled = version.digest

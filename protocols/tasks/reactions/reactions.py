@@ -345,7 +345,12 @@ class Reactions(Feeder[Share]):
         """Return all that a new version of its skill could take, if the entry is unchanged."""
         wall_ms = task.accepted_wall // MILLISECOND_NS
         version = self._board.version(change.key, Extent(), wall_ms)
-        return _data(change.key, version) if version.digest.hex() == change.version else task.input
+        if version.digest.hex() != change.version:
+            return task.input
+        # A pheromone reads differently by another leader's clock, so the task keeps its value.
+        taken = msgspec.msgpack.decode(task.input, type=dict[str, msgspec.Raw])
+        version.value = bytes(taken.get("value", version.value))
+        return _data(change.key, version)
 
     def look(self, task: Task, event: TopicEvent) -> None:
         """Release the key of a task that has ended."""

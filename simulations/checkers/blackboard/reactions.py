@@ -12,7 +12,7 @@ from functools import partial
 
 import msgspec
 
-from protocols.machine import SECOND_NS
+from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.scores import MILLION
 from protocols.tasks.bounds import UNBOUND
 from protocols.tasks.state.task import DEAD
@@ -91,10 +91,11 @@ class ReactionsFollowTheBoard:
     def audit(self, world: World) -> None:
         """Wait until the blackboard is handled, have every key changed, and wait again."""
         self._wait(world)
-        board = _board(world)
         world.run(REST_NS)
         self._wait(world)
-        self._rest = (board, world.now)
+        # A pheromone has only fallen once it has done so by the clock of every possible leader.
+        earliest_ms = min(latest_ms([peer]) for peer in world.homes)
+        self._rest = (_board(world, earliest_ms - REST_NS // MILLISECOND_NS), world.now)
         self._posters.audit(world)
         self._wait(world)
 
@@ -145,12 +146,12 @@ class ReactionsFollowTheBoard:
                 raise Violation(f"reaction-rejected: {seen}")
 
 
-def _board(world: World) -> dict[str, State]:
-    """Return what a client reads."""
+def _board(world: World, wall_ms: int = 0) -> dict[str, State]:
+    """Return what a client reads, by default now."""
     peers = [peer for peer in world.members if peer.core is not None]
     board: dict[str, State] = {}
     for prefix, unit in ((NOTES, 0), (LOOPS, 0), (COUNTS, 1), (HEAT, MILLION)):
-        for key, entry in readings(peers[0], prefix, latest_ms(peers)).items():
+        for key, entry in readings(peers[0], prefix, wall_ms or latest_ms(peers)).items():
             value = msgspec.msgpack.decode(entry.value)
             board[key] = value / unit if unit else value["name"]
     return board

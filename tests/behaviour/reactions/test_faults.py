@@ -136,6 +136,43 @@ def test_a_handler_waits_for_its_entry_unless_that_is_lost(dropped, monkeypatch,
         assert set(seen) == {(1, None if is_lost else 1)}
 
 
+def test_a_level_fires_again_if_the_writes_that_had_raised_it_are_lost(dropped):
+    agent, seen = watching(above=2)
+    with TokenMesh(agents=agent) as mesh:
+        dropped.update((Push, Delta))
+        for key in KEYS:
+            mesh.connect("peer-3").board.increment(f"jobs/{key}", 3)
+        settled(mesh)
+        assert seen
+        mesh.kill("peer-3")
+        dropped.clear()
+        for key in KEYS:
+            mesh.client.board.increment(f"jobs/{key}", 5)
+        settled(mesh)
+    assert values(seen)[5] == len(KEYS)
+
+
+def test_a_retry_under_a_leader_with_another_clock_gets_the_level_that_fired():
+    agent, seen = Agent("a"), set()
+
+    @agent.on("jobs/", above=2, retries=100)
+    async def alarm(ctx: Context, key: str, value: float) -> None:
+        seen.add((key, value))
+        if is_down:
+            raise ConnectionError
+
+    with TokenMesh(agents={"peer-1": agent}) as mesh:
+        mesh.world.peers[2].clocks.jump(SECOND_NS * 10)
+        mesh.run(40)
+        is_down = True
+        for key in KEYS:
+            mesh.client.board.deposit(f"jobs/{key}", 3, half_life=5)
+        mesh.run(1)
+        mesh.kill("peer-3")
+        is_down = False
+        assert settled(mesh)["done"] == len(KEYS) == len(seen)
+
+
 def test_a_long_backlog_is_handled_once_in_portions_and_then_costs_nothing(monkeypatch):
     for name, value in {"NOTED_LIMIT": 2, "SCAN_KEYS": 7}.items():
         monkeypatch.setattr(share, name, value)
