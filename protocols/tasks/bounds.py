@@ -189,11 +189,13 @@ class ChainTerms(msgspec.Struct, frozen=True):
         hops: The last hop at which it runs, or 0 for no limit.
         budget: The most that one of its runs, and all that follows from it, may spend.
         ask: Whether people are asked for more when that budget is used up.
+        is_relative: `hops` counts from its own first run in a chain, so only its loops are ended.
     """
 
     hops: Annotated[int, msgspec.Meta(ge=0, le=HOPS_LIMIT)] = 0
     budget: Amounts | None = None
     ask: bool = False
+    is_relative: bool = False
 
 
 class SubscriptionTerms(msgspec.Struct, frozen=True):

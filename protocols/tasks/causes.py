@@ -8,6 +8,7 @@ be read counts as none. See docs/decisions/0057-causes-travel-with-the-data.md.
 
 from hashlib import blake2b
 from typing import Annotated, Final, Literal, NamedTuple
+from zlib import crc32
 
 import msgspec
 from msgspec.structs import replace
@@ -24,9 +25,12 @@ TOPIC: Final = "topic"
 TOO_MANY_HOPS = "TooManyHops"
 PATH_LIMIT = 8
 BUDGETS_LIMIT = 8
+REACHED_LIMIT = 32
 
 Digest = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 RunId = Annotated[str, msgspec.Meta(max_length=64)]
+Hop = Annotated[int, msgspec.Meta(ge=1, le=HOPS_LIMIT + 1)]
+NameHash = Annotated[int, msgspec.Meta(ge=0, lt=2**32)]
 
 
 class Link(NamedTuple):
@@ -60,14 +64,17 @@ class Cause(msgspec.Struct, frozen=True, array_like=True):
         run: The task of this hop.
         after: The task of the hop before it, or "".
         path: The first hop and the latest ones, as far as they fit. This one is the last.
+        reached: The first hop of each reaction that counts from there (`ChainTerms.is_relative`).
+            Those that do not fit count from the start of the chain.
     """
 
     chain: Digest
-    hops: Annotated[int, msgspec.Meta(ge=1, le=HOPS_LIMIT + 1)]
+    hops: Hop
     run: RunId
     after: RunId
     path: Annotated[tuple[Link, ...], msgspec.Meta(min_length=1, max_length=PATH_LIMIT)]
     budgets: Annotated[tuple[ChainBudget, ...], msgspec.Meta(max_length=BUDGETS_LIMIT)] = ()
+    reached: Annotated[dict[NameHash, Hop], msgspec.Meta(max_length=REACHED_LIMIT)] = {}
 
     @property
     def in_words(self) -> str:
@@ -107,7 +114,13 @@ def caused(
         cause = Cause(trigger, 1, task, "", (link,))
     else:
         hops, path = min(before.hops, HOPS_LIMIT) + 1, (*before.path, link)
-        cause = Cause(before.chain, hops, task, before.run, path, before.budgets)
+        cause = Cause(before.chain, hops, task, before.run, path, before.budgets, before.reached)
+    since = 1
+    if terms.is_relative:
+        name = crc32(link.name.encode())
+        if name not in cause.reached and len(cause.reached) < REACHED_LIMIT:
+            cause = replace(cause, reached={**cause.reached, name: cause.hops})
+        since = cause.reached.get(name, 1)
     if terms.budget is not None:
         opener = _digest(link.source if link.kind == TOPIC else "", link.name)
         # A loop comes back to the same declaration, and must not get a new budget there.
@@ -123,9 +136,10 @@ def caused(
     while len(cause.path) > PATH_LIMIT or len(encoded := encode(cause)) > CAUSE_BYTES:
         first, _, *latest = cause.path
         cause = replace(cause, path=(first, *latest) if latest else (link,))
-    if 0 < terms.hops < cause.hops:
+    if 0 < terms.hops <= cause.hops - since:
+        limit = f"{terms.hops} hops" + f" from hop {since}, where it first ran" * (since > 1)
         fault = (
-            f"it would be hop {cause.hops} of a chain, and its limit is {terms.hops} hops; if this "
+            f"it would be hop {cause.hops} of a chain, and its limit is {limit}; if this "
             "is not an endless loop, raise hops=, or redrive this task to allow one more hop"
         )
     bounds = envelope.bounds
@@ -136,6 +150,11 @@ def caused(
         bounds = replace(bounds, budgets=(*shared.values(), *bounds.budgets), chain_fault=fault)
     trace = envelope.traceparent or f"00-{cause.chain.hex()}-{trigger[:8].hex()}-01"
     return replace(envelope, cause=encoded, bounds=bounds, traceparent=trace)
+
+
+def is_echo(carried: bytes, link: Link) -> bool:
+    """Return whether a write follows from a recent run of the same reaction for the same key."""
+    return (cause := decode_cause(carried)) is not None and link in cause.path
 
 
 def _digest(*parts: str | bytes) -> bytes:

@@ -588,7 +588,7 @@ class Agent:
         above: float | None = None,
         budget: Mapping[str, Any] | None = None,
         principal: str = "",
-        hops: int | None = DEFAULT_HOPS,
+        hops: int | Literal["auto"] | None = "auto",
         chain_budget: Mapping[str, Any] | None = None,
         **options: Any,
     ) -> Callable[[F], F]:
@@ -611,7 +611,8 @@ class Agent:
             budget: The budget of each task, as for `Client.options`.
             principal: The name that its tasks are charged to. They then share the budget.
             hops: A task becomes a dead letter if this many reactions and deliveries in a row have
-                led to its entry. None allows any number.
+                led to its entry. None allows any number. ``"auto"`` allows 32, counted from this
+                reaction's own first run in the chain.
             chain_budget: One budget for a task and for all the reactions and deliveries that
                 follow from it.
             **options: The options of `workflow` or `skill`. A plain function has 16 slots.
@@ -621,7 +622,10 @@ class Agent:
             ValueError: An argument is invalid, or the agent has this reaction already.
         """
         terms = selection_of(prefix, where, deletes, above) | charging_of(budget, principal)
-        terms["chain"] = chain_of(hops, chain_budget)
+        if hops == "auto":
+            terms["chain"] = chain_of(DEFAULT_HOPS, chain_budget) | {"is_relative": True}
+        else:
+            terms["chain"] = chain_of(hops, chain_budget)
 
         def declare(handler: F) -> F:
             skill = self._skill_for(handler, f"reaction to {prefix}", name, options)

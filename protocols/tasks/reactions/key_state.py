@@ -15,6 +15,7 @@ from mesh.limits import LATEST_MS, UNDECODABLE
 from mesh.where import Where, matches
 from protocols.board_view import Extent, KeyVersion
 from protocols.tasks.bounds import ReactionTerms
+from protocols.tasks.causes import Link, is_echo
 
 RECENT_LIMIT = 8
 """How many handled versions of a key are recognised if they reappear, after a newer one is lost."""
@@ -32,6 +33,7 @@ class KeyState(msgspec.Struct, array_like=True):
         ticket: Its place in the queue, or 0.
         below_ms: When a level that has had its task will have decayed to the threshold, unless it
             is raised. It is 0 once the level has been there.
+        cause: The cause of the change that is due. A delete may be collected before its task.
     """
 
     extent: Extent = Extent()
@@ -42,6 +44,7 @@ class KeyState(msgspec.Struct, array_like=True):
     is_due: bool = False
     ticket: int = 0
     below_ms: int = 0
+    cause: bytes = b""
 
 
 def observe(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: Where) -> None:
@@ -67,11 +70,23 @@ def observe(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: W
     state.is_due = not state.handled and _is_selected(version, terms.above, where)
 
 
+def note_cause(state: KeyState, version: KeyVersion, link: Link, was_due: bool) -> None:
+    """Choose the chain that the next task continues, after `observe`.
+
+    An expiry is no write, and so begins a new chain. A reaction's own write does not replace the
+    cause of a change that is waiting, or a busy key would look like an endless loop.
+    """
+    if not state.is_due:
+        state.cause = b""
+    elif version.is_new and not (was_due and is_echo(version.cause, link)):
+        state.cause = version.cause
+
+
 def start(state: KeyState, version: KeyVersion, terms: ReactionTerms, task: str) -> None:
     """Record that a version has got its task."""
     state.handled, state.task, state.is_running, state.is_due = version.digest, task, True, False
     state.recent = (*state.recent, version.digest)[-RECENT_LIMIT:]
-    state.below_ms = _below_ms(version, terms.above)
+    state.below_ms, state.cause = _below_ms(version, terms.above), b""
 
 
 def _is_from_before(state: KeyState, version: KeyVersion) -> bool:

@@ -26,7 +26,7 @@ from protocols.tasks.options import TaskSpec
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
-from protocols.tasks.reactions.key_state import KeyState, observe, start
+from protocols.tasks.reactions.key_state import KeyState, note_cause, observe, start
 from protocols.tasks.reactions.share import REACTIONS, ReactionProgress, Share, partition_of_key
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.led_partitions import LedPartitions
@@ -233,11 +233,13 @@ class Reactions(Feeder[Share]):
         if is_behind := self._is_behind(share, state, version, now.monotonic_ns):
             self._retry_later(share, key, now.monotonic_ns)
         else:
+            was_due = state.is_due
             observe(state, version, share.terms, share.where)
             state.is_due = state.is_due and key.startswith(share.terms.prefix)
+            note_cause(state, version, Link(ENTRY, key, share.terms.name), was_due)
         is_ready = state.is_due and not (state.is_running or is_behind)
         if is_ready and template is not None:
-            group = self._group(share, template, key, version)
+            group = self._group(share, template, key, version, state.cause)
             start(state, version, share.terms, group.tasks[0].task)
             share.progress.started += 1
         share.set_queued(key, state, is_ready and group is None)
@@ -271,7 +273,9 @@ class Reactions(Feeder[Share]):
         pause = min(RETRY_NS + (now - share.behind_since) // 4, LOST_NS)
         self._retries.setdefault(share, now + pause)
 
-    def _group(self, share: Share, template: Group, key: str, version: KeyVersion) -> Group:
+    def _group(
+        self, share: Share, template: Group, key: str, version: KeyVersion, cause: bytes
+    ) -> Group:
         """Return the task for one version of a key, ready to be accepted."""
         name, envelope = share.terms.name, template.envelope
         task = self._submissions.ids.next(hint_for(share.partition))
@@ -287,7 +291,7 @@ class Reactions(Feeder[Share]):
             tags=(("key", key), ("reaction", name)),
         )  # fmt: skip
         link, identity = Link(ENTRY, key, name), version.digest or version.extent.clock
-        envelope = caused(envelope, task, link, identity, version.cause, share.terms.chain)
+        envelope = caused(envelope, task, link, identity, cause, share.terms.chain)
         return Group(envelope, template.known, [Planned(task, TaskSpec("", _data(key, version)))])
 
     # At the gate.
