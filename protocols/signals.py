@@ -490,8 +490,8 @@ class VectorAwaited(msgspec.Struct, frozen=True):
 class BoardCopy(Protocol):
     """How far this peer's copy of the blackboard is."""
 
-    def seen(self) -> bytes:
-        """Return a version vector of what it has."""
+    def seen(self, inherited: bytes = b"", size: int = VECTOR_BYTES_LIMIT) -> bytes:
+        """Return a vector of up to `size` bytes of what it has, and of what it lacks of another."""
 
     def includes(self, vector: bytes) -> bool:
         """Return whether it has all that a vector names."""

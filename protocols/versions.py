@@ -49,6 +49,8 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.messages.Outcome:seen": 9,
     "protocols.blackboard.change_feed.Cursor:began": 9,
     "protocols.blackboard.change_feed.Cursor:ends_ms": 9,
+    "protocols.blackboard.change_feed.Cursor:key": 9,
+    "protocols.blackboard.sync.catch_up.PassedReach": 9,
     "protocols.blackboard.values.receipts.Receipt": 9,
     "tasks.repeatable-begin": 9,
     "tasks.redrive:nonce": 8,

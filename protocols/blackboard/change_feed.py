@@ -45,6 +45,8 @@ class Cursor(msgspec.Struct, frozen=True, array_like=True):
     """This peer's position when the reader came here. Earlier removals do not concern it."""
     ends_ms: CountField = 0
     """The soonest end among the ops of `vector` that the reader has not heard of, or 0."""
+    key: str = ""
+    """One key that the reader may have. An empty snapshot reaches it as the deletion of that."""
 
 
 POSITION_BYTES = 8
@@ -78,7 +80,7 @@ class ChangeFeed:
             Malformed: it is no cursor.
         """
         store = self._store
-        seen, stopped = self._decoded(cursor)
+        seen, stopped = _decoded(cursor)
         here, is_reset = self._resumed(seen, stopped)
         limit = min(limit, CHANGES_LIMIT)
         found: list[Change] = []
@@ -105,7 +107,7 @@ class ChangeFeed:
         Raises:
             Malformed: it is no cursor.
         """
-        return _encoded(self._resumed(*self._decoded(cursor))[0], 0)
+        return _encoded(self._resumed(*_decoded(cursor))[0], 0)
 
     def tells_all_after(self, position: int) -> bool:
         """Whether `changed_after` still knows every key that was removed after a position."""
@@ -146,11 +148,23 @@ class ChangeFeed:
             for op, _ in state.live()
         )
 
-    def _decoded(self, cursor: bytes) -> tuple[Cursor, int]:
-        if not cursor:
-            return Cursor((), b""), 0
-        seen = decode_as(_decoder, cursor[:-POSITION_BYTES], "a cursor")
-        return seen, int.from_bytes(cursor[-POSITION_BYTES:])
+
+def key_in(cursor: bytes) -> str:
+    """Return the `Cursor.key` of a valid cursor."""
+    return _decoded(cursor)[0].key
+
+
+def with_key(cursor: bytes, key: str) -> bytes:
+    """Return a valid cursor with another `Cursor.key`."""
+    seen, position = _decoded(cursor)
+    return _encoded(msgspec.structs.replace(seen, key=key), position)
+
+
+def _decoded(cursor: bytes) -> tuple[Cursor, int]:
+    if not cursor:
+        return Cursor((), b""), 0
+    seen = decode_as(_decoder, cursor[:-POSITION_BYTES], "a cursor")
+    return seen, int.from_bytes(cursor[-POSITION_BYTES:])
 
 
 def _encoded(seen: Cursor, position: int) -> bytes:

@@ -73,7 +73,7 @@ class Change(msgspec.Struct, frozen=True, kw_only=True):
             ``watch(since=change.cursor)``.
         is_reset: Whether this change is part of a full snapshot, which is sent if the watch's
             cursor is too old. Keys that the snapshot does not include no longer exist. An empty
-            snapshot is one change without an entry, whose key is the watched prefix.
+            snapshot arrives as the deletion of one earlier key, if there was any.
     """
 
     key: str

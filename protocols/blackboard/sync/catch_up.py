@@ -3,31 +3,45 @@
 Leases, exclusive keys and reactions pass a version vector to the peer that acts next. Its ops have
 nearly always arrived by then. Otherwise that peer asks for them, without waiting for its next round
 of anti-entropy. It gives up after a while, because they may have been lost with their writer.
+
+The holder of a lock that has gone on without some ops passes them on as *missed*. Later holders do
+not wait for those again, but are stale as long as they lack them. Otherwise a holder that gives up
+and tries again would take its old copy for the current one.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 import msgspec
 
-from protocols.blackboard.log.version_vectors import Chain, IntervalSet, Reach, Vector, vector_of
+from protocols.blackboard.log.version_vectors import Chain, IntervalSet, Reach, vector_of
 from protocols.blackboard.store import DotKey, Store
 from protocols.blackboard.sync.anti_entropy import AntiEntropy
 from protocols.errors import Malformed
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant, Now
 from protocols.outbox import Outbox
-from protocols.signals import VectorAwaited
+from protocols.signals import VECTOR_BYTES_LIMIT, VectorAwaited
 from protocols.versions import ActiveVersion
-from protocols.wire import decode_as, encode
+from protocols.wire import CountField, decode_as, encode
 
 PASSED_VECTORS = "board.passed-vectors"
 PASSED_CHAINS_LIMIT = 30
 """The chains in a vector that is passed on, so that it fits into a `signals.VectorField`."""
+REACH_BYTES = VECTOR_BYTES_LIMIT // PASSED_CHAINS_LIMIT
+MISSED_FOR_MS = 600_000
+"""Ops that have been missed for this long are taken to be lost."""
 WAITS_LIMIT = 1024
 """The different vectors that are awaited. A further one is given up at once."""
 WAIT_NS = 5 * SECOND_NS
 FIRST_ASK_NS, ASK_NS = 20 * MILLISECOND_NS, 200 * MILLISECOND_NS
 
-_decoder = msgspec.msgpack.Decoder(Vector)
+
+class PassedReach(Reach, frozen=True, array_like=True, gc=False):
+    """One chain of a passed vector. `missed_ms` is when a holder first went on without it, or 0."""
+
+    missed_ms: CountField = 0
+
+
+_decoder = msgspec.msgpack.Decoder(tuple[PassedReach, ...])
 
 
 class CatchUp:
@@ -50,16 +64,23 @@ class CatchUp:
         """By vector, oldest first: when it is given up, and one op that is still missing."""
         self._ask_at: Instant = 0
 
-    def seen(self) -> bytes:
+    def seen(self, inherited: bytes = b"", size: int = VECTOR_BYTES_LIMIT) -> bytes:
         """Return a vector of what this copy has, or no bytes until the upgrade is finalised.
 
-        If there are too many chains, it keeps this peer's current one, then those of the members,
-        and then the youngest others.
+        It also names what this copy lacks of the vector `inherited`. If there are too many chains
+        for `size` bytes, it keeps this peer's current one, then the missed ones, then those of the
+        members, and then the youngest others.
         """
-        prefixes = self._store.chains.prefixes()
-        if not prefixes or not self._version.allows(PASSED_VECTORS):
+        room = min(size // REACH_BYTES, PASSED_CHAINS_LIMIT)
+        if room < 1 or not self._version.allows(PASSED_VECTORS):
             return b""
-        if len(prefixes) > PASSED_CHAINS_LIMIT:
+        prefixes, wall_ms = self._store.chains.prefixes(), self._store.wall_ms
+        missed = [
+            PassedReach(*reach.chain, reach.prefix, (), min(reach.missed_ms or wall_ms, wall_ms))
+            for reach, _ in self._lacking(inherited)
+        ][: room - 1]
+        room -= len(missed)
+        if len(prefixes) > room:
             current, members = dict(sorted(prefixes)), self._anti_entropy.members
 
             def rank(chain: Chain) -> tuple[bool, bool, int]:
@@ -71,9 +92,9 @@ class CatchUp:
                     generation,
                 )
 
-            kept = sorted(prefixes, key=rank)[-PASSED_CHAINS_LIMIT:]
+            kept = sorted(prefixes, key=rank)[-room:]
             prefixes = {chain: prefixes[chain] for chain in kept}
-        return encode(vector_of(prefixes))
+        return encode([*vector_of(prefixes), *missed]) if prefixes or inherited else b""
 
     @staticmethod
     def of_dots(dots: Iterable[DotKey]) -> bytes:
@@ -84,20 +105,26 @@ class CatchUp:
 
     def includes(self, vector: bytes) -> bool:
         """Return whether this copy has all that a vector names. An invalid one names nothing."""
-        return not vector or self._missing(vector) is None
+        return not any(self._lacking(vector))
 
     def _missing(self, vector: bytes) -> DotKey | None:
+        """Return an op that is worth waiting for."""
+        return next((dot for reach, dot in self._lacking(vector) if not reach.missed_ms), None)
+
+    def _lacking(self, vector: bytes) -> Iterator[tuple[PassedReach, DotKey]]:
         try:
-            reaches = decode_as(_decoder, vector, "a version vector")
+            reaches = decode_as(_decoder, vector, "a version vector") if vector else ()
         except Malformed:
-            return None
+            return
         for reach in reaches:
+            if 0 < reach.missed_ms <= self._store.wall_ms - MISSED_FOR_MS:
+                continue
             state = self._store.chains.get(reach.chain)
             known = IntervalSet() if state is None else state.known
             for first, last in IntervalSet.of(reach).stretches:
                 if gaps := known.missing(first, last):
-                    return reach.writer, reach.generation, gaps[-1][1]
-        return None
+                    yield reach, (reach.writer, reach.generation, gaps[-1][1])
+                    break
 
     def wait_for(self, vector: bytes, now: Instant) -> None:
         """Begin to wait for a vector. All who wait for the same one get one answer."""
@@ -105,7 +132,7 @@ class CatchUp:
             return
         missing = self._missing(vector)
         if missing is None or len(self._waits) >= WAITS_LIMIT:
-            self._outbox.emit(VectorAwaited(vector, missing is None))
+            self._outbox.emit(VectorAwaited(vector, self.includes(vector)))
             return
         if not self._waits:
             self._ask_at = now + FIRST_ASK_NS
@@ -120,7 +147,7 @@ class CatchUp:
             missing = self._missing(vector) if self._store.chains.knows(*awaited) else awaited
             if missing is None or ends <= at:
                 del self._waits[vector]
-                self._outbox.emit(VectorAwaited(vector, missing is None))
+                self._outbox.emit(VectorAwaited(vector, self.includes(vector)))
             else:
                 self._waits[vector] = (ends, missing)
         if self._waits and self._ask_at <= at:

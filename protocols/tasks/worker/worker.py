@@ -539,8 +539,8 @@ class Worker(Part):
                 message = outcome.error_message + IN_CROWD
                 outcome = msgspec.structs.replace(outcome, error_message=message)
             outcome = fit_to_send(outcome)
-            if job.lease_until < NEVER and self._copy is not None:
-                outcome = msgspec.structs.replace(outcome, seen=self._copy.seen())
+            if job.lease_until < NEVER and self._copy is not None and job.job is not None:
+                outcome = msgspec.structs.replace(outcome, seen=self._copy.seen(job.job.inherits))
             # An attempt that was cancelled, or ended with its worker, shows no duration.
             if outcome.status == "ok" or (outcome.elapsed_us and outcome.status != "cancelled"):
                 entry = sums.setdefault(job.hosted, [0, 0])

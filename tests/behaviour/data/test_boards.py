@@ -222,4 +222,18 @@ def test_a_watcher_hears_of_a_snapshot_that_is_empty() -> None:
             next(mesh.connect(it).board.watch("jobs/", since=cursor)) for it in mesh.peers
         )
         assert (here.key, here.entry, here.is_reset) == ("jobs/a", None, False)
-        assert (there.key, there.entry, there.is_reset) == ("jobs/", None, True)
+        assert (there.key, there.entry, there.is_reset) == ("jobs/a", None, True)
+
+
+def test_an_empty_snapshot_is_a_change_only_for_a_watcher_that_can_have_an_entry() -> None:
+    with LocalMesh(peers=2, agents=scribes) as mesh:
+        here, there = map(mesh.connect, mesh.peers)
+        here.board.put("jobs/a", 1)
+        cursors = {
+            it: here.ask("board.changes", {"prefix": it})["cursor"] for it in ("jobs/", "done/")
+        }
+        here.board.delete("jobs/a")
+        mesh.run(40)
+        for prefix, keys in (("done/", []), ("jobs/", ["jobs/a"])):
+            answer = there.ask("board.changes", {"prefix": prefix, "since": cursors[prefix]})
+            assert (answer["reset"], [each["key"] for each in answer["changes"]]) == (True, keys)

@@ -91,7 +91,28 @@ def test_a_holder_whose_peer_cannot_catch_up_goes_on_and_is_told(mesh, lost):
     grant = two.lease("n", ttl=2)
     assert (grant.is_stale, two.renew(grant).is_stale) == (True, True)
     assert counted_at(mesh, "peer-2").result() == [0, True]
-    assert counted_at(mesh, "peer-2").result() == [1, False]
+
+    # Whoever gives up and tries again still lacks the write, and is still told so.
+    two.release(grant)
+    grant = two.lease("n")
+    assert grant.is_stale
+    two.release(grant)
+    assert counted_at(mesh, "peer-2").result() == [1, True]
+    lost.clear()
+    mesh.run(30)
+    assert (two.lease("n").is_stale, counted_at(mesh, "peer-2").result()[1]) == (False, False)
+
+
+def test_vectors_leave_room_for_as_many_releases_as_a_request_may_have(mesh):
+    names = [f"{number:0100}" for number in range(64)]
+    actions = [{"do": "acquire", "name": name, "holder": "me", "ttl_ms": 30_000} for name in names]
+    grants = zip(names, mesh.client.ask("strong", {"actions": actions}), strict=True)
+    mesh.client.board.put("n", 1)
+    actions = [{"do": "release", "name": name, "token": it["version"]} for name, it in grants]
+    assert all(each["done"] for each in mesh.client.ask("strong", {"actions": actions}))
+    board = mesh.connect("peer-3").board
+    assert (board.strong.lease(names[-1]).is_stale, board.get("n")) == (False, 1)
+    mesh.run(20)  # The other peers have lost the push too.
 
 
 def test_a_job_that_needs_a_vector_stays_pending_without_using_a_retry(mesh, lost, monkeypatch):

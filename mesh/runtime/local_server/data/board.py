@@ -20,7 +20,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.strong import StrongService
 from mesh.runtime.local_server.waits import Happening, TrioWaits, Waits
-from protocols.blackboard.change_feed import POSITION_BYTES, Change, Prefix
+from protocols.blackboard.change_feed import POSITION_BYTES, Change, Prefix, key_in, with_key
 from protocols.blackboard.commands import Edit, Once, WriteBoard
 from protocols.blackboard.events import BoardWritten, EntriesChanged
 from protocols.blackboard.keys import DEFAULT_SPACE, PHEROMONE, full_key
@@ -246,7 +246,8 @@ class BoardService:
         """Answers ``board.changes``, when there are some or the time is up."""
         wanted = checked(arguments, _Follow)
         prefix = narrowed(wanted.prefix.lstrip("/"), wanted.within)
-        cursor = self._board.cursor() if wanted.since is None else _cursor(wanted.since)
+        since = await self._from_now(prefix) if wanted.since is None else _cursor(wanted.since)
+        cursor = since
         ends = self._waits.time() + wanted.wait_ms / 1000
         while True:
             changed = self._changed
@@ -260,15 +261,25 @@ class BoardService:
             if found or is_reset or left <= 0:
                 break
             await self._waits.at_most(changed, left)
-        if is_reset and wanted.since and not found:
+        had = key if (key := key_in(since)).startswith(prefix) else ""
+        if is_reset and had and not found:
             # A watcher learns of a reset only from a change, so an empty snapshot needs one too.
-            found = [Change(wanted.prefix, None, int.from_bytes(cursor[-POSITION_BYTES:]))]
+            found = [Change(had, None, int.from_bytes(cursor[-POSITION_BYTES:]))]
+        has = next((each.key for each in found if each.entry), "" if is_reset else had)
         return {
             "changes": [self._change(each) for each in found],
-            "begun": _text(begun),
-            "cursor": _text(cursor),
+            "begun": _text(with_key(begun, has)),
+            "cursor": _text(with_key(cursor, has)),
             "reset": is_reset,
         }
+
+    async def _from_now(self, prefixes: tuple[str, ...]) -> bytes:
+        """Return a cursor for a watcher that may have read what is there in another way."""
+        cursor = self._board.cursor()
+        for prefix in prefixes:
+            if first := await self._page(prefix, "", 1, 0):
+                return with_key(cursor, first[0].key)
+        return cursor
 
     async def _changes(
         self, prefix: Prefix, cursor: bytes, limit: int

@@ -22,6 +22,7 @@ from protocols.voting.ledger import (
     KEY_LIMIT,
     TTL_MOST_MS,
     VALUE_LIMIT,
+    VECTORS_LIMIT,
     Action,
     Release,
     Renew,
@@ -30,9 +31,11 @@ from protocols.voting.ledger import (
     with_vector,
 )
 from protocols.voting.ledger import Acquire as AcquireAction
-from protocols.voting.orders import UNKNOWN
-from protocols.wire import CountField
+from protocols.voting.orders import REQUEST_LIMIT, UNKNOWN
+from protocols.wire import CountField, encode
 
+VECTOR_TAG_BYTES = 24
+"""What a release with a vector takes more than one without, apart from the vector."""
 PATIENCE_S = 15.0
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
 
@@ -85,6 +88,8 @@ class StrongService:
         """Takes the way to the core, this peer's blackboard, and how to wait."""
         self._copy = copy
         self._awaited: dict[bytes, Happening] = {}
+        self._inherited: dict[int, bytes] = {}
+        """The vectors of the latest grants that this copy did not include, by token."""
         self._waits = waits or TrioWaits()
         self._driver = driver
         self._number = 0
@@ -135,6 +140,9 @@ class StrongService:
             asked.actions, waiting.done.results, answers, strict=True
         ):
             if result.is_done and not self._copy.includes(result.vector):
+                self._inherited[result.version] = result.vector
+                if len(self._inherited) > VECTORS_LIMIT:
+                    del self._inherited[next(iter(self._inherited))]
                 if isinstance(action, _Acquire):
                     await self._catch_up(result.vector, ends - self._waits.time())
                 answer["stale"] = not self._copy.includes(result.vector)
@@ -142,8 +150,11 @@ class StrongService:
 
     def _with_vectors(self, actions: tuple[Action, ...]) -> tuple[Action, ...]:
         """Add this copy's vector to releases. One with the token 0 only asks who has a lease."""
+        if not (releases := sum(isinstance(each, Release) for each in actions)):
+            return actions
+        size = (REQUEST_LIMIT - len(encode(actions))) // releases - VECTOR_TAG_BYTES
         return tuple(
-            with_vector(each, self._copy.seen())
+            with_vector(each, self._copy.seen(self._inherited.get(each.token, b""), size))
             if isinstance(each, Release) and each.token
             else each
             for each in actions

@@ -4,6 +4,7 @@ from protocols.blackboard.messages import Delta, Push
 from protocols.blackboard.sync import catch_up
 from protocols.blackboard.sync.catch_up import CatchUp
 from protocols.signals import VECTOR_BYTES_LIMIT, AwaitVector, VectorAwaited
+from protocols.wire import encode
 from tests.support.protocols.boards import Boards, told
 
 
@@ -56,3 +57,27 @@ def test_no_vector_is_passed_on_until_the_upgrade_is_finalised():
     one.version.number = 8
     boards.put(one, "k", 1)
     assert one.board.catch_up.seen() == b""
+
+
+def test_missed_writes_are_passed_on_for_a_while_and_nobody_waits_for_them_again(monkeypatch):
+    monkeypatch.setattr(catch_up, "MISSED_FOR_MS", 20_000)
+    boards = Boards(2)
+    one, two = boards.peers
+    boards.loses = lambda *_: True
+    boards.put(one, "k", 1)
+    vector = one.board.catch_up.seen()
+    for is_reached in (False, False, True):
+        wait_for(boards, two, vector := two.board.catch_up.seen(vector))
+        assert told(two, VectorAwaited)[-1] == VectorAwaited(vector, is_reached)
+        boards.wait(15)
+
+
+def test_an_inherited_vector_neither_overflows_the_field_nor_displaces_own_writes():
+    boards = Boards(2)
+    one, two = boards.peers
+    boards.loses = lambda *_: True
+    boards.put(one, "k", 1)
+    inherited = encode([(bytes([each]) * 32, 2**60, 2**50) for each in range(38)])
+    wait_for(boards, two, vector := one.board.catch_up.seen(inherited))
+    assert 1000 < len(vector) <= VECTOR_BYTES_LIMIT
+    assert told(two, VectorAwaited) == []
