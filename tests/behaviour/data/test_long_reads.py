@@ -1,6 +1,6 @@
 """A listing or a watch that takes several turns of its peer still gives one complete answer."""
 
-from mesh import Agent, Edits
+from mesh import Edits
 from mesh.runtime.local_server.data import board
 from mesh.testing import LocalMesh
 
@@ -8,8 +8,8 @@ from mesh.testing import LocalMesh
 def test_a_listing_and_a_watch_pass_over_other_keys(monkeypatch):
     monkeypatch.setattr(board, "TURN_KEYS", 3)
     keys = [f"a/{number:02}" for number in range(20)]
-    with LocalMesh(Agent("idle"), peers=1) as mesh:
-        client = mesh.client()
+    with LocalMesh(peers=1, agents=[]) as mesh:
+        client = mesh.client
         client.board.put_many(dict.fromkeys(keys, 1))
         edits = Edits()
         for key in keys[2:15]:

@@ -1,5 +1,6 @@
 """Real peers keep their blackboard in a file, which fills up, is damaged, and is replaced."""
 
+import resource
 import sqlite3
 from contextlib import closing
 
@@ -57,3 +58,17 @@ def test_a_damaged_store_stops_its_peer_and_is_fetched_again(tmp_path):
         assert "board.db, is missing" in mesh.log("peer-2")
         with mesh.client("peer-2") as client:
             until(lambda: len(list(client.board.ls("docs/"))) == 60, "the entries")
+
+
+@pytest.mark.slow
+def test_a_store_that_cannot_grow_stops_its_peer_and_loses_nothing(tmp_path):
+    with local_mesh(tmp_path / ".mesh", 1) as mesh:
+        with mesh.client() as client:
+            # Tiny entries take several times as much room in the store as in the journal.
+            resource.prlimit(mesh.pid("peer-1"), resource.RLIMIT_FSIZE, (900_000, 900_000))
+            client.board.put_many({f"docs/{number}": number for number in range(2600)})
+        until(lambda: "cannot write to the blackboard store" in mesh.log("peer-1"), "its end")
+        mesh.cli("down", expect=None)
+        mesh.up()
+        with mesh.client() as client:
+            assert sorted(each.value for each in client.board.ls("docs/")) == list(range(2600))
