@@ -21,7 +21,7 @@ SLICE_KEYS, SLICE_BYTES = 512, 2 * 1024 * 1024
 """What is read in one turn of the event loop."""
 SLICES = 8
 """How many slices are read before the index takes them."""
-COMPARED_KEYS = 4096
+COMPARED_KEYS = 1024
 CLOCK_STEP_MS = 1000
 """If the clock goes back further, expired entries may have returned."""
 

@@ -66,5 +66,5 @@ def query_of(arguments: Any, hits_limit: int = HITS_LIMIT) -> Query:
         raise Refused("InvalidInput", str(error)) from None
     prefixes = narrowed(full_prefix(asked.prefix.lstrip("/")), asked.within)
     embedding = None if vector is None else packed(vector)
-    text = asked.text if asked.where is None else asked.text or None
-    return Query(embedding, text, where, asked.count, prefixes)
+    words = asked.text if asked.where is None else asked.text or None
+    return Query(embedding, words, where, asked.count, prefixes)
