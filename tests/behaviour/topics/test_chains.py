@@ -120,3 +120,17 @@ def test_a_fork_stays_in_its_chain_and_a_callers_token_does_not_see_causes():
         assert turns == [1]
         token = mesh.client.tokens.create("acme", principal="acme", skills=["critic"]).token
         assert {"cause" in task for task in mesh.connect(token=token).tasks()} == {False}
+
+
+@pytest.mark.parametrize(("budget", "state"), [(None, "done"), ({"calls": 9}, "dead")])
+def test_a_write_with_no_room_for_its_cause_is_made_unless_it_would_escape_a_budget(budget, state):
+    agent = Agent("loader")
+
+    @agent.subscribe("files", name="load", chain_budget=budget, retries=0)
+    def load(ctx: Context) -> None:
+        ctx.board_sync.put_many({f"rows/{n}": "x" * 4090 for n in range(1000)})
+
+    with LocalMesh(agents=agent, peers=1) as mesh:
+        mesh.client.publish("files", {})
+        mesh.run(3)
+        assert [task["state"] for task in mesh.client.tasks()] == [state]

@@ -236,11 +236,21 @@ class BoardService:
         command = WriteBoard(number, edits, wanted.durability, wanted.once, cause=wanted.cause)
         waiting = self._waiting[number] = _Waiting(self._waits.event())
         try:
-            self._driver.submit(command)
+            self._submit(command)
             await waiting.done.wait()
         finally:
             del self._waiting[number]
         return {"replicated": waiting.is_replicated}
+
+    def _submit(self, command: WriteBoard) -> None:
+        """Each op repeats the cause. A write that fits only without it is made without it."""
+        try:
+            self._driver.submit(command)
+        except Refused as refused:
+            cause = decode_cause(command.cause)
+            if refused.kind != "TooLarge" or cause is None or cause.budgets:
+                raise
+            self._driver.submit(msgspec.structs.replace(command, cause=b""))
 
     async def changes(self, arguments: Any) -> dict[str, Any]:
         """Answers ``board.changes``, when there are some or the time is up."""
