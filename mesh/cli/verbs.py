@@ -6,6 +6,7 @@ fast, these modules import heavy dependencies, including msgspec and the client,
 
 from collections.abc import Callable
 from importlib import import_module
+from typing import Literal
 
 
 class Verb:
@@ -15,9 +16,13 @@ class Verb:
         place: ``module:function``.
         takes_numbers: whether `-5` is a value, and no option.
         remote: whether it also works through a gateway, using `mesh.cli.terminal.target.connect`.
+            With ``prefixes``, it follows $MESH_URL only if the token has prefixes of the
+            blackboard, because scripts with other tokens rely on it using the mesh folder.
     """
 
-    def __init__(self, place: str, takes_numbers: bool = False, remote: bool = False) -> None:
+    def __init__(
+        self, place: str, takes_numbers: bool = False, remote: bool | Literal["prefixes"] = False
+    ) -> None:
         self._module, _, self._function = place.partition(":")
         self.takes_numbers = takes_numbers
         self.remote = remote
@@ -172,22 +177,22 @@ _STRONG = _group(
 _BOARD = _group(
     "Use the blackboard, a key-value store that is replicated to every peer's disk.",
     {
-        "put": Verb("data.board:put", takes_numbers=True, remote=True),
+        "put": Verb("data.board:put", takes_numbers=True, remote="prefixes"),
         "get": Verb("data.board:get", remote=True),
-        "delete": Verb("data.board:delete", remote=True),
+        "delete": Verb("data.board:delete", remote="prefixes"),
         "ls": Verb("data.board:ls", remote=True),
-        "copy": Verb("data.board:copy", remote=True),
-        "export": Verb("data.board:export", remote=True),
-        "import": Verb("data.board:import_entries", remote=True),
+        "copy": Verb("data.board:copy", remote="prefixes"),
+        "export": Verb("data.board:export", remote="prefixes"),
+        "import": Verb("data.board:import_entries", remote="prefixes"),
         "watch": Verb("data.board:watch", remote=True),
-        "increment": Verb("data.board:increment", takes_numbers=True, remote=True),
-        "add": Verb("data.board:add", takes_numbers=True, remote=True),
-        "remove": Verb("data.board:remove", takes_numbers=True, remote=True),
-        "set": Verb("data.board:set_field", takes_numbers=True, remote=True),
-        "unset": Verb("data.board:unset", remote=True),
-        "append": Verb("data.board:append", takes_numbers=True, remote=True),
-        "deposit": Verb("data.board:deposit", takes_numbers=True, remote=True),
-        "sense": Verb("data.board:sense", remote=True),
+        "increment": Verb("data.board:increment", takes_numbers=True, remote="prefixes"),
+        "add": Verb("data.board:add", takes_numbers=True, remote="prefixes"),
+        "remove": Verb("data.board:remove", takes_numbers=True, remote="prefixes"),
+        "set": Verb("data.board:set_field", takes_numbers=True, remote="prefixes"),
+        "unset": Verb("data.board:unset", remote="prefixes"),
+        "append": Verb("data.board:append", takes_numbers=True, remote="prefixes"),
+        "deposit": Verb("data.board:deposit", takes_numbers=True, remote="prefixes"),
+        "sense": Verb("data.board:sense", remote="prefixes"),
         "sql": Verb("data.board:sql", remote=True),
         "search": Verb("data.board:search", remote=True),
         "events": Verb("data.board:events", remote=True),

@@ -1,6 +1,7 @@
 """The commands for the blackboard: board put, get, delete, ls, watch and the rest."""
 
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Any, NoReturn
 
@@ -209,8 +210,8 @@ def import_entries(
     from mesh.cli.terminal.interrupts import on_interrupt
     from mesh.local.errors import MeshError, Refused
 
-    with connect(at) as client:
-        importing = BoardImport(client.board, client.mesh_id, file)
+    with ExitStack() as stack:
+        importing = BoardImport(lambda: stack.enter_context(connect(at)), file)
         try:
             with on_interrupt(importing.so_far):
                 importing.run(resume=resume)
@@ -218,7 +219,7 @@ def import_entries(
             fail(f"{error}\n{importing.so_far()}", USAGE)
         except (MeshError, TimeoutError) as error:
             say(importing.so_far())
-            if isinstance(error, Refused):
+            if isinstance(error, Refused) and importing.has_begun:
                 _fail(error)
             raise
         except OSError as error:

@@ -8,7 +8,9 @@ import hashlib
 import os
 import sys
 import time
+from collections.abc import Callable
 from contextlib import suppress
+from functools import cache, cached_property
 from pathlib import Path
 
 import msgspec
@@ -16,6 +18,7 @@ import msgspec
 from mesh.cli.data.board_files import START, Position, checked_batches
 from mesh.cli.inputs.arguments import STDIN
 from mesh.cli.terminal.output import Progress, say
+from mesh.client import Client
 from mesh.local.errors import Refused
 from mesh.local.generated.board import Board
 from mesh.local.requests.board_requests import Edits, restoring
@@ -33,17 +36,22 @@ class BoardImport:
     Attributes:
         skipped: The entries that an earlier import has written.
         written: Those that this one has written.
+        has_begun: Whether the file has passed its check and the mesh has been reached.
     """
 
-    def __init__(self, board: Board, mesh_id: str, path: Path) -> None:
-        self._board, self._path = board, path
-        source = STDIN if str(path) == STDIN else path.absolute()
-        name = hashlib.sha256(os.fsencode(f"{mesh_id} {source}")).hexdigest()[:32]
-        state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
-        self._checkpoint = Path(state, "stigmesh", "imports", name)
-        self._can_save, self._has_begun = True, False
+    def __init__(self, connect: Callable[[], Client], path: Path) -> None:
+        """`connect` is called when the mesh is first needed, so a bad file is reported first."""
+        self._client, self._path = cache(connect), path
+        self._can_save, self.has_begun = True, False
         self._logged_at = time.monotonic()
         self.skipped = self.written = self._checked = self._total = 0
+
+    @cached_property
+    def _checkpoint(self) -> Path:
+        source = STDIN if str(self._path) == STDIN else self._path.absolute()
+        name = hashlib.sha256(os.fsencode(f"{self._client().mesh_id} {source}")).hexdigest()[:32]
+        state = os.environ.get("XDG_STATE_HOME") or os.path.expanduser("~/.local/state")
+        return Path(state, "stigmesh", "imports", name)
 
     def run(self, *, resume: bool) -> None:
         """Checks the file and then writes it, with `resume` only from the checkpoint on."""
@@ -54,12 +62,13 @@ class BoardImport:
             checked_batches(self._path, after, lambda: self._count(checking)) as (total, batches),
             Progress("entries written", total - self.skipped) as writing,
         ):
-            self._total, self._has_begun = total, True
+            board = self._client().board
+            self._total, self.has_begun = total, True
             if not resume:
                 self._forget()
             for batch in batches:
                 for edits, _ in restoring(batch.entries):
-                    self._write(edits)
+                    self._write(board, edits)
                 self.written += len(batch.entries)
                 if batch.end.entries < total:
                     self._save(batch.end)
@@ -69,18 +78,18 @@ class BoardImport:
 
     def so_far(self) -> str:
         """Says what an import that has stopped leaves behind, and how to go on."""
-        if not self._has_begun:
+        if not self.has_begun:
             return "nothing was written"
         return (
             f"stopped after {self.skipped + self.written} of {self._total} entries: repeat the "
             "command with --resume to go on"
         )
 
-    def _write(self, edits: Edits) -> None:
+    def _write(self, board: Board, edits: Edits) -> None:
         waited = 0.0
         while True:
             try:
-                self._board.write(edits, durable=True)
+                board.write(edits, durable=True)
                 return
             except Refused as refused:
                 pause = refused.retry_after
@@ -99,8 +108,9 @@ class BoardImport:
             say(text)
 
     def _load(self) -> Position:
+        checkpoint = self._checkpoint
         try:
-            return msgspec.json.decode(self._checkpoint.read_bytes(), type=Position)
+            return msgspec.json.decode(checkpoint.read_bytes(), type=Position)
         except (OSError, ValueError, msgspec.MsgspecError):
             say("no unfinished import of this file into this mesh is known: importing all of it")
             return START

@@ -12,7 +12,7 @@ import shlex
 from collections.abc import Callable
 from contextvars import ContextVar
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any, Literal
 
 import typer
 
@@ -22,6 +22,7 @@ from mesh.cli.terminal.output import USAGE, fail, say
 if TYPE_CHECKING:
     from mesh.client import Client
 
+Remote = bool | Literal["prefixes"]
 NEEDS_FOLDER = "needs a mesh folder on this host, and does not work through a gateway"
 URL_HELP = (
     "Connect to this gateway, with the token in $MESH_TOKEN, instead of a mesh folder. Repeat it "
@@ -32,7 +33,7 @@ _urls: ContextVar[tuple[str, ...]] = ContextVar("urls", default=())
 """The gateways of the command that is running, if it uses any."""
 
 
-def addressing(command: Callable[..., None], *, remote: bool) -> Callable[..., None]:
+def addressing(command: Callable[..., None], *, remote: Remote) -> Callable[..., None]:
     """Return a command that also takes --url. Unless it is `remote`, it only explains why not."""
     signature = inspect.signature(command)
     parameters = signature.parameters
@@ -56,17 +57,28 @@ def addressing(command: Callable[..., None], *, remote: bool) -> Callable[..., N
     return run
 
 
-def _chosen(given: list[str], folder: Path | None, *, remote: bool) -> tuple[str, ...]:
+def _chosen(given: list[str], folder: Path | None, *, remote: Remote) -> tuple[str, ...]:
     if given and not remote:
         fail(f"this command {NEEDS_FOLDER}: run it on a peer's host, without --url", USAGE)
     if given and folder is not None:
         fail("give either --url or --dir, not both", USAGE)
     if not given and folder is None and (default := os.environ.get("MESH_URL")):
-        if remote:
+        if remote == "prefixes" and not _has_prefixes():
+            say(
+                "mesh: $MESH_URL is ignored, because $MESH_TOKEN names no prefixes of the "
+                "blackboard: pass --url, or create a token with --board-read or --board-write"
+            )
+        elif remote:
             given = [default]
         else:
             say(f"mesh: $MESH_URL is ignored, because this command {NEEDS_FOLDER}")
     return tuple(url.strip() for each in given for url in each.split(","))
+
+
+def _has_prefixes() -> bool:
+    from mesh.runtime.access.token_text import names_prefixes
+
+    return names_prefixes(os.environ.get("MESH_TOKEN", "").strip())
 
 
 def is_remote() -> bool:

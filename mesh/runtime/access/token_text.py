@@ -3,14 +3,21 @@
 import base64
 import hashlib
 import hmac
+from contextlib import suppress
 from typing import NamedTuple
 
 import msgspec
 
 from mesh.local.grants import TOKEN_LIMIT, TOKEN_PREFIX, Grant
-from protocols.identity import Keyring
+from protocols.identity import SIGNATURE_BYTES, Keyring
 from protocols.tasks.rows.tables import UNREADABLE
-from protocols.tasks.tokens.proofs import INVALID, Token, unauthorized, verify_proof
+from protocols.tasks.tokens.proofs import (
+    INVALID,
+    Token,
+    read_description,
+    unauthorized,
+    verify_proof,
+)
 from protocols.trust import Trust
 
 SECRET_BYTES = 32
@@ -44,19 +51,29 @@ def grant_of(token: Token) -> Grant | None:
     return msgspec.structs.replace(grant, id=token.id)
 
 
+def _parts(text: str) -> tuple[bytes, bytes]:
+    """Return the proof and the secret of a text, or no bytes if it cannot be a token."""
+    data = b""
+    if len(text) <= TOKEN_LIMIT:
+        with suppress(ValueError):
+            data = base64.urlsafe_b64decode(text.removeprefix(TOKEN_PREFIX) + "==")
+    return data[:-SECRET_BYTES], data[-SECRET_BYTES:]
+
+
+def names_prefixes(text: str) -> bool:
+    """Return whether a token claims prefixes of the blackboard. Nothing is verified."""
+    token = read_description(_parts(text)[0][:-SIGNATURE_BYTES])
+    grant = None if token is None else grant_of(token)
+    return grant is not None and grant != grant.without_board()
+
+
 def verify_text(text: str, trust: Trust, keyring: Keyring) -> Bearer:
     """Verify that a text is a token of this mesh, which may have ended.
 
     Raises:
         Refused: Unauthorized.
     """
-    if len(text) > TOKEN_LIMIT:
-        raise unauthorized(INVALID)
-    try:
-        data = base64.urlsafe_b64decode(text.removeprefix(TOKEN_PREFIX) + "==")
-    except ValueError:
-        raise unauthorized(INVALID) from None
-    proof, secret = data[:-SECRET_BYTES], data[-SECRET_BYTES:]
+    proof, secret = _parts(text)
     token = verify_proof(proof, trust, keyring)
     has_secret = hmac.compare_digest(hash_of(secret), token.description.secret_hash)
     # A token has one spelling, because a gateway counts connections and streams by the text.

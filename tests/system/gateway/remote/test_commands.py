@@ -71,10 +71,24 @@ def test_runs_are_listed_and_steered(run):
 
 
 @pytest.mark.parametrize("command", list(remote_commands()))
-def test_each_remote_command_presents_the_token(said, command, monkeypatch):
-    monkeypatch.setenv("MESH_TOKEN", "wrong")
+def test_each_remote_command_presents_the_token(said, command, mint, monkeypatch):
+    token = mint(board_write="in/")
+    monkeypatch.setenv("MESH_TOKEN", token[:-16] + "A" * 16)
     status, text = said(*command.split(), *NAMED[command])
     assert (status, "Unauthorized" in text) == (1, True), text
+
+
+@pytest.mark.parametrize("token", [None, "", "wrong"])
+def test_without_prefixes_a_write_still_goes_to_the_folder(said, token, monkeypatch):
+    if token is not None:
+        monkeypatch.setenv("MESH_TOKEN", token)
+    text = said("board", "put", "a", "1")[1]
+    assert ("$MESH_URL is ignored" in text, "mesh up" in text) == (True, True), text
+
+
+def test_a_bad_file_is_reported_before_a_missing_mesh(run, monkeypatch):
+    monkeypatch.delenv("MESH_URL")
+    assert "absent.jsonl" in run("board import absent.jsonl", 2)
 
 
 def test_a_token_with_prefixes_imports_and_exports(run, mint, monkeypatch):

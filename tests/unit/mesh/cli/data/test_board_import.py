@@ -1,5 +1,7 @@
 """An import that has stopped goes on where it was."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from mesh.cli.data import board_files
@@ -30,7 +32,7 @@ def run(tmp_path, monkeypatch):
     def run(keys, *errors, mesh="one", resume=True):
         board, path = Board(*errors), tmp_path / "entries.csv"
         path.write_text("key,value,ttl\n" + "".join(f"{key},1,1h\n" for key in keys))
-        BoardImport(board, mesh, path).run(resume=resume)
+        BoardImport(lambda: SimpleNamespace(board=board, mesh_id=mesh), path).run(resume=resume)
         return board.keys
 
     with pytest.raises(Refused):
