@@ -3,6 +3,8 @@
 Invariants:
     board-counts-once: when faults are over, a write with an identity has counted once at most,
         and exactly once if a try of it was acknowledged and no disk forgot anything.
+    board-delete-holds: when faults are over and no disk forgot anything, a counter has no addition
+        that an acknowledged delete has seen, and every acknowledged one that no delete has seen.
 """
 
 import random
@@ -35,6 +37,8 @@ GUARDED = "guarded"
 GUARD = Edit(f"mesh/policies/{GUARDED}", "put", encode({"roles": ["curator"]}))
 SMALL = ("add", "remove", "increment", "deposit")
 ONCE_LOG, ONCE_COUNTER = "once/log", "once/counter"
+BITS, BITS_LIMIT = "bits/{}", 6
+"""Counters to which each write adds a bit of its own, and the writes to each."""
 
 
 class BoardLoad(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
@@ -52,6 +56,8 @@ class BoardLoad(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     """Where only curators may write."""
     identified: int = 0
     """Further writes, which have an identity and are tried up to three times."""
+    deleted_counters: int = 0
+    """Further counters, each of which is deleted while other peers add to it."""
 
 
 class BoardClients:
@@ -66,6 +72,9 @@ class BoardClients:
         self._tries: dict[int, int] = {}
         self._acknowledged: set[int] = set()
         self._has_lost_writes = False
+        self._bits: dict[int, tuple[str, str, int]] = {}
+        """By request: the key, the action, and the bits that it adds or has seen."""
+        self._written: set[int] = set()
 
     def begin(self, world: World, duration_ns: int) -> None:
         """Plans all writes; liars' cores write too, and lie about it."""
@@ -79,6 +88,21 @@ class BoardClients:
             for attempt in range(self._rng.randint(1, 3)):
                 try_ = partial(self._try, world, Once(str(number), begun_ms, attempt))
                 world.after(at + self._rng.randrange(SECOND_NS), try_)
+        for number in range(self._load.deleted_counters):
+            at = self._rng.randrange(duration_ns)
+            for bit in range(BITS_LIMIT):
+                race = partial(self._race, world, BITS.format(number), 1 << bit)
+                world.after(at + self._rng.randrange(SECOND_NS), race)
+
+    def _race(self, world: World, key: str, bit: int) -> None:
+        """Adds a bit at one peer, and sometimes deletes the counter at another at that instant."""
+        running = [peer for peer in world.honest if peer.is_running]
+        peers = self._rng.sample(running, min(len(running), self._rng.choice((1, 1, 2))))
+        for peer, action in zip(peers, ("increment", "delete"), strict=False):
+            self._requests += 1
+            bits = bit if action == "increment" else _count_at(peer, key)
+            self._bits[self._requests] = (key, action, bits)
+            peer.submit(WriteBoard(self._requests, (Edit(key, action, encode(bit)),)))
 
     def _try(self, world: World, once: Once) -> None:
         if running := [peer for peer in world.honest if peer.is_running]:
@@ -129,12 +153,29 @@ class BoardClients:
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Notes which writes with an identity have to count."""
         self._has_lost_writes |= isinstance(event, DiskForgot)
+        if isinstance(event, BoardWritten) and event.request in self._bits:
+            self._written.add(event.request)
         if isinstance(event, BoardWritten) and event.request in self._tries:
             self._acknowledged.add(self._tries[event.request])
             world.coverage["a retry meets its receipt"] += event.writer != peer.peer
 
+    def _check_bits(self, peer: SimulatedPeer) -> None:
+        seen: dict[str, int] = {}
+        for key, action, bits in self._bits.values():
+            seen[key] = seen.get(key, 0) | (bits if action == "delete" else 0)
+        for key, action, bits in (self._bits[request] for request in sorted(self._written)):
+            count = _count_at(peer, key)
+            if count < 0 or bits & (count if action == "delete" else ~(count | seen[key])):
+                raise Violation(
+                    f"board-delete-holds: {peer.name} reads {count:b} at {key} after the {action} "
+                    f"of {bits:b}"
+                )
+
     def finish(self, world: World) -> None:
-        """Checks the writes with an identity at every peer."""
+        """Checks the deleted counters and the writes with an identity at every peer."""
+        for peer in world.honest:
+            if peer.core is not None and not self._has_lost_writes:
+                self._check_bits(peer)
         for peer in world.honest if self._acknowledged else ():
             if peer.core is None:
                 continue
@@ -148,3 +189,8 @@ class BoardClients:
             world.coverage["two tries of a write are merged"] += bool(
                 board.replica.receipts.repeated
             )
+
+
+def _count_at(peer: SimulatedPeer, key: str) -> int:
+    entry = None if peer.core is None else peer.core.board.read(key, 0)
+    return 0 if entry is None else msgspec.msgpack.decode(entry.value, type=int)

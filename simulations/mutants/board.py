@@ -11,6 +11,7 @@ from protocols.blackboard.values.receipts import Receipts
 from protocols.blackboard.values.replica import Rights
 from protocols.blackboard.write_behind import WriteBehind
 from protocols.blackboard.writes import remote_writes
+from protocols.blackboard.writes.edits import OpBuilder
 from protocols.blackboard.writes.local_writes import LocalWrites
 from protocols.blackboard.writes.remote_writes import RemoteWrites
 from protocols.blobs.replication import Replication
@@ -101,6 +102,16 @@ BOARD_MUTANTS: tuple[Mutant, ...] = (
     Mutant(
         "tries of a write that missed each other all count",
         lambda: patch.object(Receipts, "surplus", lambda *_: ()),
+        ("board-retries",),
+    ),
+    Mutant(
+        "a deleted sum gets no reset",
+        lambda: patch.object(OpBuilder, "_reset", nothing),
+        ("board-retries",),
+    ),
+    Mutant(
+        "a reset is collected although its series has survived",
+        lambda: patch.object(GarbageCollector, "_may_be_needed", nothing),
         ("board-retries",),
     ),
     Mutant(
