@@ -88,7 +88,7 @@ REACTIONS = (
     ("pending", "mesh_reaction_pending", "Number of keys that the reaction has yet to handle."),
     ("in_flight", "mesh_reaction_in_flight", "Number of the reaction's runs that have not ended."),
     ("done", "mesh_reaction_done_total", "Number of the reaction's runs that succeeded."),
-    ("failed", "mesh_reaction_failed_total", "Number of the reaction's runs that did not succeed."),
+    ("failed", "mesh_reaction_failed", "Number of the reaction's runs that are dead letters."),
 )
 COUNTERS = (
     ("accepted", "mesh_tasks_accepted", "Number of tasks that the peer accepted as leader.", ""),

@@ -89,6 +89,9 @@ class KeyVersions:
             elif entry.type == PHEROMONE:
                 version.level = msgspec.msgpack.decode(entry.value) / MILLION
                 version.value = encode(version.level)
+        else:
+            certain_ms = max(recorded.expired_ms, read_ms - self._clock.doubt_ms)
+            version.is_in_doubt = version.extent.expired_ms > certain_ms
         return version
 
     def _compared(self, ops: list[Op], recorded: Extent, read_ms: int) -> KeyVersion:

@@ -26,10 +26,11 @@ class SharedClock:
 
     Attributes:
         ahead_ms: how far it is ahead of this peer's wall clock, as of the last step.
+        doubt_ms: By how much it may be too fast, because half of the clocks are behind it.
     """
 
     def __init__(self) -> None:
-        self.ahead_ms = 0
+        self.ahead_ms = self.doubt_ms = 0
         self._least_ahead_ms = 0
         self._heard: dict[bytes, list[int]] = {}
         """What members' wall clocks showed, less this peer's monotonic one."""
@@ -53,6 +54,8 @@ class SharedClock:
         ahead = clocks[len(clocks) // 2] - own
         most = APART_MS if len(clocks) == 2 else abs(ahead)
         self.ahead_ms = ahead if CLOSE_MS <= abs(ahead) <= most else 0
+        doubt = clocks[len(clocks) // 2] - clocks[(len(clocks) - 1) // 2]
+        self.doubt_ms = doubt if CLOSE_MS <= doubt <= APART_MS else 0
         self._least_ahead_ms = min(self.ahead_ms, clocks[tolerated(len(clocks))] - own)
 
     def shared(self, now: Now) -> Now:

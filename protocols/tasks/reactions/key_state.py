@@ -7,6 +7,7 @@ queued  -> idle      the key has changed again, and is no longer selected
 running -> idle      its task has ended; it is looked at again if it became due meanwhile
 """
 
+from copy import copy
 from math import ceil, log2
 
 import msgspec
@@ -34,6 +35,7 @@ class KeyState(msgspec.Struct, array_like=True):
         below_ms: When a level that has had its task will have decayed to the threshold, unless it
             is raised. It is 0 once the level has been there.
         cause: The cause of the change that is due. A delete may be collected before its task.
+        has_failed: Its last task is a dead letter, whose redrive needs this row.
     """
 
     extent: Extent = Extent()
@@ -45,16 +47,35 @@ class KeyState(msgspec.Struct, array_like=True):
     ticket: int = 0
     below_ms: int = 0
     cause: bytes = b""
+    has_failed: bool = False
 
 
 def observe(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: Where) -> None:
     """Record a version, and decide whether it is due.
 
-    The leader's copy must include the recorded version, unless that has been given up as lost.
+    The leader's copy must include the recorded version, unless that has been given up as lost. It
+    may still come back then, so the row remembers it until another value gets a task.
     """
     if not version.is_included and _is_from_before(state, version):
-        state.is_due = False  # The row stays as it is, in case the lost version does come back.
-        return
+        state.is_due = False
+    elif not version.is_included and version.digest not in (b"", state.handled):
+        trial = copy(state)
+        _record(trial, version, terms, where)
+        state.is_due = trial.is_due
+    else:
+        _record(state, version, terms, where)
+
+
+def goes_back(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: Where) -> bool:
+    """Return whether a state from before the handled version would get a task."""
+    if version.is_new or not state.handled:
+        return False
+    trial = copy(state)
+    observe(trial, version, terms, where)
+    return trial.is_due
+
+
+def _record(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: Where) -> None:
     state.extent = version.extent
     if not version.digest:
         state.below_ms = 0
@@ -85,6 +106,7 @@ def note_cause(state: KeyState, version: KeyVersion, link: Link, was_due: bool) 
 def start(state: KeyState, version: KeyVersion, terms: ReactionTerms, task: str) -> None:
     """Record that a version has got its task."""
     state.handled, state.task, state.is_running, state.is_due = version.digest, task, True, False
+    state.extent, state.has_failed = version.extent, False
     state.recent = (*state.recent, version.digest)[-RECENT_LIMIT:]
     state.below_ms, state.cause = _below_ms(version, terms.above), b""
 

@@ -7,6 +7,7 @@ Invariants:
     one-task-a-key: a reaction has at most one task that holds each key.
 """
 
+from collections import Counter
 from collections.abc import Iterator
 from copy import copy
 
@@ -26,9 +27,11 @@ from protocols.tasks.options import TaskSpec
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
-from protocols.tasks.reactions.key_state import KeyState, note_cause, observe, start
+from protocols.tasks.reactions.key_state import KeyState, goes_back, note_cause, observe, start
 from protocols.tasks.reactions.share import REACTIONS, ReactionProgress, Share, partition_of_key
 from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.index import BY_STATE
+from protocols.tasks.rows.kinds import Kind
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
@@ -41,7 +44,7 @@ VALUE_BYTES = 1024 * 1024
 """The largest value that a task is given. Only a set, a map or a log can be larger."""
 LOST_NS, AWAY_NS = 30 * SECOND_NS, 600 * SECOND_NS
 """How long a leader waits for a recorded version that its copy lacks. The longer time applies
-while it is still catching up, and before it goes back to an older state while a peer is away."""
+while it is still catching up, and while a peer is away and the key has no newer write."""
 RETRY_NS = 100 * MILLISECOND_NS
 """The shortest pause before such a key is looked at again. It grows with the wait."""
 OPS_PER_EVENT = KEYS_PER_EVENT = 16
@@ -144,6 +147,18 @@ class Reactions(Feeder[Share]):
                 shares[partition] = share
             share.declare(skill, terms)
 
+    def dead_letters(self, partition: int) -> Counter[str]:
+        """Return how many dead letters of each skill a partition still keeps."""
+        counts = Counter(
+            task.envelope.skill
+            for task in self._store.tasks.values()
+            if task.state == DEAD and task.partition == partition
+        )
+        index = self._partitions.by_number[partition].index
+        for range_ in index.ranges(BY_STATE + DEAD.encode()):
+            counts[Kind.of_range(range_).skill] += index.counts[range_]
+        return counts
+
     def why_stalled(self, share: Share) -> str:
         """Return why a reaction, or one of its keys, cannot go on, or ""."""
         name = share.terms.name
@@ -157,7 +172,11 @@ class Reactions(Feeder[Share]):
                 "them; give it the same skill and arguments everywhere, or use several names"
             )
         if share.behind:
-            return "its leader's copy of the blackboard lacks writes that an earlier leader saw"
+            return (
+                "its leader's copy of the blackboard lacks writes that an earlier leader saw, or "
+                "the clocks disagree on an expiry; start the peers that are away, or use `mesh "
+                "revoke` if they are gone for good"
+            )
         return self._why_stuck(share)
 
     # Looking at keys.
@@ -244,6 +263,8 @@ class Reactions(Feeder[Share]):
             share.progress.started += 1
         share.set_queued(key, state, is_ready and group is None)
         is_collected = not version.live_ops and version.is_included and not is_behind
+        if is_collected and state.has_failed:
+            is_collected = not self._partitions.has(state.task, share.partition)
         is_needed = state.is_due or state.is_running or (stored is not None and not is_collected)
         if (row := state if is_needed else None) != stored:
             self._partitions.change(share.partition)
@@ -251,15 +272,28 @@ class Reactions(Feeder[Share]):
         return group
 
     def _is_behind(self, share: Share, state: KeyState, version: KeyVersion, now: int) -> bool:
-        """Return whether this copy may show an older state of a key than the recorded one."""
+        """Return whether this copy may show an older state than recorded, or a false expiry."""
+        if version.is_in_doubt:
+            return True
         if version.is_included and version.is_explained:
             return False
         if version.digest and version.digest == state.handled:
             return False
         if not version.is_included:
-            return not self._is_lost(share, version, now)
+            # After a task for an older state, the handled version would need a second one.
+            is_back = goes_back(state, version, share.terms, share.where)
+            must_wait = is_back and self._may_return(share, now)
+            return must_wait or not self._is_lost(share, version, now)
         waited = 0 if share.behind_since is None else now - share.behind_since
         return self._board.is_catching_up(now) and waited < AWAY_NS
+
+    def _may_return(self, share: Share, now: int) -> bool:
+        """Return whether a peer is away, or has not been back for long enough to hand over ops."""
+        if self._leaders.away():
+            share.whole_since = None
+        elif share.whole_since is None:
+            share.whole_since = now
+        return share.whole_since is None or now - share.whole_since < LOST_NS
 
     def _is_lost(self, share: Share, version: KeyVersion, now: int) -> bool:
         """Return whether to stop waiting for the ops that an earlier leader has recorded."""
@@ -327,8 +361,7 @@ class Reactions(Feeder[Share]):
         """Give a redriven task its key back. If a later task has had that key, cancel it."""
         self._partitions.change(task.partition)
         state = share.get(change.key) or KeyState()
-        was_deleted = share.terms.deletes and not change.is_deleted
-        is_superseded = state.task != task.id if state.task else was_deleted
+        is_superseded = state.task != task.id
         share.progress.failed = max(0, share.progress.failed - 1)
         if is_superseded:
             text = (
@@ -337,7 +370,7 @@ class Reactions(Feeder[Share]):
             )
             self._attempts.stop(task, CANCELLED, "Superseded", text, now)
         else:
-            state.task, state.is_running = task.id, True
+            state.is_running, state.has_failed = True, False
             share.set_queued(change.key, state, is_queued=False)
             share.put(change.key, state)
             share.progress.started += 1
@@ -365,7 +398,7 @@ class Reactions(Feeder[Share]):
             return
         self._partitions.change(task.partition)
         state = share.get(event.key) or KeyState()
-        state.is_running = False
+        state.is_running, state.has_failed = False, task.state == DEAD
         share.put(event.key, state)
         share.progress.started -= 1
         share.progress.done += task.state == DONE

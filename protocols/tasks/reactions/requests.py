@@ -1,6 +1,7 @@
 """The requests about reactions that each leader answers; see `handlers/partition_handlers.py`."""
 
 import msgspec
+from msgspec.structs import replace
 
 from mesh.topic_format import Count, Name
 from protocols.errors import Refused
@@ -55,7 +56,12 @@ class ReactionRequests:
 
     def list_reactions(self, partition: Partition) -> ShareList:
         """Describe the stored reactions, and the declared ones for which there is no room."""
-        views = [self._view(share) for share in self._reactions.of_partition(partition.number)]
+        shares = self._reactions.of_partition(partition.number)
+        has_failures = any(share.progress.failed for share in shares)
+        dead: dict[str, int] = (
+            self._reactions.dead_letters(partition.number) if has_failures else {}
+        )
+        views = [self._view(share, dead.get(share.progress.skill, 0)) for share in shares]
         full = (
             f"there are {REACTIONS_LIMIT} reactions already; remove some with `mesh reactions rm`"
         )
@@ -83,9 +89,11 @@ class ReactionRequests:
             self._reactions.hosts_changed(now)  # Another one may have waited for its place.
         return self.list_reactions(partition)
 
-    def _view(self, share: Share) -> ShareView:
+    def _view(self, share: Share, dead_letters: int) -> ShareView:
+        # The stored count still includes the dead letters that have expired or were erased.
+        progress = replace(share.progress, failed=min(share.progress.failed, dead_letters))
         return ShareView(
-            share.terms.name, share.terms.prefix, share.progress,
+            share.terms.name, share.terms.prefix, progress,
             len(share.changed.keys() | share.behind), share.is_scanning,
             self._reactions.why_stalled(share),
         )  # fmt: skip

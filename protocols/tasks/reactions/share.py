@@ -55,8 +55,9 @@ class Share:
 
     Attributes:
         led_since: When this leader took it over.
+        whole_since: Since when it has seen no peer away, or None if it saw one last.
         changed: The keys that the change feed has named, oldest first.
-        behind: The keys whose recorded versions this peer's copy lacks, since `behind_since`.
+        behind: The keys that this peer's copy or clock cannot judge yet, since `behind_since`.
     """
 
     def __init__(
@@ -79,6 +80,7 @@ class Share:
         self.recent = 0
         self.refusal = ""
         self.led_since = now
+        self.whole_since: int | None = now
         self.changed: OrderedDict[str, None] = OrderedDict()
         self.behind: dict[str, None] = {}
         self.behind_since: int | None = None

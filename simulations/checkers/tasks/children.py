@@ -17,7 +17,7 @@ Invariants:
     history-keeps-children: a workflow's child is stopped only when the workflow is to end, or where
         it is in a race or fails fast. No such child outlives the workflow's result.
     redriven-goes-on: a dead letter that was redriven is not stopped for what had become of its
-        parents before.
+        parents before. That of a reaction is stopped only if its key has had a later task.
     resumed-by-redrive: a child that had ended is resumed only by the redrive of a task above it.
     current-attempt-alone: no other attempt than the task's newest has steps kept.
     shared-stops-last: a child with a key goes on as long as somebody awaits it, and no longer.
@@ -153,6 +153,9 @@ class ChildrenFollow:
                     if kept.state == "cancelled" and not kept.is_cancelled:
                         kept.state = ""  # nobody had asked for it any more, and now somebody does
                     self._link(event.parent, task)
+            case TasksAccepted():
+                for task in event.tasks:
+                    self._of(task)  # `_has_successor` needs their order.
             case ChildTold():
                 if not world.promises.may_repeat(event.task):
                     self._told(world, event)
@@ -340,7 +343,9 @@ class ChildrenFollow:
         if message.startswith(SUPERSEDED):  # What became of its undo steps may follow.
             world.coverage["a child stops, since its parent had returned elsewhere"] += 1
             kept.is_cancelled = True
-        if settled.error_kind == "Superseded" and kept.redriven_at > 0 and not kept.parents:
+        if state == CANCELLED and settled.error_kind == "Superseded" and not kept.is_cancelled:
+            if not (kept.redriven_at and self._has_successor(world, task)):
+                raise Violation(f"redriven-goes-on: no later task has had the key of {task}")
             world.coverage["a redriven reaction stops, since its key has had a later task"] += 1
             kept.is_cancelled = True
         # A redrive that finishes the undo steps of a stopped child ends it in the same way again.
@@ -352,6 +357,17 @@ class ChildrenFollow:
         if state == CANCELLED and not (kept.is_cancelled or is_again):
             # What its parent's attempt ended with is told right after.
             world.after(MILLISECOND_NS, partial(self._had_reason, world, task, kept))
+
+    def _has_successor(self, world: World, task: str) -> bool:
+        """Return whether the reaction that made a task has made a later one for the same key."""
+
+        def subject(each: str) -> tuple[str, str] | None:
+            tags = next((dict(view.tags) for _, view in world.views(each)), {})
+            return (tags["reaction"], tags["key"]) if {"reaction", "key"} <= tags.keys() else None
+
+        own, tasks = subject(task), list(self._tasks)
+        later = [each for each in tasks[tasks.index(task) + 1 :] if not self._tasks[each].parents]
+        return own is not None and own in map(subject, later)
 
     def _had_reason(self, world: World, task: str, kept: Kept) -> None:
         """Nobody cancelled this one: whoever called it no longer wants it."""

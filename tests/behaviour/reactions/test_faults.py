@@ -5,7 +5,7 @@ from functools import partial
 
 import pytest
 
-from mesh import Agent, Context, Refused
+from mesh import Agent, Context, NoRetry, Refused
 from mesh.core.commands import ShowSoftware
 from mesh.core.settings import CoreSettings
 from mesh.testing import local_mesh
@@ -15,6 +15,7 @@ from protocols.blackboard.messages import Delta, Push
 from protocols.machine import SECOND_NS
 from protocols.tasks.lifecycle import feeder
 from protocols.tasks.reactions import reactions, share
+from protocols.tasks.routing.leaders import Leaders
 from protocols.versions import Software
 from simulations.world.replica_disks import image_of, replicas_in
 from simulations.world.world import World
@@ -264,3 +265,79 @@ def test_nothing_is_stored_or_run_until_the_upgrade_is_finalised():
         assert (seen, rows(mesh), mesh.client.reactions()) == ([], 0, [])
         mesh.world.peers[0].submit(ShowSoftware(Software()))
         assert settled(mesh)["done"] == 12
+
+
+@pytest.mark.parametrize(
+    ("where", "is_revoked"), [(None, False), (None, True), ({"$gt": 1}, False)]
+)
+def test_a_version_that_returns_after_a_long_time_gets_no_second_task(
+    dropped, monkeypatch, where, is_revoked
+):
+    monkeypatch.setattr(reactions, "LOST_NS", 10 * SECOND_NS)
+    monkeypatch.setattr(reactions, "AWAY_NS", 10 * SECOND_NS)
+    agent, seen = watching(where=where)
+    with TokenMesh(agents=agent) as mesh:
+        mesh.client.pause(reaction="watch")
+        put(mesh, 1)
+        mesh.run(1)
+        dropped.update((Push, Delta))
+        put(mesh, 2, "peer-3")
+        mesh.client.resume(reaction="watch")
+        settled(mesh)
+        ahead = values(seen)[2]
+        assert ahead
+        mesh.kill("peer-3")
+        dropped.clear()
+        mesh.run(30)
+        assert where or "mesh revoke" in settled(mesh, pending=ahead)["stalled"]
+        if is_revoked:
+            monkeypatch.setattr(Leaders, "away", lambda _: [])
+            settled(mesh)
+            assert values(seen)[1] == 12
+        else:
+            mesh.restart("peer-3")
+            mesh.run(20)
+            assert values(seen)[2] == 12
+
+
+@pytest.mark.parametrize("skew", [-600, 600])
+def test_a_wrong_clock_neither_repeats_nor_invents_an_expiry(skew):
+    agent, seen = watching(deletes=True)
+    with TokenMesh(agents=agent) as mesh:
+        mesh.world.peers[2].clocks.jump(skew * SECOND_NS)
+        mesh.run(30)
+        for key in KEYS:
+            mesh.client.board.put(f"jobs/{key}", 1, ttl=60)
+        settled(mesh)
+        for fault in (mesh.kill, mesh.restart):
+            for peer in mesh.peers:
+                fault(peer)
+        settled(mesh)
+        mesh.kill("peer-2")
+        mesh.run(20)
+        assert values(seen) == {1: 12}
+        mesh.restart("peer-2")
+        mesh.run(60)
+    assert values(seen) == {1: 12, None: 12}
+
+
+def test_a_redrive_knows_of_later_tasks_even_after_the_entry_is_collected():
+    agent, seen, broken = Agent("a"), [], {1}
+
+    @agent.on("jobs/")
+    async def pay(ctx: Context, key: str, value: int) -> None:
+        if value in broken:
+            raise NoRetry("a bug")
+        seen.append((key, value))
+
+    with TokenMesh(peers=1, agents=agent) as mesh:
+        for value, keys in ((1, "ab"), (2, "b")):
+            put(mesh, value, "peer-1", keys)
+            settled(mesh)
+        for key in "ab":
+            mesh.client.board.delete(f"jobs/{key}")
+        mesh.run_until(lambda: mesh.world.peers[0].core.board.replica.state("jobs/b") is None, 600)
+        broken.clear()
+        mesh.client.redrive(all=True)
+        assert (settled(mesh)["failed"], rows(mesh, b"k")) == (0, 0)
+    assert seen == [("jobs/b", 2), ("jobs/a", 1)]

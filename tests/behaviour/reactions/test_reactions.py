@@ -261,3 +261,34 @@ def test_a_loop_through_deletes_of_a_counter_stops_at_the_hop_limit():
         mesh.run(3)
         (row,) = mesh.client.reactions()
         assert (row["done"], row["failed"]) == (6, 1)
+
+
+def test_a_dead_letter_that_is_gone_no_longer_counts_as_failed():
+    agent = Agent("a")
+
+    @agent.on("jobs/")
+    async def work(value: int) -> None: ...
+
+    with LocalMesh(peers=1, agents=agent) as mesh:
+        mesh.client.board.put_many({"jobs/a": "one", "jobs/b": "two"})
+        assert settled(mesh)["failed"] == 2
+        mesh.run(120)
+        mesh.client.erase(mesh.client.tasks("dead")[0]["task"])
+        assert settled(mesh)["failed"] == 1
+
+
+def test_a_fork_has_its_originals_value_and_neither_takes_nor_frees_the_key():
+    agent, seen = Agent("a"), []
+
+    @agent.on("jobs/")
+    async def work(ctx: Context, value: int) -> None:
+        await ctx.sleep(30 if value == 2 else 1)
+        seen.append(value)
+
+    with LocalMesh(agents=agent) as mesh:
+        for value in (1, 2, 3):
+            mesh.client.board.put("jobs/a", value)
+            mesh.run(3)
+        mesh.client.fork(mesh.client.tasks("done")[0]["task"], "0")
+        assert settled(mesh)["done"] == 3
+    assert seen == [1, 1, 2, 3]

@@ -72,7 +72,7 @@ def test_the_commands_and_the_metrics_show_what_is_pending_and_what_failed(mesh)
     collector.close()
     values = {(each.name, each.labels.get("reaction")): each.value for each in samples}
     assert values["mesh_reaction_pending", "review"] == 1
-    assert values["mesh_reaction_failed_total", "appeal"] == 1
+    assert values["mesh_reaction_failed", "appeal"] == 1
 
 
 def test_a_failed_reaction_and_an_entry_lead_to_their_trace(page):
