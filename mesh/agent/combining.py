@@ -35,6 +35,10 @@ OTHER = "another answer"
 """The option with which a person rejects all answers of an escalated deliberation."""
 SHOWN = 60
 """The number of characters of each answer that are shown in a person's list of options."""
+UNTRACED = (
+    "ctx.combine cannot tell which calls these answers came from, so their confidence may be "
+    "missing or wrong: get them with ctx.consult, or pass the list from ctx.gather or ctx.map"
+)
 
 
 class Answer(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -124,7 +128,10 @@ async def combine(ctx: "Context", answers: Iterable[Any], how: How) -> Any:
         TypeError, ValueError: `how` is invalid, there is no answer, or the judge did not return the
             index of an answer.
     """
-    rated = confidence.restored(answers)
+    rated, is_guess = confidence.restored(answers)
+    is_weighed = how.weigh == CONFIDENCE if isinstance(how, Vote) else how != ALL
+    if is_weighed and (is_guess or (ctx.has_rated_calls and _are_bare(rated))):
+        ctx.log(UNTRACED, "warning")
     given = [_answer(each, stated=stated) for each, stated in rated if each is not None]
     match how:
         case str() if how == ALL:
@@ -136,6 +143,11 @@ async def combine(ctx: "Context", answers: Iterable[Any], how: How) -> Any:
         case Deliberate():
             return await _deliberate(ctx, given, how)
     raise TypeError(f"how= takes {ALL!r}, Best, Vote or Deliberate, not {how!r}")
+
+
+def _are_bare(rated: list[tuple[Any, float | None]]) -> bool:
+    """Whether there are answers, and all are plain values without a confidence."""
+    return bool(rated) and all(s is None and _answer(each).value is each for each, s in rated)
 
 
 async def consult(ctx: "Context", skill: SkillLike, inputs: Mapping[str, Any]) -> Answer:

@@ -172,6 +172,8 @@ class Context(Publishing):
         self.written_to = {}
         self.meter = Meter()
         self.missing: list[str] = []
+        self._is_rated = [False]  # It is shared with the copies that `options` makes.
+        confidence.begin_attempt()
         self.task = job.task
         self.attempt = job.attempt
         self.skill = job.skill
@@ -381,8 +383,8 @@ class Context(Publishing):
 
         Args:
             answers: Plain values, or `Answer` objects, which add an author, a confidence and a
-                reason. None values are skipped. A list that `gather` or `map` returned brings the
-                confidence of each `Result` with it.
+                reason. None values are skipped. A value that a call returned in a `Result` keeps
+                that confidence.
             how: ``"all"`` to get a list of the answers in order, or a `Best`, `Vote` or
                 `Deliberate`.
         """
@@ -722,6 +724,17 @@ class Context(Publishing):
         step_runner = self._step_runner
         return step_runner is None or step_runner.mesh_version >= confidence.CONFIDENCE_SINCE
 
+    @property
+    def has_rated_calls(self) -> bool:
+        """Whether any call of this attempt has stated a confidence. Internal."""
+        return self._is_rated[0]
+
+    def _confidence_of(self, child: "Child") -> float | None:
+        if (stated := child.confidence) is None or not self.sees_confidence:
+            return None
+        self._is_rated[0] = True
+        return stated
+
     def joined_error(self, errors: Sequence[Exception]) -> Exception:
         """Returns the first error, for which a redrive then repeats all these calls. Internal."""
         if self._step_runner is not None:
@@ -731,14 +744,12 @@ class Context(Publishing):
     def _returned(self, values: list[Any], children: list["Child"]) -> Any:
         """The value of a single call, whose confidence is noted for whoever awaits it."""
         (value,) = _raised(values)
-        confidence.note(value, children[0].confidence if self.sees_confidence else None)
+        confidence.note(value, self._confidence_of(children[0]))
         return value
 
     def _rated(self, values: list[Any], children: list["Child"]) -> list[Any]:
         """The values of a `map`, in a list that remembers their confidence."""
-        if not self.sees_confidence:
-            return values
-        return confidence.attached(values, [child.confidence for child in children])
+        return confidence.attached(values, list(map(self._confidence_of, children)))
 
     async def _next_parts(self, child: "Child", reader: StreamReader) -> dict[str, Any] | None:
         """The next answer with parts of a child's stream; None when the child has ended."""

@@ -289,6 +289,6 @@ def test_a_fork_has_its_originals_value_and_neither_takes_nor_frees_the_key():
         for value in (1, 2, 3):
             mesh.client.board.put("jobs/a", value)
             mesh.run(3)
-        mesh.client.fork(mesh.client.tasks("done")[0]["task"], "0")
+        mesh.client.fork(mesh.client.tasks("done")[0]["task"], "1")
         assert settled(mesh)["done"] == 3
     assert seen == [1, 1, 2, 3]

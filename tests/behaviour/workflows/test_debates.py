@@ -89,6 +89,16 @@ async def consults(ctx: Context) -> list:
     return [answer.by, answer.confidence, await ctx.combine(both, Vote("confidence"))]
 
 
+@agent.workflow(strict=True)
+async def by_hand(ctx: Context) -> list:
+    gathered = await ctx.gather(ctx.call(unsure, **ASKED), ctx.call(sure, **ASKED))
+    called = [await ctx.call(skill, **ASKED) for skill in (unsure, sure)]
+    votes = [(True, 0.1), (True, 0.2), (False, 0.9)]
+    flags = [await ctx.call(says, value=value, confidence=stated) for value, stated in votes]
+    lists = [called, gathered[:], flags, flags[1:], [each.upper() for each in called]]
+    return [await ctx.combine(each, Vote("confidence")) for each in lists]
+
+
 @agent.workflow(strict=True, retries=0)
 async def debate(ctx: Context, how: dict, when: dict | None = None, deadline: float = 0) -> Any:
     escalate = False if when is None else Escalate(**when)
@@ -123,6 +133,13 @@ def after_a_restart(mesh):
 def test_confidence_decides_alike_at_first_after_a_restart_and_in_an_export():
     with LocalMesh(agents=agent, seed=2) as mesh:
         assert after_a_restart(mesh) == ["hold", "hold", "hold", False]
+
+
+def test_a_list_that_is_built_by_hand_keeps_its_confidence_or_logs_a_warning(mesh):
+    handle = mesh.client.submit("by_hand")
+    assert handle.result() == ["hold", "hold", False, False, "SHIP"]
+    assert sum("ctx.consult" in line.text for line in mesh.logs) == 2
+    replay(mesh.client.export(handle.id), agent)
 
 
 def test_a_run_from_before_the_upgrade_replays_as_it_ran(monkeypatch):

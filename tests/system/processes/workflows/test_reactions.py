@@ -2,6 +2,7 @@
 
 import pytest
 
+from tests.support.processes.fleet import invite, started
 from tests.support.processes.rig import LocalMesh, local_mesh, until
 
 AGENT = """
@@ -12,6 +13,18 @@ agent = Agent("clerk")
 @agent.on("jobs/", deletes=True)
 async def note(ctx: Context, key: str, value: int | None) -> None:
     await ctx.board.append("seen/" + key, ["old", value])
+"""
+
+ASKING = """
+from mesh import Agent, Context
+
+agent = Agent("clerk")
+
+@agent.on("jobs/")
+async def note(ctx: Context, key: str, value: int) -> None:
+    if value == 1:
+        await ctx.ask("Go on?")
+    await ctx.board.append("seen/" + key, [value, await ctx.board.get(ctx.change.key)])
 """
 
 
@@ -52,5 +65,34 @@ def test_each_version_is_handled_once_across_a_reload_a_kill_and_a_restore(tmp_p
             client.board.put("jobs/2", 3)
             handled(client, 23)
             assert client.board.get("seen/jobs/1") == [["old", 1], ["new", None]]
+    finally:
+        restored.down()
+
+
+@pytest.mark.slow
+def test_a_task_that_began_at_a_remote_worker_keeps_its_key_across_a_restore(tmp_path):
+    file, backups = tmp_path / "clerk.py", str(tmp_path / "backups")
+    file.write_text(ASKING)
+    with (
+        local_mesh(tmp_path, 1) as mesh,
+        mesh.client() as client,
+        started(invite(mesh), agents=str(file)),
+    ):
+        client.board.put("jobs/a", 0)
+        handled(client, 1)
+        client.board.put("jobs/a", 1)
+        until(client.questions, "the question")
+        client.board.put("jobs/a", 2)
+        mesh.cli("backup", backups)
+
+    restored = LocalMesh(tmp_path / "restored")
+    restored.cli("restore", backups, "--agents", str(file))
+    try:
+        restored.up()
+        with restored.client() as client:
+            until(client.questions, "the question")
+            client.answer(client.questions()[0]["id"], "yes")
+            handled(client, 3)
+            assert client.board.get("seen/jobs/a") == [[0, 0], [1, 2], [2, 2]]
     finally:
         restored.down()
