@@ -13,7 +13,12 @@ Invariants:
 import itertools
 from collections.abc import Iterable, Iterator
 
-from protocols.blackboard.log.kept_segments import CHAIN_BYTES, DOT_BYTES, KeptSegments
+from protocols.blackboard.log.kept_segments import (
+    CHAIN_BYTES,
+    DOT_BYTES,
+    KeptSegments,
+    check_segments,
+)
 from protocols.blackboard.log.segments import (
     NO_HEADER,
     Header,
@@ -25,7 +30,6 @@ from protocols.blackboard.log.segments import (
 from protocols.blackboard.log.version_vectors import CHAINS_LIMIT, Chain, IntervalSet
 from protocols.blackboard.parameters import GENERATIONS_LIMIT
 from protocols.blackboard.storage.rows import Rows
-from protocols.blackboard.storage.tables import PRUNED, SEGMENTS
 from protocols.errors import Malformed
 
 
@@ -162,9 +166,4 @@ class Chains:
 
     def check(self) -> None:
         """Asserts the invariants."""
-        segments = hashes = 0
-        for segment in self.segments():
-            segment.check()
-            segments, hashes = segments + 1, hashes + segment.hashes
-        for table, count in (SEGMENTS, segments), (PRUNED, hashes):
-            assert count == len(list(self._rows.under(table))), "board-tree-is-whole: spare rows"
+        check_segments(self._rows)

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
-from protocols.blackboard.log.merkle import Place, PrunedTree, merged_upwards, widths
+from protocols.blackboard.log.merkle import Place, PrunedTree, merged_upwards, pruned_places, widths
 from protocols.blackboard.log.segments import (
     Header,
     Segment,
@@ -26,6 +26,7 @@ from protocols.blackboard.storage.tables import HELD, LEAVES, PRUNED, SEGMENTS, 
 from protocols.wire import encode
 
 CHAIN_BYTES, NUMBER_BYTES, HEADER_HASH_BYTES = 4, 8, 16
+SEEN_CELLS_LIMIT = 16
 DOT_BYTES = CHAIN_BYTES + NUMBER_BYTES
 """The ids of ops and segments begin with a chain and a number."""
 
@@ -37,16 +38,35 @@ _decode_signed = msgspec.msgpack.Decoder(SignedHeader).decode
 def read_op(rows: Rows, op_id: bytes) -> bytes | None:
     """Return the bytes of an op, or None if it is not kept."""
     leaf = rows.get(LEAVES + op_id)
-    return None if leaf is None else _bytes_of(rows, op_id, _decode_leaf(leaf)[3])
+    return None if leaf is None else _bytes_of(rows, op_id, _decode_leaf(leaf)[3], {})
 
 
-def _bytes_of(rows: Rows, op_id: bytes, cell: bytes) -> bytes:
-    for encoded in read_cell(rows, cell):
-        if op_hash(encoded) == op_id[DOT_BYTES:]:
-            return encoded
-    found = rows.get(HELD + op_id) or rows.get(SET_ASIDE + op_id)
+def _bytes_of(
+    rows: Rows, op_id: bytes, cell: bytes, seen: dict[bytes, dict[bytes, bytes]]
+) -> bytes:
+    """`seen` has the ops of crowded cells by their hashes, so that those are read only once."""
+    if (ops := seen.get(cell)) is None:
+        ops = {op_hash(encoded): encoded for encoded in read_cell(rows, cell)}
+        if len(ops) > 1:
+            if len(seen) >= SEEN_CELLS_LIMIT:
+                seen.clear()
+            seen[cell] = ops
+    found = ops.get(op_id[DOT_BYTES:]) or rows.get(HELD + op_id) or rows.get(SET_ASIDE + op_id)
     assert found is not None, "board-live-is-signed: a kept op is neither live nor held"
     return found
+
+
+def check_segments(rows: Rows) -> None:
+    """Assert that each segment keeps an op, and has a hash for exactly those that it does not."""
+    held: dict[tuple[bytes, int], list[int]] = {}
+    for _, leaf in rows.under(LEAVES):
+        segment_id, at, count, _ = _decode_leaf(leaf)
+        held.setdefault((segment_id, count), []).append(at)
+    expected = [SEGMENTS + segment_id for segment_id, _ in held]
+    for (segment_id, count), places in held.items():
+        expected += [_pruned_key(segment_id, each) for each in pruned_places(count, places)]
+    found = [key for table in (PRUNED, SEGMENTS) for key, _ in rows.under(table)]
+    assert found == sorted(expected), "board-tree-is-whole"
 
 
 class KeptSegments:
@@ -70,12 +90,13 @@ class KeptSegments:
     def from_number(self, first: int, last: int = 2**62) -> Iterator[Segment]:
         """Yield the segments that keep an op with one of these numbers, in order."""
         ahead: dict[bytes, None] = {}
+        seen: dict[bytes, dict[bytes, bytes]] = {}
         for key, leaf in self.leaves(first, last):
             segment_id = _decode_leaf(leaf)[0]
             if segment_id not in ahead:
                 dot = key[1 : 1 + DOT_BYTES]
                 ahead = {each: None for each in (*ahead, segment_id) if each >= dot}
-                yield self._load(segment_id)
+                yield self._load(segment_id, seen)
 
     def unkept(self, segment: Segment) -> list[int]:
         """Return the numbers of those ops of a segment that are not kept, in order."""
@@ -103,7 +124,7 @@ class KeptSegments:
         segment_id = self.id_of(header.last, header_hash(segment.signed)[:HEADER_HASH_BYTES])
         numbers = {int.from_bytes(each[CHAIN_BYTES:DOT_BYTES]): each for each in cells}
         if header.first <= self.last and rows.get(SEGMENTS + segment_id):
-            other, segment = segment, self._load(segment_id)
+            other, segment = segment, self._load(segment_id, {})
             for place, _ in segment.pruned():
                 rows.delete(_pruned_key(segment_id, place))
             segment.merge(other, numbers)
@@ -137,7 +158,7 @@ class KeptSegments:
         """Yield the rows of the kept ops with these numbers."""
         return self._rows.scan(LEAVES + self.id_of(first), LEAVES + self.id_of(last + 1))
 
-    def _load(self, segment_id: bytes) -> Segment:
+    def _load(self, segment_id: bytes, seen: dict[bytes, dict[bytes, bytes]]) -> Segment:
         rows = self._rows
         row = rows.get(SEGMENTS + segment_id)
         assert row is not None, "board-live-is-signed: an op without its header"
@@ -146,7 +167,7 @@ class KeptSegments:
         for key, leaf in self.leaves(header.first, header.last):
             its_segment, at, _, cell = _decode_leaf(leaf)
             if its_segment == segment_id:
-                ops[at] = _bytes_of(rows, key[1:], cell)
+                ops[at] = _bytes_of(rows, key[1:], cell, seen)
         hashes: Iterable[bytes] = ()
         if len(ops) < header.count:
             hashes = [value for _, value in rows.under(PRUNED + segment_id)]

@@ -3,6 +3,7 @@
     python -m tests.benchmarks.data.shared_memory --documents 30000 300000 --beside OTHER/bin/python
 
 A document has 2 kB of text and an embedding of 384 numbers. One mesh grows through all the sizes.
+`board_search` measures searching.
 `--beside` first measures the small writes of another release, with an empty blackboard.
 """
 
@@ -26,6 +27,7 @@ DIMENSIONS, BATCH, TEAMS = 384, 100, 100
 WRITES, WATCHED = 1000, 200
 AHEAD_KEYS = 2000
 """Loading waits for a peer that is this far behind."""
+IDLE_SHARE, SETTLING_S = 0.06, 300
 WORDS = [f"word{number:04}" for number in range(10_000)]
 
 
@@ -42,6 +44,7 @@ def measure(sizes: Sequence[int], peers: int) -> Iterator[Figure]:
         for loaded, size in zip([0, *sizes], sizes, strict=False):
             label, spent = f"{size} documents", _processor_s(folder)
             yield from load(folder, label, loaded, size)
+            _wait_until_idle(folder)
             each_us = (_processor_s(folder) - spent) / (size - loaded) / peers * 1e6
             yield Figure(f"{label}: a peer's processor time to load one", each_us, "µs", "")
             yield from small_writes(folder, label)
@@ -100,6 +103,7 @@ def load(folder: Path, label: str, first: int, end: int) -> Iterator[Figure]:
 def small_writes(folder: Path, label: str) -> Iterator[Figure]:
     """Put small values one at a time, and then watch more of them from the last peer."""
     with clients(folder) as (writer, *_), clients(folder) as (*_, watcher):
+        _wait_until_idle(folder)
         writer.board.put("small/first", 0)
         spent, began = _processor_s(folder), time.monotonic()
         for number in range(WRITES):
@@ -126,6 +130,14 @@ def _processes(folder: Path) -> list[psutil.Process]:
 
 def _processor_s(folder: Path) -> float:
     return sum(sum(process.cpu_times()[:4]) for process in _processes(folder))
+
+
+def _wait_until_idle(folder: Path) -> None:
+    """Let the peers finish starting, or indexing what has been loaded."""
+    spent, ends = 0.0, time.monotonic() + SETTLING_S
+    while (now := _processor_s(folder)) - spent > IDLE_SHARE and time.monotonic() < ends:
+        spent = now
+        time.sleep(1)
 
 
 def _memory_mb(folder: Path) -> float:

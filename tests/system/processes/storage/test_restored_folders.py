@@ -119,7 +119,8 @@ def saved(tmp_path_factory):
         return Saved(tmp_path_factory.mktemp("saved"))
 
 
-def test_a_peer_goes_on_with_what_both_sides_of_a_split_had(saved, tmp_path):
+def test_a_peer_goes_on_with_what_both_sides_of_a_split_had(saved, tmp_path, monkeypatch):
+    monkeypatch.setattr("mesh.backup.restore_board.MEMORY_BYTES", 5000)
     mesh = LocalMesh(tmp_path / "new")
     report = saved.restore().into(mesh.path, "new", "anna", [bank.__file__])
     assert report == saved.restore().rehearse()
