@@ -208,7 +208,3 @@ class Segment(msgspec.Struct, eq=False, gc=False):
         """A copy that can be pruned on its own."""
         tree = PrunedTree.of(self.header.count, self.ops, self._tree.hashes())
         return Segment(self.header, self.signed, dict(self.ops), tree)
-
-    def check(self) -> None:
-        """Asserts that there is a hash for all that is not kept, and for nothing else."""
-        self._tree.check(self.header.count, self.ops)

@@ -197,7 +197,7 @@ def _proof(segment: Segment, wanted: range) -> float:
 
 def _started() -> Figure:
     """What a peer that starts again reads of its blackboard."""
-    alone = Peer(1)
+    alone = Peer(1, has_store=False)
     now = Now(10**9, boards.WALL_S * 10**9)
     alone.board.restore([], now)
     for start in range(0, ENTRIES, BATCH):
