@@ -25,6 +25,8 @@ TOPIC, SUBSCRIPTIONS = "news", ("reader", "collector")
 NOTES, COUNTS, LEVEL = "notes/", "counts/", 1
 CONCURRENCY = 2
 MAX_COST = 5
+ON_WORKER = "TORTURE_ON_WORKER"
+"""The environment variable of workers. They always bid, because one peer may have all of them."""
 LARGE_EVERY, LARGE_BYTES = 10, 1_000_000
 """Every tenth task of the backlog has a result of this size."""
 
@@ -164,7 +166,7 @@ async def quote(ctx: Context, operation: str) -> Bid | None:
     first.parent.mkdir(exist_ok=True)
     with contextlib.suppress(FileExistsError):
         first.symlink_to(ctx.peer)
-    if first.readlink().name == ctx.peer:
+    if first.readlink().name == ctx.peer and ON_WORKER not in os.environ:
         return random.choice((None, Bid(cost=MAX_COST + 1)))
     record(ctx, operation, "bid")
     return Bid(cost=random.uniform(1, MAX_COST))

@@ -7,6 +7,7 @@ import subprocess
 from pathlib import Path
 
 from tests.support.namespaces.network import add_host
+from tests.verification.torture.agents import ON_WORKER
 from tests.verification.torture.host import DRAIN_S, PORTS, SWITCH, Host, command_in, plug
 from tests.verification.torture.sandbox import SCRATCH
 
@@ -34,7 +35,7 @@ class Worker:
             *("--connect", f"{peer.address}:{PORTS[0]}", "--drain", f"{DRAIN_S}s"),
             *("--ready-file", str(self._ready)),
         )
-        environment = os.environ | peer.release | {"MESH_WORKER_TOKEN": token}
+        environment = os.environ | peer.release | {"MESH_WORKER_TOKEN": token, ON_WORKER: "1"}
         with self._log.open("a") as log:
             self.process = subprocess.Popen(
                 command, stdout=log, stderr=log, env=environment, start_new_session=True
