@@ -350,7 +350,7 @@ class Worker:
             case Overdue():
                 self._answer_overdue(message)
             case Return():
-                self._give_back(message.jobs)
+                self._give_back(message.jobs, message.hand_over)
             case Resume():
                 self._loop.want()
                 self._loop.post(self._resume, message.jobs)
@@ -429,7 +429,7 @@ class Worker:
             runner.take(jobs)
             self._loop.post_or_call(runner.fill)
 
-    def _give_back(self, jobs: list[int]) -> None:
+    def _give_back(self, jobs: list[int], hand_over: bool) -> None:
         by_runner: dict[Runner, list[int]] = {}
         for job in jobs:
             runner = self._runner_of.get(job)
@@ -443,6 +443,8 @@ class Worker:
                     self._outbox.add(end)
                     self._forget(end.job)
                 self._outbox.flush()
+                if hand_over:
+                    self._loop.post_or_call(runner.hand_over, mine)
 
     def _give_up_quote(self, job: int) -> None:
         """Have this process replaced before hanging quote handlers take all their slots."""

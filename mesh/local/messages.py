@@ -533,6 +533,26 @@ class Return(LocalMessage, frozen=True, tag="return"):
     """
 
     jobs: list[int]
+    hand_over: bool = False
+    """The workflows among the others begin no further step, and are suspended."""
+
+
+class Bring(LocalMessage, frozen=True, tag="bring"):
+    """A remote worker has run this job of another peer for `ran_ms`, and wants to go on here."""
+
+    job: int
+    task: str
+    attempt: int
+    skill: str
+    version: str
+    ran_ms: int
+
+
+class Brought(LocalMessage, frozen=True, tag="brought"):
+    """The answer to `Bring`. `jobs` has the job without its input, unless it must stop."""
+
+    job: int
+    jobs: list[LocalJob] = []
 
 
 class Waiting(LocalMessage, frozen=True, tag="waiting"):
@@ -696,12 +716,12 @@ class Goodbye(LocalMessage, frozen=True, tag="goodbye"):
 FromLocal = (
     Hello | Submit | Attach | Cancel | Ask | Watch | Ping
     | Register | Price | Health | Ended | Park | Progress | Log | Goodbye | Keep | Recall | Part
-    | Replayed | Waiting | Stuck | Alive | Resize
+    | Replayed | Waiting | Stuck | Alive | Resize | Bring
 )  # fmt: skip
 """What a peer receives on its local socket."""
 
 FromPeer = (
     Welcome | Refused | Accepted | Settled | Attached | Answer | EventSeen | Pong
-    | Run | Resume | Stop | Return | Goodbye | Kept | Replay | Overdue
+    | Run | Resume | Stop | Return | Goodbye | Kept | Replay | Overdue | Brought
 )  # fmt: skip
 """What a client or worker receives."""

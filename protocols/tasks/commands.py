@@ -10,6 +10,7 @@ from protocols.tasks.messages import (
     AboutRun,
     Audience,
     EndsWanted,
+    MovingJob,
     Outcome,
     PartsWanted,
     Selection,
@@ -225,6 +226,16 @@ class WorkerOutdated(msgspec.Struct, frozen=True):
 
     jobs: tuple[tuple[bytes, str, int], ...]
     version: int
+
+
+class BringJobs(msgspec.Struct, frozen=True):
+    """Ask the leaders for the attempts that workers have brought from other peers.
+
+    It lists all that have no `JobBrought` yet, each with the milliseconds for which it has run. The
+    driver repeats it, and gives an attempt up by leaving it out.
+    """
+
+    jobs: tuple[tuple[MovingJob, int], ...]
 
 
 class JobProgress(msgspec.Struct, frozen=True):

@@ -769,6 +769,14 @@ class StopJobs(msgspec.Struct, frozen=True, tag="tasks.stop-jobs"):
     reason: str
 
 
+class JobBrought(msgspec.Struct, frozen=True, tag="tasks.job-brought"):
+    """An attempt of `BringJobs` now counts as running here. Without `run`, it is superseded."""
+
+    task: str
+    attempt: int
+    run: RunJob | None
+
+
 class ReturnJobs(msgspec.Struct, frozen=True, tag="tasks.return-jobs"):
     """A `Perform`: give these attempts back, if they have not started.
 

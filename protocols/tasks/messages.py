@@ -203,6 +203,9 @@ IN_CROWD = " (it had many runs)"
 """Ends the message of an attempt whose worker died with a crowd, which no single leader can see."""
 NOT_HELD = "not-held"
 OUTDATED = "outdated-worker"
+MOVING = "Moving"
+"""The error kind of a lost attempt whose remote worker is taking it to another peer."""
+MOVES = "tasks.move-jobs"
 NOT_STOPPED = "NotStopped"
 """The error kind of an attempt that was told to stop, if its worker did not confirm that."""
 
@@ -346,6 +349,29 @@ class Adopt(Message, frozen=True, array_like=True, tag="tasks.adopt"):
 
     term: CountField
     jobs: Annotated[tuple[JobKey, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+
+
+class MovingJob(msgspec.Struct, frozen=True, array_like=True):
+    """An attempt that a remote worker with these labels says it is still running."""
+
+    task: TaskId
+    attempt: CountField
+    skill: NameField
+    version: VersionField
+    labels: LabelsField
+
+
+class MoveJobs(Message, frozen=True, array_like=True, tag=MOVES):
+    """The sender's workers have brought these attempts from another peer. It asks all members."""
+
+    jobs: Annotated[tuple[MovingJob, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
+
+
+class JobMoved(Message, frozen=True, array_like=True, tag="tasks.job-moved"):
+    """A leader's answer to `MoveJobs`: the job without its input, or None if it is superseded."""
+
+    key: JobKey
+    job: Job | None
 
 
 class Progress(Message, frozen=True, array_like=True, tag="tasks.progress"):
@@ -1399,6 +1425,7 @@ KINDS = (
     GivenTaken, TasksWanted, TasksTold, RedriveWanted, RedriveTold,
     EndsWanted, EndsTold, LeaderRequest, LeaderAnswer, PausesTold, PausesStored, PriorityWanted,
     CacheWanted, CacheTold, PartsWanted, PartsTold, ExportWanted, MoveWanted, RunAnswer,
+    MoveJobs, JobMoved,
     Adopt, Redirect, SubmitBatch, SubmitAnswer, ImportChunk, ImportProgress, PermitsWanted,
     ClaimKeys, ClaimsAnswer, VerifyClaims, ClaimsUnused, SwapWanted, SwapAnswer, DetailsWanted,
     ForkWanted, EraseWanted, TasksErased, ChannelBatch, ChannelAck,

@@ -64,7 +64,9 @@ from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.result_watches import CLIENTS, ResultWatches
 from protocols.tasks.rows.rows import RowsOf, StandbyHas
 from protocols.tasks.skill_specs import Compile, SkillSpec, fault_of
+from protocols.tasks.skills.adverts import advertised
 from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.skills.remote_skills import RECONNECT_NS, SILENT_RECONNECT_NS
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.task_leader import TaskLeader
 from protocols.tasks.worker.board_claims import BoardClaims
@@ -408,6 +410,11 @@ class Tasks:
         job = self._worker.running(task, attempt)
         return NEVER if job is None else job.lease_until
 
+    def may_move(self, task: str, attempt: int) -> bool:
+        """Return False if an attempt here has no lot, so that it may be bound to this peer."""
+        job = self._worker.running(task, attempt)
+        return job is None or not (job.is_direct or job.is_stopped)
+
     # Commands and messages that concern several parts.
 
     def _on_submit(self, command: commands.SubmitTasks, now: Now) -> None:
@@ -487,8 +494,17 @@ class Tasks:
         self._worker.assign(link, message, now)
         self._board_claims.assigned(link, message)
 
+    def _on_bring(self, command: commands.BringJobs, now: Now) -> None:
+        if self._store.version.allows(messages.MOVES):
+            self._worker.bring(command, self._catalogue.everybody())
+
+    def _on_moved(self, link: bytes, message: messages.JobMoved, now: Now) -> None:
+        if link not in self._catalogue.limits:
+            self._worker.moved(link, message, now)
+
     def _on_host_skills(self, command: commands.HostSkills, now: Now) -> None:
         self._catalogue.host(command)
+        self._catalogue.remote.see(self._me, advertised(command), now.monotonic_ns + RECONNECT_NS)
         self._worker.host(command, now)
         self._quoting.host(command, now)
         self._parts.specs_changed(now)
@@ -508,6 +524,7 @@ class Tasks:
         may_have_moved = known is None or known.boot != command.boot
         self._outbox.forsaken.pop(peer, None)
         self._catalogue.up(command, mono)
+        self._catalogue.remote.see(peer, command.skills, mono + RECONNECT_NS)
         self._parts.member_up(command, now)
         if may_have_moved:
             self._leaders_changed(now, peer)
@@ -517,6 +534,7 @@ class Tasks:
     def _on_member_down(self, command: MemberDown, now: Now) -> None:
         was_here = command.peer in self._catalogue.members
         self._catalogue.down(command.peer)
+        self._catalogue.remote.see(command.peer, (), now.monotonic_ns + SILENT_RECONNECT_NS)
         if command.reason == "left":
             self._catalogue.departed(command.peer)
         self._parts.member_down(command, now)
@@ -605,6 +623,7 @@ class Tasks:
         commands.SubmitTasks: _on_submit,
         commands.KeepStep: _on_keep,
         commands.RecallSteps: _on_recall,
+        commands.BringJobs: _on_bring,
         commands.JobParked: lambda self, command, now: self._worker.parked(command),
         commands.JobsWaiting: lambda self, command, now: self._worker.waiting(command),
         commands.WorkerOutdated: lambda self, command, now: self._worker.outdated(command),
@@ -680,6 +699,7 @@ class Tasks:
     _ASKED: ClassVar[dict[type[msgspec.Struct], Callable[[TaskLeader, bytes, Any, Now], None]]] = {
         messages.Results: lambda of, link, message, now: of.attempts.results(link, message, now),
         messages.Rejected: lambda of, link, message, now: of.attempts.rejected(link, message, now),
+        messages.MoveJobs: lambda of, link, message, now: of.attempts.move(link, message, now),
         messages.Beat: lambda of, link, message, now: of.liveness.beat(link, message, now),
         messages.Parked: lambda of, link, message, now: of.attempts.parked(link, message, now),
         messages.Progress: lambda of, link, message, now: of.attempts.progress(link, message),
@@ -730,6 +750,7 @@ class Tasks:
     """The handlers of messages for the leader."""
     _MESSAGES: ClassVar[dict[type[msgspec.Struct], Callable[["Tasks", bytes, Any, Now], None]]] = {
         messages.Assign: _on_assign,
+        messages.JobMoved: _on_moved,
         messages.QuoteReserved: lambda self, link, told, now: self._quoting.reserved(link, told),
         messages.ResultsAck: lambda self, link, message, now: self._worker.acknowledged(
             link, message

@@ -5,12 +5,14 @@ from collections import ChainMap, Counter
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager
 from contextvars import copy_context
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
 import msgspec
 
 from mesh.agent import Agent
+from mesh.agent.context.steps import step_runner_of
 from mesh.agent.workflow import scheduler
 from mesh.local.errors import TaskFailed
 from mesh.local.messages import Ask, Cancel, JobEnd, Keep, Part, Recall, Submit
@@ -36,6 +38,9 @@ from simulations.world.modelled_agents import Key, Workers
 from simulations.world.observations import ChildTold, HandlerRaised
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import World
+
+HANDED_OVER_EVERY, HAND_OVER_NS = 5, 200 * MILLISECOND_NS
+"""One job in so many is handed over within this time, if it is a workflow."""
 
 
 class Handlers:
@@ -172,6 +177,14 @@ class _ObservedExecutor(HandlerExecutor):
         variables = copy_context()
         variables.run(ATTEMPT.set, Attempt(self._world, self._peer, job.key, self.waits, self._rng))
         variables.run(super()._begin, job)
+        if job.skill.is_workflow and job.number % HANDED_OVER_EVERY == 0:
+            self.later(self._rng.randrange(HAND_OVER_NS), job, partial(self._hand_over, job))
+
+    def _hand_over(self, job: Job) -> None:
+        """Treat a workflow as a worker does that is told to stop."""
+        if not job.is_over and (step_runner := step_runner_of(job.context)) is not None:
+            self._world.coverage["a workflow is handed over"] += 1
+            step_runner.scheduler.hand_over()
 
     def _end_of(self, job: Job, value: Any, error: BaseException | None) -> JobEnd:
         end = super()._end_of(job, value, error)

@@ -17,9 +17,9 @@ from mesh.local.messages import Price, Register, SkillDeclaration, SkillPrice
 from mesh.runtime.workers.fleet import Fleet
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.quotes import is_own
-from protocols.tasks.commands import HostSkills, JobsEnded
-from protocols.tasks.events import RunJob, RunJobs
-from protocols.tasks.messages import NIL, RETURNED, Outcome
+from protocols.tasks.commands import BringJobs, HostSkills, JobsEnded
+from protocols.tasks.events import JobBrought, RunJob, RunJobs
+from protocols.tasks.messages import NIL, RETURNED, MovingJob, Outcome
 from protocols.tasks.state.task import LOST
 from simulations.clients.fleet import LABEL_SETS, SKILL
 from simulations.scenario import Scenario
@@ -32,6 +32,7 @@ SCHEMA = '{"x-mesh": {"wait_for_workers": true}}'
 DIAL_NS = 200 * MILLISECOND_NS
 OUTAGE_MOST_NS = 3 * SECOND_NS
 DRAIN_NS = 2 * SECOND_NS
+ASKS = 45
 COSTS = (0, 0, 10_000, 50_000)
 
 
@@ -44,12 +45,18 @@ class _Worker(Workers):
         super().__init__(world, host.peer, rng)
         self._skills = {skill.name: skill}
         self.host = host
+        self.inputs: dict[str, msgspec.Raw] = {}
+        """Those of the attempts that it has brought along."""
 
     def _say(self, command: msgspec.Struct) -> None:
         assert isinstance(command, JobsEnded), "modelled handlers say nothing else"
         for custodian, end in command.ends:
             self.host.fleet.end(self.host.numbers.pop((custodian, end.task, end.attempt), 0))
         super()._say(command)
+
+    def go_on(self, run: RunJob) -> None:
+        """Continue an attempt that it has brought along. What is left of it is drawn anew."""
+        self._take(run, is_brought=True)
 
     def vanish(self) -> None:
         """Lose all its attempts."""
@@ -67,6 +74,7 @@ class _Host:
         self.fleet: Fleet[_Worker] = Fleet()
         self.workers: list[_Worker] = []
         self.numbers: dict[Key, int] = {}
+        self._brought: dict[tuple[str, int], tuple[_Worker, MovingJob]] = {}
         peer.with_remote_workers = self.fleet.added_to
 
     @property
@@ -77,7 +85,9 @@ class _Host:
         self._own.hear(event)
 
     def execute(self, job: Any) -> None:
-        if not isinstance(job, RunJobs):
+        if isinstance(job, JobBrought):
+            self._decided(job)
+        elif not isinstance(job, RunJobs):
             for each in (self._own, *self.workers):
                 each.execute(job)
         elif (group := job.jobs[0].group) is None or is_own(group):
@@ -85,6 +95,36 @@ class _Host:
         else:
             for run in job.jobs:
                 self._place(run, group)
+
+    def bring(self, worker: _Worker, runs: list[RunJob]) -> None:
+        for run in runs:
+            job = MovingJob(run.task, run.attempt, run.skill, run.version, run.group or ())
+            self._brought[run.task, run.attempt] = (worker, job)
+            worker.inputs[run.task] = run.input
+        if runs:
+            self._ask(worker, ASKS)
+
+    def _ask(self, worker: _Worker, times: int) -> None:
+        if not times or worker not in self.workers:
+            self._brought = {key: it for key, it in self._brought.items() if it[0] is not worker}
+        if self.peer.is_running:
+            self._tell(BringJobs(tuple([(job, 0) for _, job in self._brought.values()])))
+        if any(each is worker for each, _ in self._brought.values()):
+            self._world.after(DIAL_NS, partial(self._ask, worker, times - 1))
+
+    def _decided(self, answer: JobBrought) -> None:
+        worker, _ = self._brought.pop((answer.task, answer.attempt), (None, None))
+        if (run := answer.run) is None:
+            self._world.coverage["an attempt that a worker brings is superseded"] += 1
+        elif worker is None or worker not in self.workers:
+            end = Outcome(run.task, run.attempt, LOST, NIL, 0)
+            self._world.after(0, partial(self._tell, JobsEnded(((run.custodian, end),))))
+        else:
+            self._world.coverage["an attempt outlives its peer"] += 1
+            self._count += 1
+            self.numbers[run.custodian, run.task, run.attempt] = self._count
+            self.fleet.occupy(worker, (run.skill, run.version), self._count)
+            worker.go_on(msgspec.structs.replace(run, input=worker.inputs[run.task]))
 
     def _place(self, run: RunJob, group: tuple[str, ...]) -> None:
         self._count += 1
@@ -116,6 +156,8 @@ class RemoteWorkers:
         self._skill = ModelledSkill(SKILL, self._load.slots, behaviour=scenario.behaviour)
         self._own = own
         self._rng = rng
+        self._running: dict[int, list[RunJob]] = {}
+        """The attempts of the workers that are between two peers."""
         self._attached: dict[int, _Worker] = {}
         """The workers by their place in the fleet, which decides their labels."""
 
@@ -144,7 +186,7 @@ class RemoteWorkers:
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Move the workers of a peer that has stopped to others."""
         for place in [place for place, each in self._attached.items() if each.host.peer is peer]:
-            del self._attached[place]
+            self._running[place] = [it.job for it in self._attached.pop(place).handlings.values()]
             world.coverage["a worker moves to another peer"] += 1
             self._attach_within(world, place, DIAL_NS)
 
@@ -170,6 +212,7 @@ class RemoteWorkers:
         price = SkillPrice(name=SKILL, cost=rng.choice(COSTS))
         host.fleet.report(worker, Price(agent=SKILL, prices=[price], valid_ms=0), 0)
         host.declare()
+        host.bring(worker, self._running.pop(place, []))
 
     def _replace(self, world: World, place: int, drains: bool, away_ns: int) -> None:
         worker = self._attached.get(place)

@@ -185,11 +185,16 @@ class Workers:
 
     # One handling after the other, as many at once as the skill has slots.
 
-    def _take(self, job: RunJob) -> None:
+    def _take(self, job: RunJob, is_brought: bool = False) -> None:
         handling = Handling(job)
         self.handlings[handling.key] = handling
         handed = JobHanded(
-            *handling.key, job.skill, job.fencing_token, job.deadline_ms > 0, self.labels
+            *handling.key,
+            job.skill,
+            job.fencing_token,
+            job.deadline_ms > 0,
+            self.labels,
+            is_brought,
         )
         self._world.observe(self._peer, handed)
         self._waiting.setdefault(job.skill, deque()).append(handling)

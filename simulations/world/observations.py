@@ -73,6 +73,8 @@ class JobHanded(msgspec.Struct, frozen=True):
     """False also for an attempt that runs undo steps, to which no deadline applies."""
     labels: tuple[str, ...] | None = None
     """The labels of the remote worker that has got it, if one has."""
+    is_brought: bool = False
+    """That worker was running it already, for a peer that has stopped."""
 
 
 class JobFinished(msgspec.Struct, frozen=True):

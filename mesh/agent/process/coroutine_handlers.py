@@ -68,7 +68,7 @@ class CoroutineRunner:
 
     def let_slots_grow(self, port: SlotsPort, agent: str) -> None:
         """Let default slots follow the attempts. Any thread may call this before the first job."""
-        if self._skill.most_slots > self._skill.slots:
+        if self._skill.most_slots > self._skill.slots and not self._started:
             self._elastic = ElasticSlots(self._skill, self._started, port, agent)
 
     def take(self, jobs: list[LocalJob]) -> None:
@@ -120,6 +120,12 @@ class CoroutineRunner:
         """Take out those of these jobs that have not begun, and return their ends."""
         found = [self._waiting.pop(job, None) for job in jobs]
         return [end_returned(job) for job in found if job is not None]
+
+    def hand_over(self, jobs: list[int]) -> None:
+        """Have the workflows among these jobs continue elsewhere after their running steps."""
+        for job in jobs:
+            if (step_runner := step_runner_of(self._contexts.get(job))) is not None:
+                step_runner.scheduler.hand_over()
 
     def slot_changed(self, free: bool) -> None:
         """A job of this skill parks, or has its slot again."""

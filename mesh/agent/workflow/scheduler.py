@@ -157,6 +157,8 @@ class Scheduler:
         released: the highest position that has been released.
         is_behind: every end so far was dealt with before the handler was last suspended.
         starts_work: False where no new work may start.
+        hands_over: its worker is stopping, so it is suspended as soon as no step runs.
+        running_units: how many steps of frameworks are at work. They have no wait meanwhile.
         is_replay: the handler only goes through its history.
         held: how many requests must be answered before new work starts.
         awaited: the places that the handler waits for, once it is suspended.
@@ -179,6 +181,9 @@ class Scheduler:
         self.is_behind = seen > 0
         self.starts_work = True
         self.is_replay = False
+        self.hands_over = False
+        self.running_units = 0
+        self._held_back: list[Wait] = []
         self.held = 0
         self.awaited: list[str] = []
         self.error: Exception | None = None
@@ -844,6 +849,19 @@ class Scheduler:
 
     # Suspension, and other ends.
 
+    def hand_over(self) -> None:
+        """Suspend the handler as soon as no step runs, so that another worker continues it."""
+        self.hands_over = True
+        if self.waits and not self.is_over:
+            self.dispatch()
+
+    async def hold_back(self, wait: Wait, place: str) -> None:
+        """Leave a step to the next attempt. It has no record, so the leader queues that at once."""
+        wait.awaited = lambda: (place,)
+        self._held_back.append(wait)
+        self.set_patience(wait, "long")
+        await self.hang(wait)
+
     def _could_leave(self) -> bool:
         # There may be thousands of branches, and this is asked whenever one of them rests.
         patience = self._patience
@@ -857,7 +875,7 @@ class Scheduler:
     def _consider_leaving(self) -> None:
         if not self._could_leave():
             return
-        if not self._patience["tasks"]:
+        if self.hands_over or not self._patience["tasks"]:
             self._leave()
         elif self._host.after is not None and not self._will_look:
             self._will_look = True
@@ -875,7 +893,8 @@ class Scheduler:
             self._host.after(left, self._look)
 
     def _leave(self) -> None:
-        if self.is_unwatched or not self._listener.may_leave():
+        is_held_back = not self.running_units and any(not wait.is_gone for wait in self._held_back)
+        if (self.is_unwatched and not is_held_back) or not self._listener.may_leave():
             return
         if self._withdrawn:
             self._listener.is_stuck()

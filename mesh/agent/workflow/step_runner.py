@@ -203,7 +203,9 @@ class StepRunner:
         """The handler has been put aside; what follows has branches and waits of its own."""
         self.scheduler.root.is_cancelled = True
         self.has_lost_key = False  # The leader takes the key for undo steps.
+        hands_over = self.scheduler.hands_over
         self.scheduler = Scheduler(self.history, self.host, self._listener)
+        self.scheduler.hands_over = hands_over
 
     def halt(self) -> None:
         """Start no new work. Any thread may call this."""
@@ -464,6 +466,8 @@ class StepRunner:
         async def work(wait: Wait) -> None:
             if self._ask_if_paused is not None:
                 await self._wait_while_paused(wait, place)
+            if self.scheduler.hands_over:
+                await self._hand_over(wait, place)
             while place in self._making:  # An equal step under the same key is running.
                 made = self.host.parking.make_event()
                 self._making[place].append(made)
@@ -555,8 +559,17 @@ class StepRunner:
         async def heed_pause(wait: Wait) -> None:
             if self._ask_if_paused is not None:
                 await self._wait_while_paused(wait, place)
+            if self.scheduler.hands_over:
+                await self._hand_over(wait, place)
 
         await self.scheduler.until_new_work(self.waiting_for(()), heed_pause)
+
+    async def _hand_over(self, wait: Wait, place: str) -> None:
+        """Hold a new step back, unless it belongs to something that a suspension would cut off."""
+        is_inside = STEP.get() or self.scheduler.running_units or self.has_deadline()
+        is_new = place not in self.history.steps and not self.scheduler.is_over
+        if is_new and not is_inside and self.host.leave and self._listener.may_leave():
+            await self.scheduler.hold_back(wait, place)
 
     async def _wait_while_paused(self, wait: Wait, place: str) -> None:
         """Hold a step back until the pause has ended, or the handler is suspended.

@@ -254,12 +254,15 @@ async def _ended(
 def _running(own: Branch) -> Iterator[None]:
     running, reset = current_answers().running, _WITHIN.set((*_WITHIN.get(), own))
     running.add(own)
+    scheduler = workflow()[1].scheduler
+    scheduler.running_units += 1
     reset_unrecorded = UNRECORDED.set(set())
     try:
         yield
     finally:
         UNRECORDED.reset(reset_unrecorded)
         running.discard(own)
+        scheduler.running_units -= 1
         _WITHIN.reset(reset)
 
 

@@ -128,6 +128,8 @@ class Flusher:
 class LocalConnection:
     """A connected socket, non-blocking, with an outgoing buffer."""
 
+    is_moving = False
+    """Its remote worker has left with its attempts, to go on at another peer."""
     is_remote = False
     """Whether the other side is a `mesh worker`, which may be on another machine."""
 

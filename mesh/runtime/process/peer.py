@@ -138,6 +138,7 @@ from protocols.identity import Ed25519Keyring, peer_of_text, text_id
 from protocols.invitations.messages import Seed
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.partitions.storage.store import Write
+from protocols.tasks.messages import MOVES
 from protocols.tasks.parameters import TaskParameters
 
 CONTACTS_LIMIT = 16
@@ -145,6 +146,8 @@ CONTACTS_LIMIT = 16
 RECURSION_FACTOR = 4
 DESCRIPTORS = 65_536
 """Files and sockets that a peer may have open, where the system lets it."""
+HAND_OVER_S = 0.1
+"""How often a stopping peer looks for workflows that were queued, and have started since."""
 GOODBYE_S = 0.1
 SETTLED_AGENT_STATES = ("ready", "asleep", "failed")
 MEGABYTE = 1024 * 1024
@@ -490,7 +493,8 @@ class PeerProcess:
             Host(
                 self._transport.door, self._server, self._tokens, self._me,
                 lambda: self._membership.credential, self._doors, self._is_leaving,
-                self._core.trust, self._core.tasks.lease_until,
+                self._core.trust, self._core.tasks.lease_until, self._core.tasks.may_move,
+                lambda: self._core.version.allows(MOVES),
             )
         )  # fmt: skip
         self._transport.door.accept_workers(remote, self._material.root)
@@ -618,6 +622,17 @@ class PeerProcess:
         await self._draining.run()
         self._server.leave()
 
+    async def _drain_workers(self) -> None:
+        """Wait until nothing runs here. If no peer stays, workflows get half the time to finish."""
+        is_last = self._waits_for_others or len(self._core.tasks.live_peers()) == 1
+        pause_s = self._serving.drain_s / 2 if is_last else 0.0
+        while True:
+            with trio.move_on_after(pause_s):
+                await self._draining.drained.wait()
+                return
+            self._workers.hand_over()
+            pause_s = HAND_OVER_S
+
     async def _stop(self, patience: trio.CancelScope) -> None:
         is_final = self._draining.has_begun or self._membership.ended
         may_restart = self._is_stopped_by_supervisor and not is_final
@@ -627,7 +642,7 @@ class PeerProcess:
         self._queries.end()
         patience.deadline = trio.current_time() + self._serving.drain_s
         with patience:
-            await self._draining.drained.wait()
+            await self._drain_workers()
             if self._waits_for_others:
                 await trio.sleep_forever()
         await self._leaderships.hand_over()

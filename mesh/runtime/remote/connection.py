@@ -53,7 +53,7 @@ class RemoteConnection(LocalConnection):
             self._window.widen(message)
             self.flush()
         elif isinstance(message, wire.Closed):
-            self._last_word = wire.Closed(message.reason[:REASON_LIMIT])
+            self._last_word = replace(message, reason=message.reason[:REASON_LIMIT], is_final=False)
             self._has_news.set()
         elif self._window.admits(message):
             self._incoming += message.data
@@ -119,4 +119,6 @@ class RemoteConnection(LocalConnection):
             if data:
                 await received(data)
             if self._last_word is not None and not self._incoming:
+                self.is_moving = self._last_word.is_moving
+                self.flush()
                 self._end(self._last_word)

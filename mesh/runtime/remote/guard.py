@@ -95,10 +95,15 @@ class WorkerGuard:
         """Whether the worker has nothing to do."""
         return not (self._jobs or self._replays)
 
+    @property
+    def attempts(self) -> list[tuple[str, int]]:
+        """The task and the number of each attempt that the worker runs."""
+        return list(self._attempts)
+
     def sent(self, message: local.LocalMessage) -> None:
         """Take note of what the peer tells the worker."""
         match message:
-            case local.Run():
+            case local.Run() | local.Brought():
                 for job in message.jobs:
                     if job.job < 0:
                         self._quotes.add(job.job)
@@ -173,6 +178,8 @@ class WorkerGuard:
             case local.Hello():
                 # A process id would let it pass for one of the peer's own workers.
                 return local.Hello(role="worker", protocol=message.protocol, name=self._name)
+            case local.Bring() if message.job > 0 and 0 <= message.ran_ms <= DURATION_LIMIT_MS:
+                return message  # It gives no rights until the attempt's leader has agreed.
             case local.Register():
                 self._count(message.agent, max(1, len(message.skills)))
                 return replace(message, skills=[self._allowed(each) for each in message.skills])

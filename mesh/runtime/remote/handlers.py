@@ -16,29 +16,14 @@ from pathlib import Path
 import msgspec
 
 from mesh.local.ipc.codec import LENGTH_BYTES, RECEIVE_BYTES, ProtocolError, pack
-from mesh.local.messages import MESSAGE_LIMIT, Ended, Goodbye, JobEnd
+from mesh.local.messages import MESSAGE_LIMIT, Ended, Goodbye, JobEnd, Return
 from mesh.local.workers.worker_command import INHERITED
+from mesh.runtime.remote.link import now
+from mesh.runtime.remote.session import Header, Session
 from mesh.runtime.workers.forked_worker import command, fork_connected
 from mesh.runtime.workers.lifeline import lifeline
 
-
-class _Job(msgspec.Struct):
-    job: int
-
-
-class _Header(msgspec.Struct):
-    """The fields of local messages that the supervisor needs."""
-
-    type: str
-    request: int = 0
-    jobs: list[_Job | int] = []
-    ends: list[_Job] = []
-    agent: str = ""
-    more: bool = False
-    memory: int = 0
-
-
-_decoder = msgspec.msgpack.Decoder(_Header)
+_decoder = msgspec.msgpack.Decoder(Header)
 
 
 class HandlerProcess:
@@ -74,34 +59,49 @@ class HandlerProcess:
         self._from_peer, self._from_handlers = bytearray(), bytearray()
         self._offer: dict[tuple[str, str | int], bytes] = {}
         self._memory: list[int] = []
-        self._jobs: set[int] = set()
+        self.session = Session()
+        self._sizes: dict[tuple[str, str], bytes] = {}
+        self._hands_over = False
         self._replays: set[int] = set()
         self._status: int | None = None
 
     @property
     def is_idle(self) -> bool:
         """Whether it has reported the end of everything that it was given."""
-        return not (self._jobs or self._replays)
+        return not (self.session.attempts or self._replays)
+
+    @property
+    def can_move(self) -> bool:
+        """Whether all that it runs could go on at another peer."""
+        return not self._replays and self.session.can_move(now())
+
+    def hand_over(self) -> None:
+        """Have its workflows suspended after their running steps, also those that come later."""
+        self._hands_over = True
+        self.unsent += pack(Return(jobs=list(self.session.attempts), hand_over=True))
 
     def introduce(self) -> bytes:
         """Start over with a new peer, and return the messages that offer it the agents."""
-        assert self.is_idle, "attempts do not move between peers"
+        if self.is_idle:
+            self._sizes.clear()
+        self.session.begin(now())
         self._from_peer.clear()
-        return b"".join(self._offer.values())
+        return b"".join([*self._offer.values(), *self._sizes.values()])
 
     def give(self, data: bytes) -> None:
         """Take bytes from the peer."""
         self._from_peer += data
         for header, frame in _cut(self._from_peer):
-            if header.type == "run" and not self._has_declined:
-                self._jobs.update([each.job for each in header.jobs if isinstance(each, _Job)])
-            elif header.type == "replay":
+            if header.type == "replay":
                 self._replays.add(header.request)
             elif header.type == "pong":
                 self.pong = header.request
             elif header.type == "overdue":
                 self.is_asked_to_retire = True
-            self.unsent += frame
+            if not self._has_declined:
+                self.unsent += self.session.received(header, frame, now())
+            if self._hands_over and header.type == "run":
+                self.hand_over()
 
     def flush(self) -> None:
         """Pass on as much as the process takes. If it has ended, `read` says so."""
@@ -120,11 +120,12 @@ class HandlerProcess:
         except (OSError, ProtocolError):
             return None
         for header, frame in messages:
-            if header.type == "ended":
-                self._jobs.difference_update([each.job for each in header.ends])
+            self.session.sent(header, frame, now())
+            if header.type == "resize":
+                self._sizes[header.skill, header.agent] = frame
             elif header.type == "goodbye":  # Its peer is too old, so it starts none of its jobs.
                 self._has_declined = True
-                self._jobs.clear()
+                self.session = Session()
             elif header.type == "replayed":
                 self._replays.discard(header.request)
             elif header.type in ("hello", "price", "health"):
@@ -139,7 +140,7 @@ class HandlerProcess:
         """Return its goodbye, and the ends of the attempts that it will never report."""
         # A crash uses up a retry, unlike a lost link, or one bad task would go round for ever.
         crash = partial(JobEnd, status="crashed", error_kind=kind, error_message=why)
-        ends = [crash(job=job) for job in sorted(self._jobs)]
+        ends = [crash(job=job) for job in sorted(self.session.attempts)]
         return pack(Goodbye(reason=why)) + pack(Ended(ends=ends))
 
     def fault(self) -> tuple[str, str] | None:
@@ -181,7 +182,7 @@ class HandlerProcess:
             self._status = os.waitstatus_to_exitcode(ended[1])
 
 
-def _cut(buffer: bytearray) -> Iterator[tuple[_Header, bytes]]:
+def _cut(buffer: bytearray) -> Iterator[tuple[Header, bytes]]:
     """Remove the whole messages from a buffer, and yield each with its length prefix."""
     while len(buffer) >= LENGTH_BYTES:
         end = LENGTH_BYTES + int.from_bytes(buffer[:LENGTH_BYTES], "big")

@@ -16,6 +16,7 @@ from protocols.identity import Ed25519Keyring
 
 CONNECT_S = 3.0
 ATTACH_S = 10.0
+AT_ONCE_S = 0.05
 FRAMES_PER_TURN = 256
 _CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 _NOBLOCK, _EVENTS, _POLLIN = int(zmq.NOBLOCK), int(zmq.EVENTS), int(zmq.POLLIN)
@@ -34,6 +35,10 @@ class LinkLost(Exception):
         self.is_final = is_final
 
 
+class PeerGone(LinkLost):
+    """The peer has not said that the worker's attempts are over, so they may go on elsewhere."""
+
+
 class NoHandshake(LinkLost):
     """Nobody at the address has the CURVE key that was tried."""
 
@@ -46,6 +51,9 @@ class Link:
         monitor: Becomes readable when the connection has ended.
         outgoing: The bytes of the local protocol that `flush` has not sent yet.
         closing: Why the peer should end the link once it has those bytes, if it should.
+        is_moving: It is closing, and the attempts go on at another peer.
+        takes_attempts: The peer takes over those of other peers.
+        move_by_s: Until when the peer's request to move holds.
         ends_s: When the link counts as lost, unless a heartbeat is answered before.
     """
 
@@ -64,6 +72,8 @@ class Link:
         self.doors: wire.Doors = ()
         self.outgoing = bytearray()
         self.closing = ""
+        self.is_moving = self.takes_attempts = False
+        self.move_by_s = 0.0
         self._has_said_so = False
         self.ends_s = now() + ATTACH_S
         self._window = wire.Window(wire.TO_PEER_BYTES)
@@ -152,9 +162,9 @@ class Link:
             yield from self.read()
         self.check_revocations()
         if self.monitor in ready:
-            raise LinkLost("the connection was closed")
+            raise PeerGone("the connection was closed")
         if now() >= self.ends_s:
-            raise LinkLost("it has not renewed this worker's lease in time")
+            raise PeerGone("it has not renewed this worker's lease in time")
 
     def read(self) -> Iterator[bytes]:
         """Handle the messages that have arrived, and yield the bytes of the local protocol.
@@ -176,6 +186,10 @@ class Link:
                     self._window.widen(message)
                 case wire.Beat():
                     self.ends_s = message.sent_s + min(wire.LEASE_S, message.lease_s)
+                    self.takes_attempts = message.load is not None
+                    self.load = self.load if message.load is None else message.load
+                case wire.Move():
+                    self.move_by_s = now() + (wire.BEAT_S if message.is_urgent else AT_ONCE_S)
                 case wire.Identity():
                     self._verify(message)
                 case wire.Statements():
@@ -183,7 +197,8 @@ class Link:
                 case wire.Peers():
                     self.doors = message.doors
                 case wire.Closed():
-                    raise LinkLost(message.reason, message.is_final)
+                    kind = PeerGone if message.is_moving else LinkLost
+                    raise kind(message.reason, message.is_final)
 
     def flush(self, has_room: bool) -> None:
         """Send what the window allows. If the worker `has_room`, let the peer send more too."""
@@ -191,13 +206,13 @@ class Link:
             self._send(chunk)
         if self.closing and not (self.outgoing or self._has_said_so):
             self._has_said_so = True
-            self._send(wire.Closed(self.closing))
+            self._send(wire.Closed(self.closing, is_moving=self.is_moving))
         if has_room and (taken := self._window.report()) is not None:
             self._send(taken)
 
-    def beat(self) -> None:
+    def beat(self, standby_load: int | None = None) -> None:
         """Send a heartbeat."""
-        self._send(wire.Beat(now()))
+        self._send(wire.Beat(now(), load=standby_load))
 
     def _send(self, message: wire.Message) -> None:
         try:

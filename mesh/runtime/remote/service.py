@@ -40,6 +40,8 @@ RESEND_S = 0.005
 EXCLUSIVE_GRACE_S = 1.0
 """How long an exclusive attempt may take to stop at the end of its lease. This is within the margin
 by which that end comes before the key passes on."""
+SPREAD_BEATS = 60
+"""For how long after another peer has appeared this one sends surplus workers away."""
 LEAVING = "the peer is stopping or draining"
 
 
@@ -56,6 +58,9 @@ class Host(NamedTuple):
     trust: Trust
     lease_until: Callable[[str, int], int]
     """When an attempt at a task must stop, in nanoseconds of the monotonic clock."""
+    may_move: Callable[[str, int], bool]
+    """Whether an attempt could go on at another peer."""
+    allows_moves: Callable[[], bool]
 
 
 def doors_of(core: PeerCore, me: Seed) -> wire.Doors:
@@ -83,6 +88,7 @@ class _Link:
         self.beat: tuple[float, int] | None = None
         """The worker's time in its last heartbeat, and this peer's time when that arrived."""
         self.silent_beats = self.unsent_bytes = 0
+        self.standby_load: int | None = None
         self.unsent: deque[bytes] = deque()
         self.life = trio.CancelScope()
 
@@ -94,6 +100,7 @@ class WorkerService:
         self._host = host
         self._spawn = host.tokens.host.spawn
         self._links: dict[str, _Link] = {}
+        self._load = self._spread_beats = 0
         self._is_watching = False
         self._log = get_logger("mesh.workers")
 
@@ -118,6 +125,7 @@ class WorkerService:
         link.silent_beats = 0
         if isinstance(message, wire.Beat):
             link.beat = (message.sent_s, time.monotonic_ns())
+            link.standby_load = message.load
             self._renew(link)
         elif isinstance(message, wire.Data | wire.Taken | wire.Closed):
             if link.connection is None:
@@ -127,6 +135,7 @@ class WorkerService:
                     partial(self._renew, link),
                 )  # fmt: skip
                 self._spawn(partial(self._work, link.connection))
+                self._load += 1
             link.connection.take(message)
 
     def _renew(self, link: _Link) -> None:
@@ -138,7 +147,9 @@ class WorkerService:
                 (self._host.lease_until(*each) - heard_ns) / SECOND_NS + EXCLUSIVE_GRACE_S
                 for each in attempts
             ]
-            self._transmit(link, wire.Beat(sent_s, min([wire.LEASE_S, *left_s])))
+            is_open = self._host.allows_moves() and not self._host.is_leaving()
+            load = self._load if is_open else None
+            self._transmit(link, wire.Beat(sent_s, min([wire.LEASE_S, *left_s]), load))
 
     async def _work(self, connection: RemoteConnection) -> None:
         try:
@@ -207,9 +218,8 @@ class WorkerService:
 
     def _accept(self, link: _Link, use: TokenUse) -> None:
         link.limit, link.doors = use.grant.workers or (), self._host.doors()
-        load = sum([each.connection is not None for each in self._links.values()])
         self._tell_statements(link, self._statements())
-        self._transmit(link, wire.Attached(self._host.me()[0], load, link.doors))
+        self._transmit(link, wire.Attached(self._host.me()[0], self._load, link.doors))
 
     def _identify(self, link: _Link) -> None:
         if link.credential != (credential := self._host.credential()):
@@ -240,14 +250,32 @@ class WorkerService:
                 if link.silent_beats > wire.SILENT_BEATS:
                     self._end(link, wire.Closed("the worker's heartbeats did not arrive"))
                 elif why and (link.connection is None or link.connection.guard.is_idle):
-                    self._end(link, wire.Closed(why))
+                    self._end(link, wire.Closed(why, is_moving=True))
                 elif link.limit is not None:
                     self._identify(link)
                     self._tell_statements(link, statements)
                     if link.doors != doors:
+                        if len(doors) > len(link.doors):
+                            self._spread_beats = SPREAD_BEATS
                         link.doors = doors
                         self._transmit(link, wire.Peers(doors))
+            if why or self._spread_beats:
+                self._spread_beats = max(0, self._spread_beats - 1)
+                self._send_away(is_leaving=bool(why))
         self._is_watching = False
+
+    def _send_away(self, *, is_leaving: bool) -> None:
+        """Ask all workers to move, or else a few whose standby peers have fewer than this one."""
+        asked = 0
+        for link in list(self._links.values()) if self._host.allows_moves() else ():
+            if link.connection is None or link.standby_load is None:
+                continue
+            # Other peers send theirs too, and loads are a second old, so send only a share.
+            is_surplus = self._load - link.standby_load > 1 + 8 * asked
+            attempts = link.connection.guard.attempts
+            if (is_leaving or is_surplus) and all(self._host.may_move(*it) for it in attempts):
+                asked += 1
+                self._transmit(link, wire.Move(is_leaving))
 
     def _transmit(self, link: _Link, message: wire.Message) -> None:
         if self._links.get(link.key) is not link:
@@ -277,4 +305,5 @@ class WorkerService:
         self._host.door.send_to_worker(link.route, wire.encode(closed))
         if link.connection is not None:
             self._log.info("worker-detached", worker=link.name, reason=closed.reason)
+            self._load -= 1
             link.connection.close()

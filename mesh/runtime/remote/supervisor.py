@@ -1,11 +1,12 @@
 """The main process of `mesh worker`: it keeps two links, and connects its handlers to one of them.
 
 No handler runs here, so a busy one delays no heartbeat, and a stuck one can be killed. All slots
-are offered over the *active* link. When that is lost, running attempts are killed before the
-*standby* link takes its place, so they do not run beside new ones. `handover` replaces a process
-in which a handler does not stop.
+are offered over the *active* link. When its peer stops or is lost, the *standby* link takes its
+place, and the running attempts move there (`session`). Those that cannot are stopped or killed, so
+they do not run beside new ones. `handover` replaces a process in which a handler does not stop.
 """
 
+import math
 import random
 import signal
 import socket
@@ -22,8 +23,8 @@ from mesh.local.workers.worker_command import EXIT_BAD_AGENT
 from mesh.runtime.remote.dialling import Dialler
 from mesh.runtime.remote.handlers import HandlerProcess
 from mesh.runtime.remote.handover import Handover, close_dialled, dial_in_thread
-from mesh.runtime.remote.link import Link, LinkLost, now
-from mesh.runtime.remote.wire import BEAT_S, WINDOW_BYTES
+from mesh.runtime.remote.link import Link, LinkLost, PeerGone, now
+from mesh.runtime.remote.wire import BEAT_S, LEASE_S, WINDOW_BYTES
 from protocols.errors import ConfigurationError
 
 LINKS = 2
@@ -34,6 +35,10 @@ ALONE_REDIAL_S = 30.0
 """A worker keeps looking although its peer knows no other, because that may have been revoked."""
 RESTART_S = (0.1, 10.0)
 """The first and the longest pause before handlers that keep failing to start are tried again."""
+MOVE_S = 4.0
+"""The least time for attempts without a lease to move. It ends before a peer gives a worker up."""
+STOP_S = 1.0
+"""How long an attempt that no peer holds may take to stop, before its process is killed."""
 _IN, _OUT = int(zmq.POLLIN), int(zmq.POLLOUT)
 
 
@@ -67,7 +72,9 @@ class Supervisor:
         self._active: Link | None = None
         self._dialling: Future[Link] | None = None
         self._dial_at = self._choose_at = self._beat_at = self._restart_at = self._pause_s = 0.0
-        self._stop_at = float("inf")
+        self._stop_at = self._moved_by = math.inf
+        self._wanted_links = LINKS
+        self._told_goodbye: Link | None = None
         self._pings = self._signals = 0
         self._is_draining = self._is_settled = False
         self._peer = ""
@@ -86,9 +93,11 @@ class Supervisor:
             signal.signal(number, self._signalled)
         try:
             while not (self._signals and self._has_drained()):
-                if not self._is_draining:
+                if not self._is_draining or self._active is not None:
                     self._keep_links()
+                if not self._is_draining:
                     self._keep_handlers()
+                self._move()
                 self._hand_over()
                 self._relay(self._wait())
                 self._keep_time()
@@ -110,10 +119,15 @@ class Supervisor:
             return True
         if not self._is_draining:
             self._is_draining, self._stop_at = True, now() + self._drain_s
-            if link is not None:
-                link.outgoing += pack(Goodbye(reason="the worker is stopping"))
+            for each in filter(None, (handlers, *self._handover.processes)):
+                each.hand_over()
         if link is None or handlers is None:
             return not self._handover.links
+        if self._is_between_peers:
+            return False
+        if link is not self._told_goodbye:
+            self._told_goodbye, self._is_settled = link, False
+            link.outgoing += pack(Goodbye(reason="the worker is stopping"))
         if handlers.is_idle and not self._is_settled:
             self._ping(link)  # Its answer shows that all results have arrived, and no job follows.
         self._is_settled = handlers.is_idle
@@ -130,9 +144,15 @@ class Supervisor:
             dialled, self._dialling = self._dialling, None
             self._take(dialled)
         if self._links and self._dialler.doors != self._links[0].doors:
+            if len(self._links[0].doors) > len(self._dialler.doors) >= LINKS:
+                self._wanted_links = LINKS + 1  # A peer that has just appeared has no workers.
             self._dialler.doors = self._links[0].doors
             self._dial_at = min(self._dial_at, now() + STANDBY_REDIAL_S)
-        if self._dialling is None and len(self._links) < LINKS and now() >= self._dial_at:
+        if (
+            self._dialling is None
+            and len(self._links) < self._wanted_links
+            and now() >= self._dial_at
+        ):
             linked = {link.key: link.address for link in self._links}
             self._dialling = dial_in_thread(partial(self._dialler.dial, linked), self._wake)
 
@@ -140,6 +160,7 @@ class Supervisor:
         return not self._links or len(self._links) < min(LINKS, len(self._dialler.doors))
 
     def _take(self, dialled: Future[Link]) -> None:
+        self._wanted_links = LINKS
         try:
             link = dialled.result()
         except LinkLost as lost:
@@ -154,6 +175,11 @@ class Supervisor:
             return
         self._choose_at = now() + CHOICE_S if link.load and not self._links else 0.0
         self._links.append(link)
+        spare = [each for each in self._links if each is not self._active and not each.closing]
+        if len(self._links) > LINKS and len(spare) > 1:
+            busiest = max(reversed(spare), key=lambda each: each.load)
+            self._links.remove(busiest)
+            busiest.close()
 
     def _redial_after(self, pause_s: float) -> None:
         self._dial_at = now() + pause_s * random.uniform(0.5, 1.5)
@@ -161,7 +187,7 @@ class Supervisor:
     def _lose(self, link: Link, why: Exception) -> None:
         _give_up_if_final(why)
         self._links.remove(link)
-        was_refused = link is self._active and not self._peer
+        was_refused = link is self._active and not (self._peer or self._signals)
         self._redial_after(STANDBY_REDIAL_S if was_refused else REDIAL_S / 10)
         if not self._links and self._dialling is not None:
             # The search for a standby leaves out this peer, which may be the only reachable one.
@@ -169,10 +195,51 @@ class Supervisor:
             self._dialling = None
         if link is self._active:
             self._active = None
-            if self._handlers is not None and not self._handlers.is_idle:
-                self._end_handlers("was killed to stop its attempts")
+            handlers, standby = self._handlers, self._standby()
+            if handlers is not None and not handlers.is_idle:
+                least_s = 0.0 if handlers.session.has_exclusive else now() + MOVE_S
+                self._moved_by = min(self._moved_by, max(link.ends_s, least_s))
+                is_possible = handlers.can_move and now() + STOP_S < self._moved_by
+                if standby is not None and isinstance(why, PeerGone) and is_possible:
+                    self._activate(standby, handlers)
+                else:
+                    self._end_handlers("was killed to stop its attempts")
             self._reporter.warn(f"left {link.peer}: {why}")
         link.close()  # This comes last, because it makes the peer run the attempts elsewhere.
+
+    # Moving to another peer.
+
+    def _standby(self) -> Link | None:
+        """Return a link whose peer answers, and would take over the attempts."""
+        others = [link for link in self._links if link is not self._active and not link.closing]
+        fresh_s = now() + LEASE_S / 2
+        return next((it for it in others if it.takes_attempts and it.ends_s > fresh_s), None)
+
+    @property
+    def _is_between_peers(self) -> bool:
+        """Whether the handlers' messages have to wait."""
+        link, handlers = self._active, self._handlers
+        return bool(link and handlers and (link.is_moving or handlers.session.is_arriving))
+
+    def _move(self) -> None:
+        """Leave a peer that has asked for it, or take the next step of a move."""
+        link, handlers = self._active, self._handlers
+        if link is None or handlers is None:
+            self._moved_by = math.inf
+            return
+        if self._moved_by == math.inf:
+            if now() < link.move_by_s and handlers.can_move and self._standby():
+                link.closing, link.is_moving = "the worker moves to another peer", True
+            return
+        session = handlers.session
+        if now() >= self._moved_by - STOP_S:
+            handlers.unsent += session.give_up()
+        link.outgoing += session.to_peer
+        session.to_peer.clear()
+        if not session.is_arriving:
+            self._moved_by = min(self._moved_by, now() + STOP_S) if session.stopping else math.inf
+        if now() >= self._moved_by:
+            self._lose(link, LinkLost("an attempt that could not move there did not stop"))
 
     # Handlers.
 
@@ -183,12 +250,16 @@ class Supervisor:
         if self._active or not (usable and handlers and handlers.is_registered):
             return
         if now() >= self._choose_at or not self._lacks_link():
-            self._active = min(usable, key=lambda link: link.load)
-            self._active.outgoing += handlers.introduce()
-            self._ping(self._active)
+            self._activate(min(usable, key=lambda link: link.load), handlers)
+
+    def _activate(self, link: Link, handlers: HandlerProcess) -> None:
+        self._active = link
+        link.outgoing += handlers.introduce()
+        self._ping(link)
 
     def _hand_over(self) -> None:
-        if self._is_draining or self._handlers is None or self._active is None:
+        is_leaving = self._is_draining or self._is_between_peers
+        if is_leaving or self._handlers is None or self._active is None:
             self._handover.call_off()
         elif successor := self._handover.advance(self._handlers, self._active):
             self._links.remove(self._active)
@@ -224,12 +295,15 @@ class Supervisor:
             if handlers is not None:
                 handlers.flush()
                 reads = _IN if its is None or len(its.outgoing) < WINDOW_BYTES else 0
+                if handlers is self._handlers and self._is_between_peers:
+                    reads = 0
                 watched.append((handlers.socket.fileno(), reads | (_OUT if handlers.unsent else 0)))
         for link, handlers in links.items():
             link.flush(has_room=handlers is None or len(handlers.unsent) < WINDOW_BYTES)
             watched += [(link.socket, _IN), (link.monitor, _IN)]
         time = now()
-        deadlines = (self._dial_at, self._choose_at, self._restart_at, self._stop_at)
+        deadlines = [self._dial_at, self._choose_at, self._restart_at, self._stop_at]
+        deadlines += [self._moved_by - STOP_S, self._moved_by]
         due = min(self._beat_at, *[each for each in deadlines if each > time], time + BEAT_S)
         due = min([due, *[link.ends_s for link in links]])
         return dict(zmq.zmq_poll(watched, max(0, int((due - time) * 1000) + 1)))
@@ -259,8 +333,9 @@ class Supervisor:
     def _keep_time(self) -> None:
         if is_due := now() >= self._beat_at:
             self._beat_at = now() + BEAT_S
+            standby = self._standby()
             for link in self._links:
-                link.beat()
+                link.beat(None if standby is None else standby.load)
             self._handover.beat()
             if self._handlers is not None and (fault := self._handlers.fault()):
                 self._end_handlers(*fault)

@@ -86,6 +86,14 @@ class Beat(Message, frozen=True, tag="beat"):
     sent_s: float
     lease_s: float = LEASE_S
     """From the peer: how long after `sent_s` the worker may still run its attempts."""
+    load: int | None = None
+    """From a peer that takes over attempts: its workers. From a worker: that of its standby."""
+
+
+class Move(Message, frozen=True, tag="move"):
+    """The worker should take its attempts to its standby: now, or as soon as it can if urgent."""
+
+    is_urgent: bool
 
 
 class Closed(Message, frozen=True, tag="closed"):
@@ -93,11 +101,13 @@ class Closed(Message, frozen=True, tag="closed"):
 
     reason: str
     is_final: bool = False
+    is_moving: bool = False
+    """The worker goes on with its attempts at another peer."""
 
 
 FROM_WORKER = msgspec.msgpack.Decoder(Attach | Data | Taken | Beat | Closed)
 FROM_PEER = msgspec.msgpack.Decoder(
-    Identity | Attached | Peers | Statements | Data | Taken | Beat | Closed
+    Identity | Attached | Peers | Statements | Data | Taken | Beat | Closed | Move
 )
 
 

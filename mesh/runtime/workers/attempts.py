@@ -7,6 +7,7 @@ stopping, or as ``cancelled`` when its process was killed for another one. The j
 remote worker that has gone are ``lost``, like those of a peer, and so use up no retry.
 """
 
+import secrets
 from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Any
@@ -40,6 +41,7 @@ from protocols.tasks.messages import (
     AWAY,
     COMPENSATED,
     INPUT_LIMIT,
+    MOVING,
     NOT_STOPPED,
     RETURNED,
     SPENT,
@@ -51,6 +53,8 @@ from protocols.trace_context import below, carried, run_span
 
 RUN_BYTES = 8 * 1024 * 1024
 """Bytes of inputs in one message to a worker, above which another one begins."""
+NUMBER_BITS = 52
+"""Every reader of JSON keeps numbers of this size exact."""
 KIND_LIMIT = 128
 TEXT_LIMIT = 4096
 ELAPSED_LIMIT_US = 2**62
@@ -308,10 +312,14 @@ class Attempts:
         self._numbers: dict[JobId, int] = {}
         self.running: dict[int, RunningJob] = {}
 
-    def take(self, run: RunJob) -> LocalJob:
-        """Gives a job of the core a number, and says it as workers are told."""
-        self._number += 1
-        number = self._number
+    def avoid_numbers_of_others(self) -> None:
+        """Count on from a random number, because a job keeps its number at another peer."""
+        self._number = secrets.randbits(NUMBER_BITS)
+
+    def take(self, run: RunJob, number: int = 0) -> LocalJob:
+        """Give a job of the core a number unless it has one, and return it as workers get it."""
+        while not number or number in self.running:
+            number = self._number = self._number + 1
         job = self.running[number] = RunningJob(number, run)
         self._numbers[job.id] = number
         return local_job(number, run)
@@ -419,7 +427,8 @@ def _lost(job: RunningJob, worker: WorkerLink) -> JobEnd:
         )
     if worker.is_remote:
         why = f"its worker {worker.connection.name} has gone"
-        return JobEnd(job=number, status=LOST, error_message=why)
+        kind = MOVING if worker.connection.is_moving else ""
+        return JobEnd(job=number, status=LOST, error_kind=kind, error_message=why)
     if worker.is_killed:
         return JobEnd(
             job=number,

@@ -303,6 +303,16 @@ class Fleet(Generic[L]):
                 heapq.heappush(heap, entry)
         return links
 
+    def labels_for(self, link: L, skill: Key) -> Labels | None:
+        """Return a worker's labels, or None unless it has registered this skill without quotes."""
+        worker = self._workers[link]
+        return worker.labels if skill in worker.skills else None
+
+    def occupy(self, link: L, skill: Key, job: int) -> None:
+        """Count a job that a worker has brought from another peer."""
+        slots = self._jobs[job] = self._workers[link].skills[skill]
+        slots.busy.add(job)
+
     def set_parked(self, job: int, is_parked: bool) -> None:
         """Note that a job waits for a child and needs no slot, or that it needs one again."""
         if (slots := self._jobs.get(job)) is not None:

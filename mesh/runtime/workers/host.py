@@ -16,6 +16,7 @@ from mesh.agent import Agent
 from mesh.agent.vault import name_sources
 from mesh.local.messages import (
     Alive,
+    Bring,
     Ended,
     Goodbye,
     Health,
@@ -42,6 +43,7 @@ from mesh.runtime.local_server.connection import LocalConnection
 from mesh.runtime.log import get_logger
 from mesh.runtime.ticks import next_tick
 from mesh.runtime.workers.agent_reports import LOOK_S, AgentReports
+from mesh.runtime.workers.arrivals import Arrivals
 from mesh.runtime.workers.attempts import Attempts, JobId, WorkerLink, stop_status
 from mesh.runtime.workers.fleet import SLOTS_LIMIT, Fleet
 from mesh.runtime.workers.forked_worker import ForkedWorker
@@ -57,7 +59,15 @@ from protocols.quotes import QUOTES_FORMAT, agent_of, is_own
 from protocols.signals import Group
 from protocols.tasks.bounds import REACTIONS_FORMAT, SCOPED_LIMITS
 from protocols.tasks.commands import HostSkills
-from protocols.tasks.events import ResumeJobs, ReturnJobs, RunJobs, RunQuote, StopJobs, StopQuote
+from protocols.tasks.events import (
+    JobBrought,
+    ResumeJobs,
+    ReturnJobs,
+    RunJobs,
+    RunQuote,
+    StopJobs,
+    StopQuote,
+)
 from protocols.tasks.messages import RETURNED
 from protocols.tasks.skill_specs import has_reactions, has_scoped_limits
 from protocols.versions import NEWEST_VERSION, ActiveVersion
@@ -127,6 +137,7 @@ class WorkerHost:
         self._inline = InlineHost(self._ended_inline, self._port)
         self._attempts = Attempts(driver, show, self._forget)
         self._version = version or ActiveVersion(NEWEST_VERSION)
+        self._arrivals = Arrivals(driver, self._attempts, self.fleet)
         self._quotes = QuoteJobs(driver, show)
         self._reports = AgentReports(driver, self._skills, show, self._declare)
         self._replacements = Replacements(self, self._skills, self._reports, show)
@@ -212,6 +223,7 @@ class WorkerHost:
             nursery.start_soon(self._inline.run)
             nursery.start_soon(self._retirements.run)
             nursery.start_soon(self._reports.run)
+            nursery.start_soon(self._arrivals.run)
             nursery.start_soon(self._expire_prices)
             for process in self._processes:
                 nursery.start_soon(self._run_process, process)
@@ -224,6 +236,13 @@ class WorkerHost:
             return []
         links = self._skills.links(skill, version) or self.fleet.hosts(skill, version)
         return [link.connection for link in links]
+
+    def hand_over(self) -> None:
+        """Have the running workflows suspended after their current steps."""
+        for worker in self._links.values():
+            runs = [job for job in worker.jobs if self._attempts.running[job].is_workflow]
+            if runs and worker.returns:
+                worker.connection.send(Return(jobs=runs, hand_over=True))
 
     # What a replacement needs.
 
@@ -349,6 +368,8 @@ class WorkerHost:
                     self._stop(job_id, job.reason)
             case ReturnJobs():
                 self._ask_back(job.jobs)
+            case JobBrought():
+                self._arrivals.decided(job)
             case ResumeJobs():
                 self._resume(job.jobs)
             case _:
@@ -481,6 +502,7 @@ class WorkerHost:
         worker = self._links[link] = WorkerLink(link, process)
         if worker.is_remote:
             self.fleet.attach(worker, link.name)
+            self._attempts.avoid_numbers_of_others()
 
     def received(self, link: LocalConnection, message: LocalMessage) -> None:
         """A message of a worker."""
@@ -489,6 +511,10 @@ class WorkerHost:
             case Ended():
                 self._attempts.ended_by(worker, message.ends)
                 self._quotes.ended(worker, message.ends)
+                if self._arrivals:
+                    self._arrivals.forget(worker, {end.job for end in message.ends})
+            case Bring() if worker.is_remote:
+                self._arrivals.bring(worker, message)
             case Log() if message.job < 0:
                 self._quotes.logged(worker, message)
             case Park() | Progress() | Log():
@@ -530,6 +556,7 @@ class WorkerHost:
         self._reports.left(worker)
         if worker.is_remote:
             self.fleet.detach(worker)
+            self._arrivals.forget(worker)
             self._declare()  # Its slots go first, so that they are not filled again.
         self._quotes.left(worker)
         self._attempts.lost_with(worker)

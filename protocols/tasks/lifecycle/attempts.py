@@ -3,6 +3,9 @@
 An attempt is recorded before it is sent, and is current until it is released. A valid result is
 accepted even after that, but only from the peer that the attempt was sent to, and not if the
 attempt ran under a lease or the task's undo steps are due.
+
+An attempt that a remote worker may be running is not lost with its peer, but *adrift* for a few
+seconds. It stays current, and moves to the peer at which a fitting worker turns up with it.
 """
 
 from collections.abc import Iterable
@@ -34,6 +37,8 @@ from protocols.tasks.messages import (
     ANEW,
     AWAY,
     BATCH_LIMIT,
+    MOVES,
+    MOVING,
     NIL,
     NO_TIME_MS,
     NOT_HELD,
@@ -45,6 +50,8 @@ from protocols.tasks.messages import (
     CancelJobs,
     Job,
     JobKey,
+    JobMoved,
+    MoveJobs,
     Outcome,
     Parked,
     Progress,
@@ -74,6 +81,7 @@ from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.service_order import ONE_ORDER
 from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.skills.remote_skills import RECONNECT_NS, SILENT_RECONNECT_NS
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.resident_tasks import ResidentTasks
@@ -445,6 +453,8 @@ class Attempts:
 
     def _would_know(self, task: Task, attempt: int) -> bool:
         """Return whether only this peer, and no other leader, can have sent the attempt."""
+        if any(each.has_moved for each in task.history):
+            return False
         is_ours = task.partition == LOCAL or attempt <= task.attempts
         return task.is_fresh and task.state not in FINISHED and is_ours
 
@@ -461,7 +471,8 @@ class Attempts:
             if attempt.number == key.attempt and attempt.peer == link:
                 self._dirty[task.pool] = None
                 if message.reason == NOT_HELD:
-                    self._outcomes.lost(task, "its peer does not have the attempt", now)
+                    if not self._awaits_worker(task, RECONNECT_NS, now):
+                        self._outcomes.lost(task, "its peer does not have the attempt", now)
                     continue
                 if message.lot and not message.keeps_slot:
                     self._pools.give_up(task.pool, message.lot, link)
@@ -537,7 +548,8 @@ class Attempts:
         pool = task.pool
         self._dirty[pool] = None
         if outcome.status == LOST:
-            self._outcomes.lost(task, outcome.error_message, now)
+            if outcome.error_kind != MOVING or not self._awaits_worker(task, RECONNECT_NS, now):
+                self._outcomes.lost(task, outcome.error_message, now)
             return
         deferred = b"" if outcome.workflow is None else outcome.workflow.deferred
         if deferred and (failure := self.actor_memory.commit_deferred(task, deferred, now)):
@@ -662,6 +674,8 @@ class Attempts:
                 elif attempt.number == key.attempt and attempt.peer == link:
                     attempt.seen = now.monotonic_ns
                     attempt.is_heard = True
+                    if attempt.adrift_until and self._catalogue.is_here(link):
+                        attempt.adrift_until = 0
                     if (key.task, key.attempt) in waiting:
                         attempt.queued_at = now.monotonic_ns
         for partition, jobs in unwanted.items():
@@ -721,6 +735,55 @@ class Attempts:
             if slots is not None:
                 pool.seat(slots, [task])
 
+    # Attempts that outlive their peer.
+
+    def _awaits_worker(self, task: Task, for_ns: int, now: Now) -> bool:
+        """Set an attempt adrift if it can move, and return whether it is still waited for."""
+        attempt = task.current
+        assert attempt is not None, "one-attempt-out: nothing is out"
+        if self._catalogue.is_revoked(attempt.peer):
+            return False
+        may_move = not (attempt.adrift_until or task.pool.to) and self._store.version.allows(MOVES)
+        if may_move and self._catalogue.remote.have_run(attempt.peer, task.pool.skill):
+            attempt.adrift_until = now.monotonic_ns + for_ns
+        return now.monotonic_ns < attempt.adrift_until
+
+    def move(self, link: bytes, message: MoveJobs, now: Now) -> None:
+        """Let attempts go on at another peer. Nobody can take one that its peer still reports."""
+        if link in self._catalogue.limits or not self._store.version.allows(MOVES):
+            return
+        for asked in message.jobs:
+            key, task = JobKey(asked.task, asked.attempt), self._store.tasks.get(asked.task)
+            if task is None:
+                if (led := self._partitions.paged_out_as_ended(key.task)) is not None:
+                    self._outbox.send_for(led.number, link, JobMoved(key, None))
+                continue
+            attempt, pool = task.current, task.pool
+            if attempt is None or attempt.number != key.attempt:
+                self._outbox.send_about(task, link, JobMoved(key, None))
+                continue
+            fits = (asked.skill, asked.version) == (pool.skill, pool.version)
+            is_free = attempt.adrift_until or (attempt.has_moved and attempt.peer == link)
+            if fits and is_free and {*pool.requires} <= {*asked.labels} and not has_result(task):
+                if attempt.adrift_until:
+                    self._move(task, attempt, link, now.monotonic_ns)
+                job = job_of(task, attempt, now.wall_ns, self._term_of(task), True)
+                job = msgspec.structs.replace(job, input=NIL, state=NIL, sensitive=b"")
+                self._outbox.send_about(task, link, JobMoved(key, job))
+
+    def _move(self, task: Task, attempt: Attempt, peer: bytes, now: int) -> None:
+        if attempt.is_parked:
+            self._set_parked(task, attempt, False, now)  # Its worker says so again if it is.
+        if attempt.slots is not None:
+            attempt.slots.pool.unseat(attempt.slots, task)
+        self._store.land(attempt.peer, task)
+        self._store.take_off(peer, task)
+        attempt.peer, attempt.slots, attempt.seen, attempt.adrift_until = peer, None, now, 0
+        attempt.has_moved = attempt.is_heard = True
+        self._dirty[task.pool] = None
+        if task.partition != LOCAL:
+            self._outbox.touch(task)
+
     # Losses.
 
     def suspect(self, peer: bytes, now: Now) -> None:
@@ -744,8 +807,13 @@ class Attempts:
     def lost(
         self, flights: Iterable[Task], peer: bytes, why: str, has_ended: bool, now: Now
     ) -> None:
-        """Give up these attempts at a peer, except those whose results await confirmation."""
-        tasks = tuple(task for task in flights if not has_result(task))
+        """Give up these attempts at a peer, unless they have results or may move."""
+        wait_ns = RECONNECT_NS if has_ended else SILENT_RECONNECT_NS
+        tasks = tuple(
+            task
+            for task in flights
+            if not (has_result(task) or self._awaits_worker(task, wait_ns, now))
+        )
         for task in tasks:
             self._dirty[task.pool] = None
         self._outcomes.peer_lost(tasks, peer, why, has_ended, now)
@@ -780,10 +848,9 @@ class Attempts:
             # A suspect peer answers nobody, so its silence is measured from the first send.
             is_unheard = is_suspected and not attempt.is_heard
             last = attempt.started if is_unheard else attempt.seen
-            if now.monotonic_ns - last >= silence:
-                if attempt.is_heard or attempt.is_resent or is_suspected:
-                    self._dirty[task.pool] = None
-                    self._outcomes.silent(task, now)
+            if attempt.adrift_until or now.monotonic_ns - last >= silence:
+                if attempt.adrift_until or attempt.is_heard or attempt.is_resent or is_suspected:
+                    self._give_up_silent(task, now)
                 else:
                     attempt.is_resent = True
                     attempt.seen = now.monotonic_ns
@@ -808,6 +875,11 @@ class Attempts:
             for job in jobs:
                 assign = Assign(shown, pool.skill, pool.version, (job,), pool.requires)
                 self._outbox.send_about(self._store.tasks[job.task], peer, assign)
+
+    def _give_up_silent(self, task: Task, now: Now) -> None:
+        if not self._awaits_worker(task, SILENT_RECONNECT_NS, now):
+            self._dirty[task.pool] = None
+            self._outcomes.silent(task, now)
 
     def _limit_wind_down(self, task: Task, attempt: Attempt, now: int) -> None:
         """Cancel an attempt that does not suspend, as happens when its event loop is blocked.

@@ -66,6 +66,7 @@ from protocols.tasks.records import (
     WorkflowStatus,
 )
 from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.routing.resender import RETRY_NS
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skill_specs import KnownSkill, fault_of
 from protocols.tasks.skills.catalogue import Catalogue
@@ -580,7 +581,7 @@ class Checks:
             may_wait |= not is_direct and self._catalogue.waits(spec.skill, spec.version)
             absent = self._absent(spec, to, now) if may_wait else None
             if absent is None:
-                raise self._unknown_skill(index, spec, to)
+                raise self._for_now(self._unknown_skill(index, spec, to), spec, now)
             return absent
         known = self._catalogue.known(digest)
         if known is None:
@@ -600,8 +601,18 @@ class Checks:
             )
         seen = self._catalogue.labels_seen
         if requires and not (may_wait and all(label in seen for label in spec.requires)):
-            self._check_labels(index, f"{spec.skill}@{version}", requires, version, to)
+            try:
+                self._check_labels(index, f"{spec.skill}@{version}", requires, version, to)
+            except Refused as refused:
+                raise self._for_now(refused, spec, now) from None
         return Group(self._envelope(spec, version, to, known, requires, now), known, [])
+
+    def _for_now(self, refused: Refused, spec: TaskSpec, now: Now) -> Refused:
+        """Have the caller try again if workers for its task may be moving to another peer."""
+        wanted = (spec.skill, spec.version, spec.requires)
+        if not spec.to and self._catalogue.remote.are_expected(*wanted, now.monotonic_ns):
+            refused.retry_after_ns = RETRY_NS
+        return refused
 
     def _absent(self, spec: TaskSpec, to: bytes, now: Now) -> Group | None:
         """Return a group for a skill that has no host now, or None if it was never known."""

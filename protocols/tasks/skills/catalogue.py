@@ -43,6 +43,7 @@ from protocols.tasks.skill_specs import (
     version_order,
 )
 from protocols.tasks.skills.adverts import advertised
+from protocols.tasks.skills.remote_skills import RemoteSkills
 from protocols.trust import Trust
 
 ASKED_AT_ONCE = 8
@@ -122,6 +123,7 @@ class Catalogue(Part):
         """By name, the skills whose calls wait while they have no host."""
         self._known: dict[bytes, KnownSkill | str] = {}
         self._wanted: dict[bytes, _Wanted] = {}
+        self.remote = RemoteSkills()
 
     # Members.
 
@@ -190,6 +192,7 @@ class Catalogue(Part):
         """Stop counting a peer as away, because it will not come back with any task."""
         self._names.pop(peer, None)
         self._remembered.pop(peer, None)
+        self.remote.forget(peer)
         self._departed.discard(peer)
 
     def loaded(self, command: LoadChanged) -> None:

@@ -96,10 +96,12 @@ class Attempt:
     """One attempt at a task. `slots` is None while it occupies no slot."""
 
     __slots__ = (
+        "adrift_until",
         "award",
         "claim",
         "ended_wall",
         "has_advanced",
+        "has_moved",
         "is_heard",
         "is_held_up",
         "is_over",
@@ -153,6 +155,9 @@ class Attempt:
         """The outbox's ticket for the step that sent it, if that waited for a commit."""
         self.wind_down_by = 0
         """When it is cancelled for keeping the undo steps waiting, or 0."""
+        self.adrift_until = 0
+        """If its peer has lost it, until when its remote worker may bring it to another one."""
+        self.has_moved = False
         self.is_heard = False
         self.is_held_up = False
         """It was reclaimed because it had waited too long, so its task avoids that peer next."""

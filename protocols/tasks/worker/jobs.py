@@ -280,6 +280,19 @@ class Hosted:
             job.time_up = job.due = job.deadline
             self.time(job)
 
+    def take_running(self, job: HeldJob, began: int) -> None:
+        """Count a job that a remote worker has brought along, whether or not a place is free."""
+        assert job.job is not None, "within-capacity: a job that has ended begins"
+        job.state, job.is_begun, job.is_direct = HANDED, True, False
+        job.handed_at = job.taken_at
+        self.held += 1
+        self.slotless += 1
+        self.running += 1
+        self._begun += 1
+        due = began + job.job.timeout_ms * MILLISECOND_NS if job.job.timeout_ms else NEVER
+        job.time_up = min(due, job.deadline)
+        self.time(job)
+
     def begin(self, now: int) -> None:
         """Mark handed jobs as started, in order, until every slot is in use.
 

@@ -31,6 +31,7 @@ from protocols.signals import (
 from protocols.tasks import commands
 from protocols.tasks.events import (
     AttemptsRan,
+    JobBrought,
     RanAttempt,
     ResumeJobs,
     ReturnJobs,
@@ -57,6 +58,9 @@ from protocols.tasks.messages import (
     Extended,
     Job,
     JobKey,
+    JobMoved,
+    MoveJobs,
+    MovingJob,
     Outcome,
     Parked,
     Progress,
@@ -141,6 +145,8 @@ class Worker(Part):
         """The terms in which attempts were recently adopted. No earlier leader may start them."""
         self._given_back: OrderedDict[tuple[bytes, str, int], None] = OrderedDict()
         """The attempts that were given back last. A late copy of their `Assign` starts nothing."""
+        self._brought: dict[tuple[str, int], tuple[MovingJob, int]] = {}
+        """The attempts of the last `BringJobs` that no leader has answered for."""
         self.is_draining = False
 
     def owes_nothing(self, members: Container[bytes]) -> bool:
@@ -435,6 +441,33 @@ class Worker(Part):
         if job.progress is not None:
             self._outbox.send(custodian, job.progress, prompt=True)
         self._step_client.adopted(job, before, now)
+
+    def bring(self, command: commands.BringJobs, members: Iterable[bytes]) -> None:
+        """Ask for the attempts that workers have brought. An id does not say who leads its task."""
+        self._brought = {(job.task, job.attempt): (job, ran_ms) for job, ran_ms in command.jobs}
+        jobs = tuple([job for job, _ in command.jobs])
+        for peer in members:
+            for at in range(0, len(jobs), BATCH_LIMIT):
+                self._outbox.send(peer, MoveJobs(jobs[at : at + BATCH_LIMIT]), prompt=True)
+
+    def moved(self, link: bytes, message: JobMoved, now: Now) -> None:
+        """Hold an attempt that a worker has brought, if its leader has agreed."""
+        key, job, mono = (message.key.task, message.key.attempt), message.job, now.monotonic_ns
+        if key not in self._brought or any(key in jobs for jobs in self._jobs.values()):
+            return
+        if job and ((job.task, job.attempt) != key or job.term < self._fences.get(key, 0)):
+            return
+        asked, ran_ms = self._brought.pop(key)
+        hosted = self._hosted.get((asked.skill, asked.version, asked.labels))
+        run = None
+        if job and hosted and len(self._jobs.get(link, ())) < JOBS_PER_CUSTODIAN_LIMIT:
+            held = self._jobs.setdefault(link, {})[key] = HeldJob(link, key, job, hosted, "", now)
+            hosted.take_running(held, mono - ran_ms * MILLISECOND_NS)
+            self._bytes += held.size
+            self._touched[hosted] = None
+            self._beat_at = min(self._beat_at, mono + self._parameters.beat_ns)
+            run = run_of(held, mono)
+        self._outbox.perform(JobBrought(*key, run))
 
     def extended(self, link: bytes, message: Extended, now: Now) -> None:
         """Apply the lease renewals that a leader has sent."""

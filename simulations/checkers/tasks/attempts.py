@@ -1,7 +1,7 @@
 """An attempt runs once, at one peer, and only its peer's own run can end its task.
 
 Invariants:
-    one-peer-an-attempt: no two peers get the same attempt.
+    one-peer-an-attempt: no two peers get the same attempt, unless its worker takes it along.
     one-run-an-attempt: a process hands an attempt to its agents once.
     earned-result: a task is done only by a peer whose own handler ended it well, or by people where
         it is put to them. A call of an actor may take its result from a turn that earned it.
@@ -57,6 +57,9 @@ class AttemptsRunOnce:
             # One that was returned never began, and is sent again where word of that is lost.
             if event.status == "returned" and before == where:
                 self._handed[attempt] = (peer.name, 0)
+            return
+        if event.is_brought:
+            self._handed[attempt] = where
             return
         sent = self._on_the_way.get(event.task, {})
         if sent.pop((event.custodian, peer.peer, event.attempt), False):

@@ -4,6 +4,7 @@ Invariants:
     losses-seen: where links work, what a dead process ran is seen as lost within half a second.
         That process is a peer, or a remote worker whose connection has closed. The time starts
         again when a pause ends, and allows for three retransmissions if frames get lost.
+        What a remote worker ran for a dead peer has six seconds more, in which it may move instead.
     nobody-waits-in-vain: no job waits for a place at one peer while another that could run it has
         had nothing to do for a second.
 """
@@ -13,14 +14,16 @@ import msgspec
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 from protocols.partitions.events import LeadershipEnded
 from protocols.tasks.events import AttemptsFailed, AttemptsStarted, TasksSettled
-from protocols.tasks.messages import ANEW, AWAY, NOT_HELD, RETURNED, Rejected
-from protocols.tasks.state.task import LOST
-from simulations.world.observations import JobFinished, PeerStarted, PeerStopped, Sent
+from protocols.tasks.messages import ANEW, AWAY, NOT_HELD, RETURNED, JobMoved, Rejected
+from protocols.tasks.state.task import LOST, RUNNING
+from simulations.clients.fleet import SKILL as ON_WORKERS
+from simulations.world.observations import JobFinished, JobHanded, PeerStarted, PeerStopped, Sent
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import Violation, World
 
 PROMPT_NS = 500 * MILLISECOND_NS
 RETRANSMITTED_NS = (1 + 2 + 4) * SECOND_NS
+MOVING_NS = 6 * SECOND_NS
 CAUGHT_UP_NS = 5 * SECOND_NS
 """The replicas of a peer that has started count towards a majority again after this long."""
 IN_VAIN_NS = SECOND_NS
@@ -33,7 +36,7 @@ class LossesAreSeenAtOnce:
 
     hears = (
         AttemptsStarted, AttemptsFailed, TasksSettled, JobFinished, PeerStarted, PeerStopped,
-        LeadershipEnded, Rejected,
+        LeadershipEnded, Rejected, JobMoved, JobHanded,
     )  # fmt: skip
 
     def __init__(self, applies: bool, is_lossy: bool = False) -> None:
@@ -45,6 +48,7 @@ class LossesAreSeenAtOnce:
         self._lost: dict[str, tuple[SimulatedPeer, Instant, str]] = {}
         self._started_at: dict[SimulatedPeer, Instant] = {}
         self._settled: set[str] = set()
+        self._on_workers: set[str] = set()
 
     def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
         """Follows attempts, and the deaths of the peers they are at."""
@@ -58,6 +62,12 @@ class LossesAreSeenAtOnce:
                 for key in event.attempts:
                     self._ended(world, peer, key.task)
                     self._out[key.task] = (peer, event.peer, key.attempt)
+                    if event.skill == ON_WORKERS:
+                        self._on_workers.add(key.task)
+            case Sent(_, JobMoved(key, job)) if job is not None:
+                self._lost.pop(key.task, None)
+            case JobHanded() if event.is_brought:
+                self._brought(world.by_id[event.custodian], peer, event)
             case AttemptsFailed():
                 for attempt in event.attempts:
                     self._ended(world, peer, attempt[0])
@@ -86,6 +96,11 @@ class LossesAreSeenAtOnce:
                 self._check_delay(world, task)
             del self._lost[task]
 
+    def _brought(self, leader: SimulatedPeer, peer: SimulatedPeer, job: JobHanded) -> None:
+        view = None if leader.core is None else leader.core.tasks.view(job.task)
+        if view is not None and view.state == RUNNING:
+            self._out[job.task] = (leader, peer.peer, job.attempt)
+
     def _rejected(self, leader: SimulatedPeer, peer: SimulatedPeer, rejected: Rejected) -> None:
         """Forget attempts that a peer refuses to run, because they cannot be lost with it."""
         for key in rejected.jobs:
@@ -93,8 +108,9 @@ class LossesAreSeenAtOnce:
                 del self._out[key.task]
 
     def _check_delay(self, world: World, task: str) -> None:
-        leader, since, _ = self._lost[task]
+        leader, since, lost_with = self._lost[task]
         late = world.now - max(since, *(each.paused_until for each in world.peers))
+        late -= MOVING_NS * (lost_with == "peer" and task in self._on_workers)
         if late > self._within_ns and not world.promises.may_repeat(task):
             raise Violation(f"losses-seen: {leader.name} has not found {task} lost in {late} ns")
 

@@ -75,7 +75,7 @@ def test_every_verb_field_and_message_has_been_classified():
         "delay_ms at_ms budget ask repeats depth max_cost min_confidence"
     )
     assert " ".join(messages.Cancel.__struct_fields__) == "request task reason force gives_up"
-    assert len(get_args(messages.FromLocal)) == 23
+    assert len(get_args(messages.FromLocal)) == 24
 
 
 def test_what_is_not_allowed_is_forbidden(connect, alice, talk):
@@ -89,7 +89,8 @@ def test_what_is_not_allowed_is_forbidden(connect, alice, talk):
     assert kind(alice.ask, "questions", {"audience": None}) == "Forbidden"
     said = [submit(**{name: value}) for name, value in HANDLERS_FIELDS.items()]
     assert kinds(talk(*said, Watch(request=2))) == ["Forbidden"] * 11
-    for message in (Hello(role="client"), messages.Register(agent="a", skills=[])):
+    bring = messages.Bring(1, "t", 1, "note", "1", 0)
+    for message in (Hello(role="client"), messages.Register(agent="a", skills=[]), bring):
         assert kinds(talk(message, Ping(request=1))) == ["Forbidden"]
     for keys in ([], ["k"]):
         again = submit(1, "note", {"customer": "bob"}, again=True, keys=keys)

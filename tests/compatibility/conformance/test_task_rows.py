@@ -46,6 +46,14 @@ FROZEN = [
         messages.Adopt(term=1, jobs=(messages.JobKey("t", 2),)),
         "93ab7461736b732e61646f7074019192a17402",
     ),
+    (
+        messages.MoveJobs((messages.MovingJob("t", 2, "s", "1", ("l",)),)),
+        "92af7461736b732e6d6f76652d6a6f62739195a17402a173a13191a16c",
+    ),
+    (
+        messages.JobMoved(messages.JobKey("t", 2), None),
+        "93af7461736b732e6a6f622d6d6f76656492a17402c0",
+    ),
     (messages.FindTask(request=1, task="t", partition=2), "94aa7461736b732e66696e6401a17402"),
     (
         messages.Redirect(request=1, partition=messages.PENDING, task="t"),

@@ -872,6 +872,8 @@ class Mesh:
                     if key in peer.running and peer.begins.get(key, 0) > self.now:
                         outcome = Outcome(key[1], key[2], "returned", NIL, 0)
                         self.after(0, self._ending(peer, key, outcome))
+            case events.JobBrought(task, attempt, run) if run is not None:
+                peer.running[run.custodian, task, attempt] = run
             case events.ResumeJobs(jobs):
                 peer.resumed.extend(jobs)
 

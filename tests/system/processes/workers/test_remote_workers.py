@@ -181,7 +181,7 @@ def test_a_handler_that_holds_the_interpreter_misses_no_heartbeat(client, token)
 
 
 @pytest.mark.slow
-def test_a_worker_moves_between_peers_and_stops_its_attempts_when_cut_off(tmp_path):
+def test_a_worker_moves_between_peers_and_keeps_its_attempt_when_one_freezes(tmp_path):
     with local_mesh(tmp_path, 3) as mesh, started(invite(mesh)) as worker:
 
         def next_peer():
@@ -197,10 +197,9 @@ def test_a_worker_moves_between_peers_and_stops_its_attempts_when_cut_off(tmp_pa
             task = client.submit("held", folder=str(tmp_path))
             assert began(tmp_path) == [pid], "idle handlers are kept"
             mesh.signal(second, signal.SIGSTOP)
-            until_gone(pid)
             assert next_peer() != second
             (tmp_path / "go").touch()
-            assert task.result(60) != pid
+            assert task.result(60) == pid
 
 
 def test_what_a_peer_learns_of_a_worker_token_admits_no_client(mesh, token):

@@ -38,12 +38,15 @@ class Peer:
         self.flusher = Flusher()
         self.sent, self.uses, self.connections = [], [], []
         self.refusal = None
-        self.is_full = self.is_leaving = False
+        self.is_full = self.is_leaving = self.allows_moves = False
+        self.doors = ()
         me = ("anna", Seed(PEER_KEY, "", PEER_KEY))
         self.trust, self.credential, self.leases = Trust(ROOT.peer), b"first", {}
         host = service.Host(
-            self, self, self, lambda: me, lambda: self.credential, tuple, lambda: self.is_leaving,
+            self, self, self, lambda: me, lambda: self.credential, lambda: self.doors,
+            lambda: self.is_leaving,
             self.trust, lambda task, attempt: self.leases[task],
+            lambda task, attempt: task != "bound", lambda: self.allows_moves,
         )  # fmt: skip
         self.service = service.WorkerService(host)
 
@@ -138,6 +141,33 @@ async def test_a_draining_peer_keeps_only_workers_that_run_something(autojump_cl
         peer.is_leaving = True
         assert await peer.survives(2)
         assert not peer.service.is_attached("bb")
+
+
+@pytest.mark.parametrize(("task", "allowed"), [("t", True), ("bound", True), ("t", False)])
+async def test_a_draining_peer_sends_attempts_away_if_they_can_move(autojump_clock, task, allowed):
+    async with attached() as peer:
+        peer.hear(wire.Data(pack(Ping(request=1))))
+        peer.hear(wire.Beat(0, load=5))
+        await trio.sleep(0.01)
+        job = LocalJob(job=1, task=task, attempt=1, skill="a", version="1", input=NIL)
+        peer.connections[0].send(Run(jobs=[job]))
+        peer.is_leaving, peer.allows_moves = True, allowed
+        await trio.sleep(1)
+        assert (wire.Move(True) in peer.sent) == (task == "t" and allowed)
+
+
+@pytest.mark.parametrize(("standby_load", "moves"), [(0, 1), (1, 0)])
+async def test_surplus_workers_move_once_a_peer_has_appeared(autojump_clock, standby_load, moves):
+    async with attached() as peer:
+        peer.allows_moves = True
+        await peer.attach("bb")
+        for key in ("aa", "bb"):
+            peer.hear(wire.Data(pack(Ping(request=1))), key)
+            peer.hear(wire.Beat(0, load=standby_load), key)
+        await trio.sleep(1)
+        peer.doors = (("tcp://127.0.0.1:1", PEER_KEY),)
+        await trio.sleep(1)
+        assert peer.sent.count(wire.Move(False)) == moves
 
 
 async def test_a_workers_lease_ends_with_that_of_its_exclusive_attempt(autojump_clock, monkeypatch):

@@ -1,0 +1,290 @@
+"""What a worker's handlers have going with their peer, so that another peer can take its place.
+
+The handlers notice no move. Their supervisor stops reading from them, asks the new peer for their
+attempts, and repeats what that peer has to know: unanswered requests, calls whose ends are awaited,
+and the parts of streams. Repeating a step is safe, because each place of a history holds one.
+A plain task's calls get their places by being counted at the peer, so all of those are repeated.
+
+There is no I/O here.
+"""
+
+import msgspec
+
+from mesh.local import messages as local
+from mesh.local.ipc.codec import LENGTH_BYTES, WITHDRAW, pack
+from mesh.local.requests.streams import PARTS
+
+KEPT_BYTES, KEPT_LIMIT = 64 * 1024 * 1024, 4096
+"""The size of the kept messages, and the requests kept for one attempt. Beyond them, an attempt
+cannot move. Parts may take half the size, and readers get any further ones with the result."""
+READS = frozenset(
+    {"board.get", "board.scan", "board.changes", "board.sql", "board.search", "board.events", PARTS}
+)
+BLOB_S = 1.0
+"""A blob is transferred in several requests to one peer, with less than this between them."""
+
+
+class _Job(msgspec.Struct):
+    job: int
+    task: str = ""
+    attempt: int = 0
+    skill: str = ""
+    version: str = ""
+    fencing_token: int = 0
+
+
+class _Child(msgspec.Struct):
+    task: str
+    custodian: str = ""
+
+
+class Header(msgspec.Struct):
+    """The fields of local messages that the supervisor needs."""
+
+    type: str
+    request: int = 0
+    job: int = 0
+    jobs: list[_Job | int] = []
+    ends: list[_Job] = []
+    agent: str = ""
+    skill: str = ""
+    more: bool = False
+    memory: int = 0
+    task: str = ""
+    parent: str = ""
+    attempt: int = 0
+    tasks: list[_Child | str] = []
+    custodian: str = ""
+    verb: str = ""
+    place: str = ""
+    places: list[str] = []
+    only_ended: bool = False
+    waiting: bool = False
+
+
+class _Attempt(msgspec.Struct):
+    job: _Job
+    began_s: float
+    requests: set[int] = set()
+    parts: list[bytes] = []
+    parking: bytes = b""
+    is_bound: bool = False
+    """It cannot move."""
+
+
+class _Request(msgspec.Struct):
+    """`name` is the one under which the handlers await the children, and `alias` the peer's."""
+
+    frame: bytes
+    attempt: _Attempt | None
+    outlasts_answer: bool = False
+    is_answered: bool = False
+    children: set[str] = set()
+    name: str = ""
+    alias: str = ""
+
+
+class Session:
+    """Sees the messages between one handlers' process and its peers."""
+
+    def __init__(self) -> None:
+        self.attempts: dict[int, _Attempt] = {}
+        self.stopping: set[int] = set()
+        """The jobs that no peer holds any more, and that have not ended yet."""
+        self._by_key: dict[tuple[str, int], _Attempt] = {}
+        self._requests: dict[int, _Request] = {}
+        self._callers: dict[str, set[int]] = {}
+        self._writes: set[int] = set()
+        """The unanswered requests that must not be carried out twice."""
+        self._asked_for: set[int] = set()
+        self._repeated: set[int] = set()
+        """The repeated requests whose answers the handlers have had already."""
+        self._bytes = 0
+        self._blob_until = 0.0
+        self.to_peer = bytearray()
+
+    @property
+    def is_arriving(self) -> bool:
+        """Whether the new peer is not ready for the handlers' messages yet."""
+        return bool(self._asked_for or self._repeated)
+
+    @property
+    def has_exclusive(self) -> bool:
+        """Whether an attempt runs under a lease."""
+        return any(each.job.fencing_token for each in self.attempts.values())
+
+    def can_move(self, now_s: float) -> bool:
+        """Return whether another peer could take over at this moment."""
+        is_bound = any(each.is_bound for each in self.attempts.values())
+        return not (is_bound or self._writes or self.stopping or now_s < self._blob_until)
+
+    def begin(self, now_s: float) -> None:
+        """Start over with a new peer, and ask it for the attempts."""
+        self._asked_for, self._repeated, self._writes = set(self.attempts), set(), set()
+        self.to_peer.clear()
+        if not self.attempts:
+            self._requests.clear()
+            self._bytes = 0
+        for each in self.attempts.values():
+            job, ran_ms = each.job, int((now_s - each.began_s) * 1000)
+            self.to_peer += pack(
+                local.Bring(job.job, job.task, job.attempt, job.skill, job.version, ran_ms)
+            )
+
+    def give_up(self) -> bytes:
+        """Stop waiting for the new peer. Return what stops the attempts that it has not taken."""
+        owners = [self._requests[number].attempt for number in self._repeated]
+        stop = self._stop(self._asked_for | {each.job.job for each in owners if each})
+        if self._asked_for:
+            self._asked_for.clear()
+            self._repeat()
+        return stop
+
+    def _stop(self, jobs: set[int]) -> bytes:
+        self.stopping |= jobs
+        for job in jobs:
+            for number in list(self.attempts[job].requests):
+                self._drop(number)
+        return pack(local.Stop(jobs=sorted(jobs), reason="cancelled")) if jobs else b""
+
+    def _repeat(self) -> None:
+        for each in self.attempts.values():
+            self.to_peer += each.parking + b"".join(each.parts)
+        for number, request in self._requests.items():
+            self.to_peer += request.frame
+            if request.is_answered:
+                self._repeated.add(number)
+
+    # From the handlers.
+
+    def sent(self, header: Header, frame: bytes, now_s: float) -> None:
+        """Take note of a message for the peer."""
+        match header.type:
+            case "ended":
+                for each in header.ends:
+                    self._end(each.job)
+            case "keep" | "recall" | "submit" | "part":
+                if attempt := self._by_key.get((header.task or header.parent, header.attempt)):
+                    self._keep(attempt, header, frame)
+            case "park" if attempt := self.attempts.get(header.job):
+                attempt.parking = frame if header.waiting else attempt.parking + frame
+            case "ask" if header.verb in READS:
+                self._requests[header.request] = _Request(frame, None)
+                self._bytes += len(frame)
+            case "ask" | "cancel" if header.verb != WITHDRAW:
+                self._writes.add(header.request)
+                if header.verb.startswith("blob."):
+                    self._blob_until = now_s + BLOB_S
+                # Only this peer can tell the next holder of a key which writes to wait for.
+                for attempt in self.attempts.values() if header.verb == "board.write" else ():
+                    attempt.is_bound |= attempt.job.fencing_token > 0
+
+    def _keep(self, attempt: _Attempt, header: Header, frame: bytes) -> None:
+        if header.type == "part":
+            if self._bytes + len(frame) <= KEPT_BYTES // 2:
+                attempt.parts.append(frame)
+                self._bytes += len(frame)
+        elif self._bytes + len(frame) > KEPT_BYTES or len(attempt.requests) >= KEPT_LIMIT:
+            attempt.is_bound = True
+        else:
+            # From a whole history, the peer learns which calls the attempt may cancel.
+            has_place = header.place or (header.places and all(header.places))
+            outlasts = not (has_place or header.only_ended)
+            self._requests[header.request] = _Request(frame, attempt, outlasts)
+            attempt.requests.add(header.request)
+            self._bytes += len(frame)
+
+    def _end(self, job: int) -> None:
+        self.stopping.discard(job)
+        self._asked_for.discard(job)
+        if (attempt := self.attempts.pop(job, None)) is not None:
+            self._by_key.pop((attempt.job.task, attempt.job.attempt), None)
+            self._bytes -= sum(map(len, attempt.parts))
+            for number in list(attempt.requests):
+                self._drop(number)
+
+    def _drop(self, number: int) -> None:
+        request = self._requests.pop(number)
+        self._bytes -= len(request.frame)
+        self._repeated.discard(number)
+        if request.attempt is not None:
+            request.attempt.requests.remove(number)
+        for child in list(request.children):
+            self._forget_child(number, request, child)
+
+    def _forget_child(self, number: int, request: _Request, child: str) -> None:
+        request.children.remove(child)
+        self._callers[child].remove(number)
+        if not self._callers[child]:
+            del self._callers[child]
+
+    # From the peer.
+
+    def received(self, header: Header, frame: bytes, now_s: float) -> bytes:
+        """Take note of the peer's message, and return what the handlers get in its place."""
+        match header.type:
+            case "run":
+                for job in header.jobs:
+                    if isinstance(job, _Job):
+                        self._take(job, now_s)
+            case "resume":
+                for job in header.jobs:
+                    if isinstance(job, int) and job in self.attempts:
+                        self.attempts[job].parking = b""
+            case "kept" | "accepted" | "answer" | "refused":
+                return self._answered(header, frame)
+            case "settled":
+                return frame + self._settled(header, frame)
+            case "brought":
+                return self._brought(header)
+        return frame
+
+    def _take(self, job: _Job, now_s: float) -> None:
+        attempt = self.attempts[job.job] = _Attempt(job, now_s, is_bound=job.job < 0)
+        if (twin := self._by_key.setdefault((job.task, job.attempt), attempt)) is not attempt:
+            twin.is_bound = attempt.is_bound = True  # Their requests cannot be told apart.
+
+    def _brought(self, header: Header) -> bytes:
+        if header.job not in self._asked_for:
+            return b""
+        self._asked_for.remove(header.job)
+        stop = b"" if header.jobs else self._stop({header.job})
+        if not self._asked_for:
+            self._repeat()
+        return stop
+
+    def _answered(self, header: Header, frame: bytes) -> bytes:
+        number = header.request
+        self._writes.discard(number)
+        if (request := self._requests.get(number)) is None:
+            return frame
+        request.alias = header.custodian
+        if request.is_answered and request.attempt is not None:
+            self._repeated.discard(number)
+            return self._stop({request.attempt.job.job}) if header.type == "refused" else b""
+        request.is_answered, request.name = True, header.custodian
+        request.children = {each for each in header.tasks if isinstance(each, str)}
+        for child in request.children:
+            self._callers.setdefault(child, set()).add(number)
+        if header.type == "refused" or not (request.outlasts_answer or request.children):
+            self._drop(number)
+        return frame
+
+    def _settled(self, header: Header, frame: bytes) -> bytes:
+        """Return these ends again, under the names that an earlier peer gave the handlers."""
+        renamed: list[tuple[int, str]] = []
+        for at, child in enumerate(header.tasks):
+            if isinstance(child, str):
+                continue
+            for number in list(self._callers.get(child.task, ())):
+                request = self._requests[number]
+                if request.alias == child.custodian and number not in self._repeated:
+                    renamed += [(at, request.name)] * (request.name != request.alias)
+                    self._forget_child(number, request, child.task)
+                    if not (request.outlasts_answer or request.children):
+                        self._drop(number)
+        if not renamed:
+            return b""
+        ends = msgspec.msgpack.decode(frame[LENGTH_BYTES:], type=local.Settled).tasks
+        again = [msgspec.structs.replace(ends[at], custodian=name) for at, name in renamed]
+        return pack(local.Settled(tasks=again))

@@ -1,0 +1,93 @@
+"""The attempts that remote workers bring from other peers, until their leaders have answered."""
+
+from collections.abc import Container
+
+import msgspec
+import trio
+
+from mesh.local.messages import Bring, Brought
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.workers.attempts import Attempts, WorkerLink
+from mesh.runtime.workers.fleet import Fleet
+from protocols.tasks.commands import BringJobs, JobsEnded
+from protocols.tasks.events import JobBrought
+from protocols.tasks.messages import NIL, MovingJob, Outcome
+from protocols.tasks.state.task import LOST
+
+ASK_S, ASKS_LIMIT = 0.2, 50
+"""The pause between two requests for an attempt, and how many are made."""
+ARRIVALS_LIMIT = 8192
+
+
+class _Arrival(msgspec.Struct):
+    worker: WorkerLink
+    message: Bring
+    job: MovingJob
+    asks: int = 0
+
+
+class Arrivals:
+    """Asks the leaders for attempts, and tells the workers what they have decided."""
+
+    def __init__(self, driver: CommandSink, attempts: Attempts, fleet: Fleet[WorkerLink]) -> None:
+        self._driver = driver
+        self._attempts = attempts
+        self._fleet = fleet
+        self._open: dict[tuple[str, int], _Arrival] = {}
+        self._has_some = trio.Event()
+
+    def bring(self, worker: WorkerLink, message: Bring) -> None:
+        """Take a worker's request, if it offers the attempt's skill."""
+        key, skill = (message.task, message.attempt), (message.skill, message.version)
+        try:
+            job = msgspec.convert((*key, *skill, self._fleet.labels_for(worker, skill)), MovingJob)
+        except msgspec.ValidationError:
+            job = None
+        if job is None or key in self._open or len(self._open) >= ARRIVALS_LIMIT:
+            worker.connection.send(Brought(job=message.job))
+        else:
+            self._open[key] = _Arrival(worker, message, job)
+            self._has_some.set()
+
+    def forget(self, worker: WorkerLink, jobs: Container[int] | None = None) -> None:
+        """Stop asking for these jobs of a worker, by default for all."""
+        for key, each in list(self._open.items()):
+            if each.worker is worker and (jobs is None or each.message.job in jobs):
+                del self._open[key]
+
+    def __bool__(self) -> bool:
+        """Return whether any attempt is being asked for."""
+        return bool(self._open)
+
+    def decided(self, answer: JobBrought) -> None:
+        """Pass a leader's decision on."""
+        arrival, run = self._open.pop((answer.task, answer.attempt), None), answer.run
+        jobs = []
+        if arrival is not None:
+            worker, number = arrival.worker, arrival.message.job
+            if run is not None and number not in self._attempts.running:
+                jobs.append(self._attempts.take(run, number))
+                self._attempts.running[number].link, worker.jobs[number] = worker, None
+                self._fleet.occupy(worker, (run.skill, run.version), number)
+            worker.connection.send(Brought(job=number, jobs=jobs))
+        if run is not None and not jobs:
+            lost = Outcome(run.task, run.attempt, LOST, NIL, 0, "", "its worker has given it up")
+            self._driver.submit(JobsEnded(((run.custodian, lost),)))
+
+    async def run(self) -> None:
+        """Repeat the requests until cancelled."""
+        while True:
+            if not self._open:
+                self._has_some = trio.Event()
+                await self._has_some.wait()
+                self._ask()
+            await trio.sleep(ASK_S)
+            self._ask()
+
+    def _ask(self) -> None:
+        for key, each in list(self._open.items()):
+            each.asks += 1
+            if each.asks > ASKS_LIMIT:
+                self.decided(JobBrought(*key, None))
+        jobs = [(each.job, each.message.ran_ms) for each in self._open.values()]
+        self._driver.submit(BringJobs(tuple(jobs)))

@@ -1,0 +1,57 @@
+"""Running work survives the restart of its worker or its peer."""
+
+import signal
+
+import pytest
+
+from tests.support.processes.fleet import first_line, invite, started
+from tests.support.processes.rig import AGENTS, PATIENCE_S, finish, local_mesh, until
+
+MOVERS = str(AGENTS / "movers.py")
+
+
+def until_begun(folder, *names):
+    until(lambda: all((folder / name).exists() for name in names), f"{names} to begin")
+
+
+def starts(folder, *names):
+    return {len((folder / name).read_text().split()) for name in names}
+
+
+def test_a_stopping_worker_finishes_its_step_and_begins_no_other(tmp_path):
+    with local_mesh(tmp_path, 1) as mesh, mesh.client("peer-1") as client:
+        token = invite(mesh)
+        with started(token, agents=MOVERS) as old:
+            first_line(old)
+            run = client.submit("pay", folder=str(tmp_path))
+            until_begun(tmp_path, "first")
+            old.terminate()
+            with started(token, agents=MOVERS) as new:
+                first_line(new)
+                (tmp_path / "go").touch()
+                assert len(set(run.result(PATIENCE_S))) == 2
+            assert (finish(old).status, starts(tmp_path, "first", "second")) == (0, {1})
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
+def test_a_workers_attempts_outlive_its_peer(tmp_path, number):
+    folder, names = str(tmp_path), ("child", "first", "words", "exclusive")
+    (tmp_path / "later").mkdir()
+    with local_mesh(tmp_path, 4) as mesh, started(invite(mesh), agents=MOVERS) as worker:
+        home = first_line(worker)["peer"]
+        with mesh.client("peer-2" if home == "peer-1" else "peer-1") as client:
+            until(lambda: "pay" in str(client.peers()), "the skills")
+            parent, run = (client.submit(name, folder=folder) for name in ("parent", "pay"))
+            alone = client.options(exclusive="key").submit("hold", folder=folder, name="exclusive")
+            words = iter(client.stream("words", folder=folder))
+            assert next(words) == "before"
+            until_begun(tmp_path, *names)
+            mesh.signal(home, number)
+            assert "left" in worker.stderr.readline()
+            client.call("draw")
+            (tmp_path / "go").touch()
+            assert next(words) == "after"
+            assert parent.result(PATIENCE_S) == [1, 2]
+            assert set(run.result(PATIENCE_S)) == {alone.result(PATIENCE_S)}
+            assert starts(tmp_path, *names) == {1}
