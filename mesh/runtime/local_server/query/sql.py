@@ -94,7 +94,7 @@ class Question:
             raise Refused(
                 "InvalidSql", f"a SQL statement may have at most {PARAMETERS_LIMIT} parameters"
             )
-        self.sql = sql
+        self.sql = sql_tables.redirected(sql)
         self.parameters: Parameters = (
             {name: _bound(value) for name, value in parameters.items()}
             if isinstance(parameters, Mapping)

@@ -69,6 +69,11 @@ _ENTRIES = f"""create temp view entries as select key, {_CONTENT("type")} as typ
     from board.keys k indexed by key_order"""  # noqa: S608  # our own text
 """Rows come in the order of their keys, and a value is only read if the statement uses it."""
 _STRONG = f"create temp view strong as select key, value, version, {_AS_JSON} as json from _strong"  # noqa: S608
+_IN_MAIN = re.compile(
+    r"'[^']*'|--[^\n]*|/\*.*?(?:\*/|\Z)"  # Texts and comments are passed over.
+    r'|(?P<schema>\bmain)(?=["`\]]?\s*\.\s*["`\[]?(?:entries|strong)\b)',
+    re.IGNORECASE | re.DOTALL,
+)
 _TOLD = {
     "tasks": "task, skill, trace, parent, accepted, settled, state, attempts, error, bytes, "
     "elapsed_ms, custodian",
@@ -142,6 +147,11 @@ def check_search_name(name: str) -> str:
     return name
 
 
+def redirected(sql: str) -> str:
+    """Returns a statement in which ``main.entries`` and ``main.strong`` name the provided views."""
+    return _IN_MAIN.sub(lambda found: "temp" if found["schema"] else found[0], sql)
+
+
 def provide(connection: sqlite3.Connection, sources: Sources) -> None:
     """Begins a transaction in which the sources are temporary tables and views."""
 
@@ -156,14 +166,15 @@ def provide(connection: sqlite3.Connection, sources: Sources) -> None:
         connection.execute("select max(id) from board.keys").fetchall()  # This takes the snapshot.
         table("_writers", "id text primary key, name text", list(sources.names.items()))
         connection.execute(_ENTRIES)
+    else:
+        connection.execute("create temp view entries as select * from _entries")
     for name, hits in sources.hits.items():
         ranked = [(*hit, rank) for rank, hit in enumerate(hits, 1)]
         table(name, "key text, score real, rank integer primary key", ranked)
-    if sources.strong:
-        strong = sorted(sources.strong.items())
-        rows = [(key, version, *sql_value(unpacked(value))) for key, (value, version) in strong]
-        table("_strong", "key text primary key, version integer, value, json text", rows)
-        connection.execute(_STRONG)
+    strong = sorted(sources.strong.items())
+    rows = [(key, version, *sql_value(unpacked(value))) for key, (value, version) in strong]
+    table("_strong", "key text primary key, version integer, value, json text", rows)
+    connection.execute(_STRONG)
     for (name, columns), told in zip(_TOLD.items(), sources.told or (), strict=False):
         table(name, columns, told)
 

@@ -294,6 +294,11 @@ def test_a_statement_sees_the_entries_as_they_were_when_it_began(database, index
     assert entries(question.sql).rows == [[3]]
 
 
+def test_entries_may_be_named_with_their_schema(entries) -> None:
+    found = entries("""select 'main.entries', count(*) /* it's */ from "main".entries where '1'""")
+    assert found.rows == [["main.entries", 4]]
+
+
 def test_a_left_join_looks_entries_up_by_key_or_else_indexes_them(entries, monkeypatch) -> None:
     copies, materialise = [], sql_tables.materialise_entries
     monkeypatch.setattr(
