@@ -86,7 +86,7 @@ class _Statement(msgspec.Struct):
 class InlineSql:
     """Answers without threads, as a simulated peer does. Time limits are still in real time."""
 
-    hears = AllTasks.hears
+    hears = (*AllTasks.hears,)
 
     def __init__(
         self,
