@@ -118,6 +118,7 @@ async def _search(ctx: Context, store: str, search: Search) -> list[Stored]:
         return await scan(OwnMemory(ctx), search, "it needs `mesh upgrade finalize`")
     with suppress(OutOfStep):
         return await IndexedItems(ctx).search(search)
+    assert ctx.actor is not None, "this runs in a turn"
     skill = f"{ctx.actor.type}.index_items"
     answer = await ctx.call(skill, store=store, encoded_request=_payload(search))
     return decode(b64decode(answer), type=list[Stored])

@@ -101,6 +101,7 @@ class IndexedItems:
     def __init__(self, ctx: Context) -> None:
         self._memory = OwnMemory(ctx)
         _, self._step_runner = units.workflow()
+        assert ctx.actor is not None, "this runs in a turn"
         store = name_digest(self._step_runner.job.space, ctx.actor.type, ctx.actor.key)
         self._index = StoreIndex(ctx.board, store[:LABEL_DIGITS])
 
