@@ -4,11 +4,16 @@
 
     slow-disk      a sync takes `SYNC_S` longer than it does
     silent-leader  as an elector it never proposes anything, and is there otherwise
+    timed-loop     it notes the long turns of its event loop in the file `MESH_PAUSES`
 """
 
 import os
 import time
 from collections.abc import Sequence
+from functools import partial
+from pathlib import Path
+
+import trio
 
 from mesh.core.records import StepRecord
 from mesh.runtime.transport.transport import Transport
@@ -17,6 +22,7 @@ from protocols.voting.messages import LogProposal, Proposal
 from protocols.wire import tag_of
 
 SYNC_S = 0.002
+NOTED_S = 0.01
 PROPOSALS = tuple(tag_of(kind).encode() for kind in (Proposal, LogProposal))
 
 
@@ -46,5 +52,21 @@ def _is_proposal(message: bytes) -> bool:
     return any(tag in message[:32] for tag in PROPOSALS)
 
 
-BENDS = {"slow-disk": _slow_disk, "silent-leader": _silent_leader}
+class _Turns(trio.abc.Instrument):
+    began: tuple[float, float] | None = None
+
+    def after_io_wait(self, timeout: float) -> None:
+        self.began = time.monotonic(), time.thread_time()
+
+    def before_io_wait(self, timeout: float) -> None:
+        if self.began and (took_s := time.monotonic() - self.began[0]) > NOTED_S:
+            with Path(os.environ["MESH_PAUSES"]).open("a") as file:
+                print(os.getpid(), took_s, time.thread_time() - self.began[1], file=file)
+
+
+def _timed_loop() -> None:
+    trio.run = partial(trio.run, instruments=[_Turns()])
+
+
+BENDS = {"slow-disk": _slow_disk, "silent-leader": _silent_leader, "timed-loop": _timed_loop}
 BENDS[os.environ["MESH_BENT"]]()

@@ -1,4 +1,4 @@
-"""The documents and queries of `board_search`. This needs only numpy, so that LanceDB can share it.
+"""The documents and queries of `shared_memory`. This needs only numpy, so LanceDB can share it.
 
 A document has 2 kB of words whose frequencies follow Zipf's law, one of 100 teams, and 384 numbers.
 A query has six such words, so most queries have one that is in nearly every document.

@@ -1,34 +1,39 @@
-"""Real peers with many documents: their memory, their restart, and small writes beside them.
+"""Real peers with many documents: their memory, pauses, searches, restart and small writes.
 
     python -m tests.benchmarks.data.shared_memory --documents 30000 300000 --beside OTHER/bin/python
 
-A document has 2 kB of text and an embedding of 384 numbers. One mesh grows through all the sizes.
-`board_search` measures searching.
+One mesh grows through all the sizes, with the documents of `search_corpus`.
 `--beside` first measures the small writes of another release, with an empty blackboard.
+`--lancedb` names a Python that has that package, which then runs the same searches.
 """
 
 import argparse
 import contextlib
-import random
+import json
+import os
+import subprocess
+import tempfile
 import threading
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from itertools import islice
 from pathlib import Path
+from unittest import mock
 
-import numpy as np
 import psutil
 
 from mesh import Client, Edits
+from mesh.client import Refused
 from mesh.storage.folder import MeshFolder
+from tests.benchmarks.data import search_corpus
 from tests.benchmarks.figures import Figure, local_mesh, median, mesh
 
-DIMENSIONS, BATCH, TEAMS = 384, 100, 100
-WRITES, WATCHED = 1000, 200
+BATCH, WRITES, WATCHED = 100, 1000, 200
 AHEAD_KEYS = 2000
 """Loading waits for a peer that is this far behind."""
-IDLE_SHARE, SETTLING_S = 0.06, 300
-WORDS = [f"word{number:04}" for number in range(10_000)]
+IDLE_SHARE, SETTLING_S = 0.06, 30
+ANY_VECTOR = [1.0] * search_corpus.DIMENSIONS
 
 
 def run() -> list[Figure]:
@@ -36,22 +41,35 @@ def run() -> list[Figure]:
     return list(measure([10_000], 3))
 
 
-def measure(sizes: Sequence[int], peers: int) -> Iterator[Figure]:
+def measure(sizes: Sequence[int], peers: int, lancedb: str | None = None) -> Iterator[Figure]:
     """Yield the figures of an empty blackboard, and then those of each size."""
-    with local_mesh(peers) as (folder, _):
-        yield Figure("empty: private memory", _memory_mb(folder), "MB", "")
+    corpus = search_corpus.documents(max(sizes, default=0))
+    with (
+        tempfile.NamedTemporaryFile() as pauses,
+        mock.patch.dict(os.environ, MESH_PAUSES=pauses.name),
+        local_mesh(peers, bent="timed-loop") as (folder, _),
+    ):
+        yield Figure("empty: private memory", _memory_mb(_processes(folder)), "MB")
         yield from small_writes(folder, "empty")
         for loaded, size in zip([0, *sizes], sizes, strict=False):
             label, spent = f"{size} documents", _processor_s(folder)
-            yield from load(folder, label, loaded, size)
-            _wait_until_idle(folder)
+            pauses.truncate(0)
+            yield from load(folder, label, corpus, loaded, size)
             each_us = (_processor_s(folder) - spent) / (size - loaded) / peers * 1e6
-            yield Figure(f"{label}: a peer's processor time to load one", each_us, "µs", "")
+            yield Figure(f"{label}: a peer's processor time to load one", each_us, "µs")
+            yield _longest_pause(folder, f"{label}: loading and indexing")
             yield from small_writes(folder, label)
-            yield Figure(f"{label}: private memory", _memory_mb(folder), "MB", "<= 400")
-            file = MeshFolder.open(folder).peer_folder("peer-1").board
-            yield Figure(f"{label}: board.db", file.stat().st_size / 1e6, "MB", "")
-            yield Figure(f"{label}: restart after kill -9", _restart_s(folder), "s", "<= 6")
+            ours = searches(folder)
+            yield from _search_figures(f"{label}: search", ours)
+            yield Figure(f"{label}: search just after a write", _after_write_ms(folder), "ms")
+            yield _longest_pause(folder, f"{label}: writing and searching")
+            yield Figure(f"{label}: private memory", _memory_mb(_processes(folder)), "MB", "<= 400")
+            place = MeshFolder.open(folder).peer_folder("peer-1")
+            for name, files in (("board.db", [place.board]), ("search/", place.search.iterdir())):
+                yield Figure(f"{label}: {name}", sum(it.stat().st_size for it in files) / 1e6, "MB")
+            yield from restart(folder, f"{label}: restarted")
+            if lancedb:
+                yield from beside_lancedb(lancedb, size, ours)
 
 
 @contextlib.contextmanager
@@ -62,10 +80,9 @@ def clients(folder: Path) -> Iterator[list[Client]]:
         yield [opened.enter_context(Client(address=peer.socket)) for peer in peers]
 
 
-def load(folder: Path, label: str, first: int, end: int) -> Iterator[Figure]:
-    """Write documents until every peer has them, and meanwhile time reads at the last peer."""
-    rng, vectors, is_over = random.Random(first), np.random.default_rng(first), threading.Event()
-    sentences = [" ".join(rng.choices(WORDS, k=22)) for _ in range(5000)]
+def load(folder: Path, label: str, corpus: Iterator, first: int, end: int) -> Iterator[Figure]:
+    """Write documents until every peer has indexed them, and time reads at the last peer."""
+    is_over = threading.Event()
 
     def longest_read_s(client: Client) -> float:
         longest = 0.0
@@ -84,13 +101,8 @@ def load(folder: Path, label: str, first: int, end: int) -> Iterator[Figure]:
         try:
             for start in range(first, end, BATCH):
                 edits = Edits()
-                for number in range(start, min(start + BATCH, end)):
-                    value = {
-                        "team": number % TEAMS,
-                        "text": ". ".join(rng.choices(sentences, k=10)),
-                    }
-                    vector = vectors.standard_normal(DIMENSIONS, np.float32)
-                    edits.put(f"docs/{number}", value, embedding=vector)
+                for key, value, vector in islice(corpus, min(BATCH, end - start)):
+                    edits.put(key, value, embedding=vector.tobytes())
                 connected[0].board.write(edits)
                 wait_for(max(0, start - AHEAD_KEYS))
             wait_for(end - 1)
@@ -98,6 +110,10 @@ def load(folder: Path, label: str, first: int, end: int) -> Iterator[Figure]:
             is_over.set()
         yield Figure(f"{label}: loaded", (end - first) / (time.monotonic() - began), "/s", "")
         yield Figure(f"{label}: longest read meanwhile", longest.result() * 1000, "ms", "")
+        began = time.monotonic()
+        for client in connected:
+            _search_patiently(client)
+        yield Figure(f"{label}: then, until all have indexed them", time.monotonic() - began, "s")
 
 
 def small_writes(folder: Path, label: str) -> Iterator[Figure]:
@@ -123,6 +139,87 @@ def small_writes(folder: Path, label: str) -> Iterator[Figure]:
         yield Figure(f"{label}: until a watcher sees one", median(delays), "ms", "")
 
 
+def searches(folder: Path) -> dict:
+    """Run the queries of the corpus. Their processor time includes the client and its peer."""
+    peer = _processes(folder)[0]
+    with clients(folder) as (client, *_):
+
+        def keys(vector, **more):
+            return [each.key for each in client.board.search(vector, 10, "docs/", **more)]
+
+        kinds = (
+            lambda vector, _: keys(vector),
+            lambda vector, _: keys(vector, where={"team": 7}),
+            lambda vector, text: keys(vector, text=text),
+        )
+        return search_corpus.measure(kinds, lambda: sum(peer.cpu_times()[:2]) + time.process_time())
+
+
+def restart(folder: Path, label: str) -> Iterator[Figure]:
+    """Kill the last peer, and measure from the command that starts it again."""
+    _processes(folder)[-1].kill()
+    time.sleep(1)
+    began = time.monotonic()
+    mesh("up", "--detach", folder=folder, bent="timed-loop")
+    os.truncate(os.environ["MESH_PAUSES"], 0)  # Until now the peer was not serving anybody.
+    with clients(folder) as (*_, client):
+        assert client.board.get("docs/0") is not None
+        yield Figure(f"{label}, until the first read", time.monotonic() - began, "s", "<= 6")
+        _search_patiently(client)
+        yield Figure(f"{label}, until the first search", time.monotonic() - began, "s")
+    yield Figure(f"{label}, private memory", _memory_mb(_processes(folder)[-1:]), "MB", "<= 400")
+    yield _longest_pause(folder, label)
+
+
+def beside_lancedb(python: str, size: int, ours: dict) -> Iterator[Figure]:
+    """Run the same queries in LanceDB, and compare the results of the exact ones."""
+    command = [python, "-m", "tests.benchmarks.other_systems.lancedb_search", str(size)]
+    theirs, label = json.loads(subprocess.check_output(command)), f"{size} documents"
+    yield from _search_figures(f"{label}: LanceDB", theirs)
+    for kind in search_corpus.KINDS[:2]:
+        same = sum(a == b for a, b in zip(ours[kind][2], theirs[kind][2], strict=True))
+        yield Figure(f"{label}: the same top ten, {kind}", same, f"of {search_corpus.QUERIES}")
+
+
+def _search_figures(label: str, measured: dict) -> Iterator[Figure]:
+    for kind, (seconds, processor_s, _) in measured.items():
+        yield _timed(f"{label}, {kind}", seconds, processor_s)
+
+
+def _after_write_ms(folder: Path) -> float:
+    times = []
+    with clients(folder) as (client, *_):
+        for turn in range(search_corpus.QUERIES):
+            client.board.put("small/vector", turn, embedding=ANY_VECTOR)
+            began = time.perf_counter()
+            assert client.board.search(ANY_VECTOR)[0].value == turn
+            times.append(1000 * (time.perf_counter() - began))
+    return median(times)
+
+
+def _search_patiently(client: Client) -> None:
+    while True:
+        try:
+            assert client.board.search(ANY_VECTOR, prefix="docs/")
+            return
+        except Refused as error:
+            if error.kind != "Busy":
+                raise
+
+
+def _longest_pause(folder: Path, label: str) -> Figure:
+    """Take the longest turn of any peer's event loop since the last call. Below 10 ms it is 0."""
+    file, peers = Path(os.environ["MESH_PAUSES"]), {each.pid for each in _processes(folder)}
+    noted = [list(map(float, line.split())) for line in file.read_text().splitlines()]
+    os.truncate(file, 0)
+    turns = [times for pid, *times in noted if pid in peers]
+    return _timed(f"{label}, longest pause", *map(max, zip((0, 0), *turns, strict=True)))
+
+
+def _timed(name: str, seconds: float, processor_s: float) -> Figure:
+    return Figure(name, 1000 * seconds, "ms", note=f"{1000 * processor_s:.1f} ms of processor time")
+
+
 def _processes(folder: Path) -> list[psutil.Process]:
     files = [folder / peer.pid_file for peer in MeshFolder.open(folder).peers()]
     return [psutil.Process(int(file.read_text())) for file in files]
@@ -133,32 +230,22 @@ def _processor_s(folder: Path) -> float:
 
 
 def _wait_until_idle(folder: Path) -> None:
-    """Let the peers finish starting, or indexing what has been loaded."""
+    """Let the peers finish what they do in the background."""
     spent, ends = 0.0, time.monotonic() + SETTLING_S
     while (now := _processor_s(folder)) - spent > IDLE_SHARE and time.monotonic() < ends:
         spent = now
         time.sleep(1)
 
 
-def _memory_mb(folder: Path) -> float:
+def _memory_mb(peers: list[psutil.Process]) -> float:
     """Return the most that any peer holds, without the pages of files."""
-    used = [process.memory_info() for process in _processes(folder)]
+    used = [process.memory_info() for process in peers]
     return max(each.rss - getattr(each, "shared", 0) for each in used) / 1e6
-
-
-def _restart_s(folder: Path) -> float:
-    _processes(folder)[-1].kill()
-    time.sleep(1)
-    began = time.monotonic()
-    mesh("up", "--detach", folder=folder)
-    with clients(folder) as connected:
-        assert connected[-1].board.get("docs/0") is not None
-        return time.monotonic() - began
 
 
 def _show(figures: Iterator[Figure]) -> None:
     for each in figures:
-        print(f"{each.name:<60} {each.value:>9.2f} {each.unit}", flush=True)
+        print(f"{each.name:<60} {each.value:>9.2f} {each.unit:<5} {each.note}", flush=True)
 
 
 if __name__ == "__main__":
@@ -166,8 +253,9 @@ if __name__ == "__main__":
     parser.add_argument("--documents", type=int, nargs="*", default=[30_000])
     parser.add_argument("--peers", type=int, default=3)
     parser.add_argument("--beside", metavar="PYTHON")
+    parser.add_argument("--lancedb", metavar="PYTHON")
     wanted = parser.parse_args()
     if wanted.beside:
         with local_mesh(wanted.peers, python=wanted.beside) as (other, _):
             _show(small_writes(other, "the other release"))
-    _show(measure(sorted(wanted.documents), wanted.peers))
+    _show(measure(sorted(wanted.documents), wanted.peers, wanted.lancedb))

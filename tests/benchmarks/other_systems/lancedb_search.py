@@ -1,4 +1,4 @@
-"""LanceDB's side of `board_search`: exact vector search, with indexes for the team and the text."""
+"""LanceDB's side of `shared_memory`: exact vector search, with indexes for the team and text."""
 
 import json
 import sys
