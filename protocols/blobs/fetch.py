@@ -28,12 +28,14 @@ class Source(msgspec.Struct):
 
     Attributes:
         asked: chunks that it owes, or that have come from it and are not yet written.
+        unanswered: how many more times each chunk was asked of it than it has sent it.
         due: when it will have said nothing for too long, or None.
         rests_until: it is not asked before; 0 where it may be asked.
         strikes: how often it said nothing, since it last said something.
     """
 
     asked: dict[int, None] = {}
+    unanswered: dict[int, int] = {}
     due: Instant | None = None
     rests_until: Instant = 0
     strikes: int = 0
@@ -110,6 +112,7 @@ class Fetch:
                     chunk = next(iter(self.missing))
                     del self.missing[chunk]
                     source.asked[chunk] = None
+                    source.unanswered[chunk] = source.unanswered.get(chunk, 0) + 1
                     wanted.setdefault(peer, []).append(chunk)
         for peer in wanted:
             source = self.sources[peer]
@@ -118,9 +121,15 @@ class Fetch:
         return [(peer, tuple(chunks)) for peer, chunks in wanted.items()]
 
     def came(self, peer: bytes, chunk: int, now: Instant) -> bool:
-        """Notes that a good chunk came; returns whether it is new."""
+        """Notes that a good chunk came; returns whether it is new.
+
+        Only an answer to a request, however late, gives its source more time. Otherwise one member
+        could keep every fetch open for ever by repeating a chunk.
+        """
         source = self.sources.get(peer)
-        if source is not None:
+        if source is not None and (requests := source.unanswered.pop(chunk, 0)):
+            if requests > 1:
+                source.unanswered[chunk] = requests - 1
             source.strikes = 0
             source.rests_until = 0
             source.due = now + self._parameters.patience_ns

@@ -479,3 +479,23 @@ def test_a_fetch_remembers_all_members_of_the_largest_mesh_and_no_more() -> None
         fetch.add_source(number.to_bytes(32))
     assert len(fetch.sources) == SMALL.sources
     assert len(fetch.candidates) == CANDIDATES_LIMIT >= MEMBERS_LIMIT
+
+
+@pytest.mark.parametrize("has_other_holder", [True, False])
+def test_a_member_that_repeats_one_chunk_cannot_occupy_all_fetches(has_other_holder: bool) -> None:
+    exchange, anna, bert, carl = three()
+    contents = [content_of(3, seed) for seed in range(SMALL.fetches)]
+    first = {carl.put(each): BlobChunk(named(each)[0], 0, each[:CHUNK_BYTES]) for each in contents}
+    carl.lies = lambda sent: first[sent.blob] if isinstance(sent, BlobChunk) else sent
+    for content in contents:
+        if has_other_holder:
+            anna.put(content)
+        exchange.fetch(bert, named(content)[0], carl, anna)
+    for _ in range(4 if has_other_holder else 45):
+        exchange.wire.extend((CARL, BERT, chunk) for chunk in first.values())
+        exchange.settle()
+        exchange.pass_time(SECOND_NS)
+    exchange.fetch(bert, other := anna.put(b"other"), anna)
+    exchange.settle()
+    assert fetched(bert, other, b"other")
+    assert {bert.machine.has(blob) for blob in first} == {has_other_holder}
