@@ -449,6 +449,11 @@ class SpaceUse(msgspec.Struct, frozen=True, array_like=True):
     limit_bytes: CountField
     is_quota: bool
 
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether the store has reached its limit, so that there is no room even for results."""
+        return self.level == "full" and self.used_bytes >= self.limit_bytes
+
 
 class SpaceReported(msgspec.Struct, frozen=True):
     """A member or this peer is short of disk space, or no longer has to be treated as such."""

@@ -153,8 +153,9 @@ class TaskLeader:
         self.pools = pools = Pools(me, parameters, outbox, breakers, catalogue, rng, version)
         self.exclusion = exclusion = Exclusion(me, boot, drawn, pools.dirty, outbox, store)
         self.gate = gate = Gate(
-            exclusion, self.backlog, pools.dirty, outbox, local, store, catalogue
-        )
+            exclusion, self.backlog, pools.dirty, outbox, local, store, catalogue, leaders,
+            partitions,
+        )  # fmt: skip
         self.outcomes = outcomes = Outcomes(
             parameters, store, exclusion, gate, catalogue, breakers, timers, outbox, rng
         )
@@ -349,7 +350,7 @@ class TaskLeader:
             self.redrives, forks, self.indexer, self.mailboxes, self.cleaning, self.versions,
             self.topics, *feeders, self.retention, self.token_expiry, exclusion,
             self.stopping, promotion, self.interrupted, self.consequences, self.gatekeeper,
-            self.pause_replication,
+            gate.space, self.pause_replication,
             self.settlements, self.watchers, replies, self.questions, partitions, self.backlog,
             self.dispatcher, self.claims, self.channels, permits, store.adoptions, outbox,
         )  # fmt: skip

@@ -5,7 +5,8 @@ A peer is told its store's use and limit, and derives a level from them:
     ok --80 %--> short --95 %--> full --below 90 %--> short --below 75 %--> ok
 
 It reports each change of its level to all members, and repeats the report for as long as the level
-is not ``ok``. A report that is not repeated lapses, so a lost message corrects itself.
+is not ``ok``. A report that is not repeated lapses, so a lost message corrects itself. At its limit
+it reports every measurement, because leaders then start tasks only while its store does not grow.
 
 This follows etcd's NOSPACE alarm, with three differences. The level is not committed to a log,
 because no safety rule depends on it. It concerns only the partitions that have a replica at that
@@ -77,6 +78,7 @@ class Space:
         self._note(self._me, self.own)
         if self.own.level != before.level:
             self._outbox.emit(SpaceChanged(self.own.level, used, limit))
+        if self.own.level != before.level or self.own.is_exhausted or before.is_exhausted:
             self._outbox.broadcast(SpaceReport(self.own))
 
     def reported(self, peer: bytes, use: SpaceUse, now: Instant) -> None:

@@ -34,6 +34,7 @@ from protocols.tasks.placement.pause import WAITS_FOR
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.routing.registers import Registers
+from protocols.tasks.routing.space import awaited_space
 from protocols.tasks.schedules.firing import ScheduleFiring
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.local_store import LocalStore
@@ -173,6 +174,8 @@ class Gatekeeper(Part):
         if task.state != ACCEPTED:
             self._gate.held.pop(task, None)
             self._gate.sent_back.pop(task, None)
+            if self._gate.space.lines:
+                self._gate.space.forget(task)
         if (
             task.current is None
             and task.attempts
@@ -252,6 +255,8 @@ class Gatekeeper(Part):
         self._note_digest(task)
         if self._gate.pauses.by_target and self._is_paused(task, now):
             return False
+        if self._gate.space.exhausted and self._lacks_space(task, now):
+            return False
         # A result from the cache needs no slot, so it does not wait behind the backlog.
         if self._cached(task, now) is None and self._gate.backlog.turns_away(task):
             return False
@@ -289,14 +294,33 @@ class Gatekeeper(Part):
         """Return whether an operator's pause holds a task, and then let others overtake it."""
         pause, backlog = self._gate.pauses.of(task), self._gate.backlog
         if pause is not None:
-            task.waits_for = ""  # A lookup names the pause, which may end while this is on disk.
-            self._pools.touch(task.pool)  # It may have left a slot unused.
-            self._rates.withdraw(task)
-            self._cache.leave(task.account.digest, task, now.monotonic_ns)
+            self._stand_back(task, now)
             # The pause of a skill holds whole lanes, whose tasks can stay where they are.
             if not backlog.turns_away(task) and pause.target != (SKILL, task.envelope.skill, ""):
                 backlog.divert(task, "/".join(pause.target))
         return pause is not None
+
+    def _lacks_space(self, task: Task, now: Now) -> bool:
+        """Return whether a task waits for disk space. Those of partitions with room overtake it."""
+        space, backlog = self._gate.space, self._gate.backlog
+        full = space.cause(task)
+        if full is None or space.is_invited(task):
+            return False
+        self._stand_back(task, now)
+        self._budgets.withdraw(task)  # Running work may need what it has reserved.
+        if not backlog.turns_away(task) and (
+            space.is_everywhere or not backlog.divert(task, f"space/{task.partition}")
+        ):
+            task.waits_for = awaited_space(full)
+            space.hold(task, now)
+        return True
+
+    def _stand_back(self, task: Task, now: Now) -> None:
+        """Have a task that may be held for long give up what others could use."""
+        task.waits_for = ""  # A lookup names the cause, which may end while this is on disk.
+        self._pools.touch(task.pool)  # It may have left a slot unused.
+        self._rates.withdraw(task)
+        self._cache.leave(task.account.digest, task, now.monotonic_ns)
 
     def _waits_for_resume(self, task: Task) -> bool:
         if is_paused := self._gate.is_paused(task):

@@ -126,7 +126,7 @@ class Cancels:
             if force and task.state in UNFINISHED:
                 self._attempts.skip_undo(task, now)
             if (RUN, task.id, "") in self._gate.pauses.by_target:
-                self._gate.pauses_changed()  # The pause of a cancelled run holds nothing.
+                self._gate.recheck_all()  # The pause of a cancelled run holds nothing.
 
 
 def _cut(text: str, limit: int) -> str:

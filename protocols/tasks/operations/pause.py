@@ -175,7 +175,7 @@ class PauseReplication(Part):
         if table.revision > self._pauses.table.revision:
             self._pauses.replace(table, now.wall_ns)
             self._outbox.persist(PausesRecorded(table), sync=True)
-            self._gate.pauses_changed()
+            self._gate.recheck_all()
             for feeder in self._feeders:
                 feeder.hosts_changed(now)
             self._spread()

@@ -13,6 +13,7 @@ from protocols.tasks.placement import exclusive
 from protocols.tasks.placement.breakers import CLOSED, Breakers
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.scheduler import avoids, runs_in_group
+from protocols.tasks.routing.space import awaited_space
 from protocols.tasks.rows.index import QUEUED, PagedOut
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skills.catalogue import Catalogue
@@ -80,6 +81,9 @@ class WaitReasons:
             return paged_out.waits_for + self._key_holder(task)
         if task.state != ACCEPTED:
             return task.waits_for + self._key_holder(task) or _of_retry(task, now)
+        space = self._gate.space
+        if (full := space.cause(task)) is not None and not space.is_invited(task):
+            return awaited_space(full)
         # A task behind the window of its lane has not been checked, but waits for the same.
         ahead = self._held_ahead(task, paged_out) or task
         if ahead.is_aside and (reason := self._of_held(ahead)):

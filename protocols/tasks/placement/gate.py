@@ -24,6 +24,9 @@ from protocols.tasks.placement.backlog import Backlog
 from protocols.tasks.placement.exclusive import Exclusion
 from protocols.tasks.placement.lingering import Lingering
 from protocols.tasks.placement.scheduler import Pool
+from protocols.tasks.placement.space_hold import SpaceHold
+from protocols.tasks.routing.leaders import Leaders
+from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
@@ -47,7 +50,7 @@ class Gate:
         turn_ends: For each task that has a turn under a rate limit, when that turn expires.
         paused: The partitions whose tasks all wait here (`pause.py`).
         pauses: What operators have paused.
-        unchecked: The held tasks to be checked against changed pauses, oldest first.
+        unchecked: The held tasks to be checked against changed pauses or space, oldest first.
         is_stopping: Tasks are being cancelled or expired in portions.
         doomed: The tasks that wait here meanwhile, because they may be among those.
     """
@@ -61,6 +64,8 @@ class Gate:
         local: LocalStore,
         store: ResidentTasks,
         catalogue: Catalogue,
+        leaders: Leaders,
+        partitions: LedPartitions,
     ) -> None:
         self.backlog = backlog
         self._local = local
@@ -72,6 +77,7 @@ class Gate:
         self.is_stopping = False
         self.doomed: list[Task] = []
         self.lingering = Lingering(store, self.touch)
+        self.space = SpaceHold(leaders, partitions, self.recheck, self.recheck_all)
         self._exclusion = exclusion
         self._dirty = dirty
         self._outbox = outbox
@@ -90,6 +96,7 @@ class Gate:
         is_checked = envelope.bounds is not None or may_move or self.is_paused(task)
         is_checked = is_checked or (envelope.is_workflow and task.ending is not None)
         is_checked = is_checked or bool(self.pauses.by_target and self.pauses.of(task))
+        is_checked = is_checked or bool(self.space.exhausted and self.space.cause(task))
         if not (is_checked or self._local.holds_back(task) or self.backlog.turns_away(task)):
             self._exclusion.enter(task, is_first)
             return
@@ -118,7 +125,7 @@ class Gate:
             self.paused.remove(partition)
             self.touched |= {task: None for task in paused if not self.is_paused(task)}
 
-    def pauses_changed(self) -> None:
+    def recheck_all(self) -> None:
         """Have all tasks that wait here checked again, in portions."""
         self.unchecked = sorted(self.held, key=_AGE)
 
@@ -147,11 +154,15 @@ class Gate:
         """Have a task checked, because it or its attempt has started, paused or ended."""
         if self.followed and task in self.followed:
             self.stirred[task] = None
+        if self.space.lines:
+            self.space.touch(task)
         if task.envelope.bounds is not None or task.is_aside or task.account != UNUSED:
             self.touched[task] = None
 
     def forget(self, task: Task) -> None:
         """Forget a task that was paged out. Only the cache may still have to hear of that."""
+        if self.space.lines:
+            self.space.forget(task)
         if not task.bounds.skill.cache_ms:
             self.held.pop(task, None)
             self.sent_back.pop(task, None)
@@ -197,6 +208,10 @@ class Gate:
         ):
             self.take_back(task)
             self.sent_back[task] = self._dirty[task.pool] = None
+            return False
+        if self.space.exhausted and not self.space.may_start(task):
+            self.take_back(task)
+            self._dirty[task.pool] = None
             return False
         # The start of an actor's turn concerns the gatekeeper only if it is metered.
         if bounds is not None and (bounds.turn is None or bounds.budgets or bounds.skill.rate):

@@ -60,6 +60,8 @@ class Leaders(Part):
         self._confirmed_at: dict[tuple[bytes, ...], int] = {}
         """When a leader was last known to reach its majority, by `_group`."""
         self._changed_at = 0
+        self.exhausted: dict[bytes, SpaceReported] = {}
+        """The peers whose stores have reached their limits."""
         self._scarce: dict[bytes, SpaceReported] = {}
         """The peers that are short of disk space, or full."""
 
@@ -136,6 +138,10 @@ class Leaders(Part):
             self._scarce.pop(report.peer, None)
         else:
             self._scarce[report.peer] = report
+        if report.use.is_exhausted:
+            self.exhausted[report.peer] = report
+        else:
+            self.exhausted.pop(report.peer, None)
 
     # What is known.
 
@@ -285,6 +291,10 @@ class Leaders(Part):
                 report = self._scarce.get(peer)
                 if report is not None and report.use.level == "full":
                     raise no_space(report)
+
+    def exhausted_replica(self, partition: int) -> SpaceReported | None:
+        """Return the report of a peer that holds a replica and has reached its limit, if any."""
+        return next(filter(None, map(self.exhausted.get, self.replicas(partition))), None)
 
     def _disks(self, partition: int) -> tuple[bytes, ...]:
         return (self._me,) if partition == LOCAL else self.replicas(partition)

@@ -1,4 +1,4 @@
-"""The refusal of new work because a peer has run out of disk space."""
+"""What callers are told when a peer has run out of disk space."""
 
 from protocols.errors import Refused
 from protocols.signals import SpaceReported
@@ -7,13 +7,26 @@ NO_SPACE = "NoSpace"
 MIB = 1024 * 1024
 
 
+def awaited_space(full: SpaceReported) -> str:
+    """Return what a task waits for while a peer has no room for its result."""
+    found, remedy = _limit_and_remedy(full)
+    return (
+        f"disk space at the peer {full.name}, which has used up {found}: wait until ended tasks "
+        f"are deleted, delete some with `mesh erase`, or {remedy}"
+    )
+
+
+def _limit_and_remedy(full: SpaceReported) -> tuple[str, str]:
+    limit = f"{full.use.limit_bytes / MIB:,.1f} MiB"
+    if full.use.is_quota:
+        return f"its quota of {limit}", "restart that peer with a larger --quota"
+    return f"the {limit} that its disk has room for", "free some space on that disk"
+
+
 def no_space(full: SpaceReported) -> Refused:
     """Return the refusal that names a full peer. It asks for no retry, because that may be long."""
-    used, limit = (f"{each / MIB:,.1f} MiB" for each in (full.use.used_bytes, full.use.limit_bytes))
-    if full.use.is_quota:
-        found, remedy = f"its quota of {limit}", "restart that peer with a larger --quota"
-    else:
-        found, remedy = f"the {limit} that its disk has room for", "free some space on that disk"
+    used = f"{full.use.used_bytes / MIB:,.1f} MiB"
+    found, remedy = _limit_and_remedy(full)
     return Refused(
         NO_SPACE,
         f"the peer {full.name} is out of disk space, so no new tasks are accepted: it uses {used} "

@@ -1,4 +1,4 @@
-"""A full peer makes its partitions refuse new work, and everything else goes on."""
+"""A full peer makes its partitions refuse new work and hold queued work. Running work goes on."""
 
 import msgspec
 import pytest
@@ -10,11 +10,12 @@ from protocols.partitions.commands import SpaceMeasured
 from protocols.tasks import commands
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import SubmitBatch
+from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.state.schedule import SCHEDULE, Schedule
 from protocols.wire import encode
 from tests.support.tasks.attempt import Attempt
-from tests.support.tasks.founded_mesh import HOSTED, founded
-from tests.support.tasks.mesh import Mesh, hanging, id_of, raw, spec
+from tests.support.tasks.founded_mesh import HOSTED, founded, keeping
+from tests.support.tasks.mesh import Mesh, echo, hanging, id_of, raw, spec
 
 MIB = 1024 * 1024
 
@@ -178,3 +179,98 @@ def test_a_schedule_waits_for_space_and_says_so():
     fill(made, "c", 10)
     made.run(2 * SECOND_NS)
     assert made["w"].started
+
+
+def queue_at_the_limit(count=40, value=1, **fields):
+    """Return a mesh with a queue and an exhausted follower, and the queued tasks."""
+    made = founded(hanging, **{"parameters": TaskParameters(resident_tasks=4)} | fields)
+    made.auction_is_open = False
+    tasks = made.submit("b", *[spec(key=str(number), value=value) for number in range(count)])
+    fill(made, "c", 96)
+    fill(made, "c", 100)
+    made.auction_is_open = True
+    made.run(3 * SECOND_NS)
+    return made, tasks
+
+
+def end_the_probe(made, percent, value=1):
+    (job,) = made["w"].running.values()
+    fill(made, "c", percent)
+    Attempt(made, job.task).end(value=value)
+    made.run(200 * MILLISECOND_NS)
+
+
+def test_queued_tasks_wait_for_room_and_say_so():
+    made, tasks = queue_at_the_limit()
+    end_the_probe(made, 102)
+    made.run(5 * SECOND_NS)
+    waiting = [task for task in tasks if not made.starts(task)]
+    assert len(waiting) == len(tasks) - 1
+    for task in waiting:
+        assert "disk space at the peer c, which has used up its quota" in made.view(task).waits_for
+    made.cancel("b", waiting.pop(0))
+    fill(made, "c", 99)
+    made.run(2 * SECOND_NS)
+    assert len(made["w"].running) >= 8
+    assert not any("disk space" in made.view(task).waits_for for task in waiting)
+    made.run_with(echo())
+    for job in list(made["w"].running.values()):
+        Attempt(made, job.task).end(value=1)
+    assert {made.result(task) for task in waiting} == {("done", 1)}
+
+
+def test_a_queue_that_fills_the_quota_goes_on_one_by_one_while_the_store_does_not_grow():
+    made, tasks = queue_at_the_limit(12)
+    for _ in tasks:
+        end_the_probe(made, 101)
+    assert {made.result(task) for task in tasks} == {("done", 1)}
+
+
+def test_tasks_that_free_their_inputs_go_on_although_other_work_fills_the_store():
+    made, tasks = queue_at_the_limit(6, "x" * 5000)
+    for number in range(len(tasks)):
+        end_the_probe(made, 110 + 5 * number)
+    assert {made.result(task) for task in tasks} == {("done", 1)}
+
+
+def test_another_task_starts_when_the_last_one_has_been_deleted():
+    made, _ = queue_at_the_limit(parameters=keeping(10 * SECOND_NS))
+    end_the_probe(made, 120)
+    made.run(5 * SECOND_NS)
+    assert len(made["w"].started) == 1
+    made.run(20 * SECOND_NS)
+    assert len(made["w"].started) == 2
+
+
+def test_a_new_leader_holds_the_queue_until_the_full_peer_is_down():
+    made, tasks = queue_at_the_limit()
+    end_the_probe(made, 110)
+    made.lead("b")
+    made.run(5 * SECOND_NS)
+    end_the_probe(made, 120)
+    made.run_with(echo())
+    made.run(3 * SECOND_NS)
+    assert len(made["w"].started) == 2
+    made.crash("c")
+    assert {made.result(task) for task in tasks} == {("done", 1)}
+
+
+def test_the_tasks_of_partitions_with_room_overtake_those_that_are_held():
+    made = Mesh(
+        *"abcdw", founders="abcd", partitions=8, parameters=TaskParameters(resident_tasks=4)
+    )
+    for name in made.peers:
+        made.start(name, *(HOSTED if name == "w" else ()), run=echo(SECOND_NS))
+    made.elect()
+    at_a, at_d = ({each.partition for each in made[name].partitions.status()} for name in "ad")
+    full, free = min(at_a & at_d), min(at_a - at_d)
+    made.lead("a", full, free)
+    made.auction_is_open = False
+    held = made.submit("a", *[spec(key=made.key_in(full)) for _ in range(30)])
+    fill(made, "d", 100)
+    (other,) = made.submit("a", spec(key=made.key_in(free)))
+    made.auction_is_open = True
+    assert made.result(other) == ("done", 1)
+    assert sum(map(made.starts, held)) <= 1
+    fill(made, "d", 50)
+    assert {made.result(task) for task in held} == {("done", 1)}
