@@ -1,7 +1,7 @@
 """What a recorded core was answered by its keyring, entropy and store, given once more."""
 
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TypeVar
 
 from mesh.core.image import stand_in
@@ -82,6 +82,10 @@ class ReplayedStore:
     def get(self, space: int, key: bytes) -> bytes | None:
         """Return the recorded value."""
         return self._answers.next(Got).value
+
+    def get_many(self, space: int, keys: Sequence[bytes]) -> list[bytes | None]:
+        """Return what `get` would for each of a few keys."""
+        return [self.get(space, key) for key in keys]
 
     def scan(
         self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int

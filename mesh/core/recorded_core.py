@@ -8,7 +8,7 @@ is closed; what left is encoded and hashed then, too. Making an image (`image.py
 the sink, which also says how long a segment is.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Protocol, TypeVar
 
@@ -140,6 +140,13 @@ class RecordedStore:
         value = self._read(self._store.get, space, key)
         self._record(_GOT, value, len(value or b""))
         return value
+
+    def get_many(self, space: int, keys: Sequence[bytes]) -> list[bytes | None]:
+        """Return what `get` would for each of a few keys."""
+        values = self._read(self._store.get_many, space, keys)
+        for value in values:
+            self._record(_GOT, value, len(value or b""))
+        return values
 
     def scan(
         self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int

@@ -4,7 +4,7 @@ The file is created by its first write, so a peer whose upgrade is not finalised
 """
 
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -60,6 +60,10 @@ class BoardFile:
     def get(self, space: int, key: bytes) -> bytes | None:
         """Return the value of one row, or None if there is no such row."""
         return self._reader.get(space, key) if self._reader else None
+
+    def get_many(self, space: int, keys: Sequence[bytes]) -> list[bytes | None]:
+        """Return what `get` would for each of a few keys."""
+        return self._reader.get_many(space, keys) if self._reader else [None] * len(keys)
 
     def scan(
         self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 from protocols.blackboard.expiries import SPAN_BITS, Expiries, ExpiryState, number_of, plus
 from protocols.blackboard.log.causal_delivery import Gaps, HeldOp, HeldOps, Omission, Omissions
 from protocols.blackboard.log.chains import Chains, ChainState
-from protocols.blackboard.log.kept_segments import DOT_BYTES, read_op
+from protocols.blackboard.log.kept_segments import DOT_BYTES, drop_ops, read_op
 from protocols.blackboard.log.ops import EncodedOp, Op, decode_ops, decode_stored
 from protocols.blackboard.log.segments import (
     Segment,
@@ -124,15 +124,17 @@ class Store:
         header = segment.header
         # What this peer wrote waits for nothing, and is known all at once.
         is_whole = is_own and len(ops) == header.count
+        dead: list[bytes] = []
         for (op, encoded), op_id in zip(ops, ids, strict=True):
             missing = self.gaps.missing(op) if op.context and not is_own else None
             if missing is not None:
                 self._rows.add(HELD + op_id, encoded)
                 self._hold(op, encoded, missing)
                 continue
-            self._apply_one(op, encoded, op_id)
+            dead += self._apply_one(op, encoded, op_id)
             if not is_whole:
                 self._know(header.chain, state, op.sequence, op.sequence)
+        drop_ops(self._rows, dead)
         if is_whole:
             self._know(header.chain, state, header.first, header.last)
 
@@ -180,7 +182,7 @@ class Store:
             return False
         op_id = self.id_of(op, encoded)
         self._rows.delete(HELD + op_id)
-        self._apply_one(op, encoded, op_id)
+        drop_ops(self._rows, self._apply_one(op, encoded, op_id))
         self.chains.make(op.chain).know(op.sequence, op.sequence)
         self._omissions.came(op.chain, op.sequence, op.sequence)
         return True
@@ -189,17 +191,19 @@ class Store:
         """The name of an op in the rows."""
         return self.chains.make(op.chain).kept.id_of(op.sequence, op_hash(encoded))
 
-    def _apply_one(self, op: Op, encoded: bytes, op_id: bytes) -> None:
+    def _apply_one(self, op: Op, encoded: bytes, op_id: bytes) -> list[bytes]:
+        """Applies an op; returns the ids of the ops that their segments have to drop."""
+        dead = []
         outcome = self.replica.apply(op, encoded)
         self.applied += 1
         if outcome.is_live:
             self._count(op, encoded, op_id, 1)
         else:
-            self.chains.make(op.chain).kept.drop(op_id)
+            dead.append(op_id)
         for gone, its_encoded in outcome.superseded:
             its_id = self.id_of(gone, its_encoded)
             self._count(gone, its_encoded, its_id, -1)
-            self.chains.make(gone.chain).kept.drop(its_id)
+            dead.append(its_id)
         for aside, its_encoded in outcome.set_aside:
             # Others need it, to know its number; so it stays in its segment.
             its_id = self.id_of(aside, its_encoded)
@@ -208,12 +212,13 @@ class Store:
             self.set_aside += 1
             self.bytes_by[aside.writer] += len(its_encoded)
         if op.context and self.replica.rights.is_void(op):
-            return
+            return dead
         for writer, generation, sequence in op.context:
             chain = (writer, generation)
             if sequence >= self._superseders.get(chain, _NONE)[0]:
                 self._superseders[chain] = (sequence, op.dot)
                 self._omissions.reached(chain)
+        return dead
 
     def reapply(self, writer: bytes) -> None:
         """Applies a writer's policies again, since it has more roles: void ones may count now."""
@@ -225,7 +230,7 @@ class Store:
                 op_id = self.id_of(op, encoded)
                 self.replica.remove(op, encoded)
                 self._count(op, encoded, op_id, -1)
-                self._apply_one(op, encoded, op_id)
+                drop_ops(self._rows, self._apply_one(op, encoded, op_id))
 
     def _count(self, op: Op, encoded: bytes, op_id: bytes, sign: int) -> None:
         self.live_ops += sign
@@ -387,7 +392,7 @@ class Store:
                 self.bytes_by[op.writer] -= len(encoded)
             else:
                 continue  # What it waits for was accounted for, which no disk knows.
-            state.kept.drop(op_id)
+            drop_ops(self._rows, [op_id])
 
     def _remove(self, op: Op, encoded: bytes, last_read: dict[str, int]) -> bool:
         """Removes a live op. `last_read` has the position of each key's last visible change."""

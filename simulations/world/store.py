@@ -17,7 +17,7 @@ Invariants:
 
 import random
 from bisect import bisect_left, insort
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 
 import msgspec
 
@@ -90,6 +90,10 @@ class SimulatedStore:
         self._prepare_read(space)
         rows = self._rows.get(space)
         return None if rows is None else rows.get(key)
+
+    def get_many(self, space: int, keys: Sequence[bytes]) -> list[bytes | None]:
+        """Return what `get` would for each of a few keys."""
+        return [self.get(space, key) for key in keys]
 
     def scan(
         self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int

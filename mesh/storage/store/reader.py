@@ -7,7 +7,7 @@ compared with the table.
 """
 
 import sqlite3
-from collections.abc import Callable, Generator
+from collections.abc import Callable, Generator, Sequence
 from contextlib import closing
 from pathlib import Path
 
@@ -29,6 +29,13 @@ _DAMAGED_NEIGHBOURS = """
     ) AS entry
     WHERE entry.key IS NOT (SELECT key FROM rows NOT INDEXED WHERE id = entry.id)
 """
+_MANY = 64
+_GET_MANY = f"""
+    WITH wanted (name) AS (VALUES {",".join(["(?)"] * _MANY)})
+    SELECT name, id, crc, value FROM wanted LEFT JOIN rows ON key = name
+    WHERE name NOT NULL AND (id NOT NULL OR ({_DAMAGED_NEIGHBOURS.replace("?", "name")}))
+"""  # noqa: S608
+"""Finds the rows that exist, and without an id those that damage may hide."""
 _PAGES = "SELECT * FROM pragma_page_count, pragma_freelist_count, pragma_page_size"
 _ALL_ROWS = -1
 
@@ -67,6 +74,26 @@ class StoreReader:
         except sqlite3.Error as error:
             raise self._unreadable(error) from error
         return None
+
+    def get_many(self, space: int, keys: Sequence[bytes]) -> list[bytes | None]:
+        """Return what `get` would for each of a few keys."""
+        prefix, found = prefix_of(space), {}
+        stored_keys = [prefix + key for key in keys]
+        try:
+            for start in range(0, len(keys), _MANY):
+                # A `bytearray` is bound much faster than `bytes`.
+                some = list(map(bytearray, stored_keys[start : start + _MANY]))
+                rows = self._database.execute(_GET_MANY, [*some, *[None] * (_MANY - len(some))])
+                self._database.watch()
+                for key, id_, crc, value in rows.fetchall():
+                    if id_ is None:
+                        raise self._damaged(f"its index does not match its rows near space {space}")
+                    found[key] = self._checked(key, crc, value)
+        except sqlite3.Error as error:
+            raise self._unreadable(error) from error
+        finally:
+            self._database.unwatch()
+        return [found.get(key) for key in stored_keys]
 
     def scan(
         self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int

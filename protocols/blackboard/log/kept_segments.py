@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 import msgspec
 
-from protocols.blackboard.log.merkle import Place, PrunedTree, merged_upwards, pruned_places, widths
+from protocols.blackboard.log.merkle import Place, PrunedTree, joined, pruned_places, widths
 from protocols.blackboard.log.segments import (
     Header,
     Segment,
@@ -21,7 +21,7 @@ from protocols.blackboard.log.segments import (
     op_hash,
 )
 from protocols.blackboard.storage.cells import read_cell
-from protocols.blackboard.storage.rows import Rows
+from protocols.blackboard.storage.rows import FEW_ROWS, Rows
 from protocols.blackboard.storage.tables import HELD, LEAVES, PRUNED, SEGMENTS, SET_ASIDE
 from protocols.wire import encode
 
@@ -54,6 +54,43 @@ def _bytes_of(
     found = ops.get(op_id[DOT_BYTES:]) or rows.get(HELD + op_id) or rows.get(SET_ASIDE + op_id)
     assert found is not None, "board-live-is-signed: a kept op is neither live nor held"
     return found
+
+
+def drop_ops(rows: Rows, op_ids: list[bytes]) -> None:
+    """Keep only the hashes of some ops. A segment goes with its last op."""
+    if len(op_ids) > FEW_ROWS:
+        rows.read_ahead(LEAVES + op_id for op_id in op_ids)
+    segments: dict[tuple[bytes, int], dict[int, bytes]] = {}
+    for op_id in op_ids:
+        if (leaf := rows.pop(LEAVES + op_id)) is not None:
+            segment_id, at, count, _ = _decode_leaf(leaf)
+            segments.setdefault((segment_id, count), {})[at] = op_id[DOT_BYTES:]
+    for (segment_id, count), hashes in segments.items():
+        if len(hashes) == count or _prune(rows, segment_id, count, hashes):
+            rows.delete(SEGMENTS + segment_id)
+
+
+def _prune(rows: Rows, segment_id: bytes, count: int, hashes: dict[int, bytes]) -> bool:
+    """Join dropped leaves with their pruned neighbours. Return whether that reaches the root."""
+    for level, width in enumerate(widths(count)[:-1]):
+        if len(hashes) > FEW_ROWS:
+            lone = (at for at in hashes if at ^ 1 not in hashes)
+            rows.read_ahead(_pruned_key(segment_id, (level, at ^ 1)) for at in lone)
+        above = {}
+        while hashes:
+            at, value = hashes.popitem()
+            other = at ^ 1
+            if other >= width:
+                above[at >> 1] = value
+            elif beside := hashes.pop(other, None) or rows.pop(
+                _pruned_key(segment_id, (level, other))
+            ):
+                above[at >> 1] = joined(beside, value) if at & 1 else joined(value, beside)
+            else:
+                rows.add(_pruned_key(segment_id, (level, at)), value)
+        if not (hashes := above):
+            return False
+    return True
 
 
 def check_segments(rows: Rows) -> None:
@@ -138,21 +175,6 @@ class KeptSegments:
             leaf = (segment_id, number - header.first, header.count, cells[op_id])
             rows.add(LEAVES + op_id, encode(leaf))
         self.last = max(self.last, header.last)
-
-    def drop(self, op_id: bytes) -> None:
-        """Keep only the hash of an op. A segment goes with its last op."""
-        rows = self._rows
-        if (leaf := rows.pop(LEAVES + op_id)) is None:
-            return
-        segment_id, at, count, _ = _decode_leaf(leaf)
-        sizes = widths(count)
-        place, value = merged_upwards(
-            sizes, (0, at), op_id[DOT_BYTES:], lambda each: rows.pop(_pruned_key(segment_id, each))
-        )
-        if place[0] == len(sizes) - 1:
-            rows.delete(SEGMENTS + segment_id)
-        else:
-            rows.add(_pruned_key(segment_id, place), value)
 
     def leaves(self, first: int, last: int) -> Iterator[tuple[bytes, bytes]]:
         """Yield the rows of the kept ops with these numbers."""

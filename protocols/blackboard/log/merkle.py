@@ -13,7 +13,7 @@ Invariant:
 """
 
 import hashlib
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 
 import msgspec
 
@@ -112,21 +112,6 @@ def _climb(leaves: int, known: dict[Place, bytes]) -> bytes:
     return at_level[-1][0]
 
 
-def merged_upwards(
-    sizes: Sequence[int], place: Place, value: bytes, take: Callable[[Place], bytes | None]
-) -> tuple[Place, bytes]:
-    """Join a newly pruned subtree with its pruned neighbours, which `take` removes and returns."""
-    level, position = place
-    while level + 1 < len(sizes):
-        if position ^ 1 < sizes[level]:
-            beside = take((level, position ^ 1))
-            if beside is None:
-                break
-            value = joined(beside, value) if position & 1 else joined(value, beside)
-        level, position = level + 1, position >> 1
-    return (level, position), value
-
-
 class PrunedTree(msgspec.Struct, eq=False, gc=False):
     """The hashes that stand for leaves that are not held, by their places."""
 
@@ -176,10 +161,15 @@ class PrunedTree(msgspec.Struct, eq=False, gc=False):
             self._put((0, at), leaf)
 
     def _put(self, place: Place, value: bytes) -> None:
-        place, value = merged_upwards(
-            self._sizes, place, value, lambda beside: self._absent.pop(beside, None)
-        )
-        self._absent[place] = value
+        level, position = place
+        while level + 1 < len(self._sizes):
+            if position ^ 1 < self._sizes[level]:
+                beside = self._absent.pop((level, position ^ 1), None)
+                if beside is None:
+                    break
+                value = joined(beside, value) if position & 1 else joined(value, beside)
+            level, position = level + 1, position >> 1
+        self._absent[level, position] = value
 
     def pruned(self) -> Iterable[tuple[Place, bytes]]:
         """Return the hashes with their places."""

@@ -12,7 +12,7 @@ steps and not the queries between them. The cache of rows is SQLite's and the op
 """
 
 from bisect import bisect_left, bisect_right, insort
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Protocol
 
@@ -23,8 +23,10 @@ FIRST_PAGE_ROWS, PAGE_ROWS, PAGE_BYTES = 4, 256, 256 * 1024
 ROW_BYTES = 150
 """About how much memory a changed row takes beside its value."""
 CHUNK_KEYS = 512
-REMEMBERED_LIMIT = 8192
-"""How many rows one step remembers, so that it need not read them twice."""
+REMEMBERED_BYTES = 8 * 1024 * 1024
+"""How much one step remembers of the rows that it has read, so that it need not read them twice."""
+FEW_ROWS, AHEAD_ROWS = 8, 64
+"""Reading ahead pays for more than a few rows, and takes so many at a time."""
 
 
 class StoredRow(Protocol):
@@ -44,6 +46,9 @@ class RowStore(Protocol):
 
     def get(self, space: int, key: bytes) -> bytes | None:
         """Return the value of one row, or None if there is no such row."""
+
+    def get_many(self, space: int, keys: Sequence[bytes]) -> list[bytes | None]:
+        """Return what `get` would for each of a few keys."""
 
     def scan(
         self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int
@@ -118,13 +123,15 @@ class Rows:
         self._new: dict[bytes, None] = {}
         """The recent rows that hide no older one, so that deleting them leaves nothing to write."""
         self._remembered: dict[bytes, bytes | None] | None = None
+        self._room = 0
+        """How many more bytes may be remembered."""
 
     def __enter__(self) -> None:
         """Remember what is read from the store until the block ends."""
-        self._remembered = {}
+        self._remembered, self._room = {}, REMEMBERED_BYTES
 
     def __exit__(self, *_: object) -> None:
-        self._remembered = None
+        self._remembered, self._room = None, 0
 
     def get(self, key: bytes) -> bytes | None:
         """Return the value of a row, or None if there is no such row."""
@@ -136,9 +143,23 @@ class Rows:
         if remembered is not None and key in remembered:
             return remembered[key]
         value = self.store.get(SPACE, key)
-        if remembered is not None and len(remembered) < REMEMBERED_LIMIT:
+        if remembered is not None and self._room > 0:
             remembered[key] = value
+            self._room -= ROW_BYTES + len(value or b"")
         return value
+
+    def read_ahead(self, keys: Iterable[bytes]) -> None:
+        """Remember rows that this step will need, because reading them together is faster."""
+        remembered, recent, writing = self._remembered, self.recent.values, self.writing.values
+        if remembered is None or self.store is None or self._room <= 0:
+            return
+        wanted = [key for key in keys if not (key in remembered or key in recent or key in writing)]
+        for start in range(0, len(wanted) - FEW_ROWS, AHEAD_ROWS):
+            if self._room > 0:
+                some = wanted[start : start + AHEAD_ROWS]
+                values = self.store.get_many(SPACE, some)
+                remembered.update(zip(some, values, strict=True))
+                self._room -= ROW_BYTES * len(some) + sum(map(len, filter(None, values)))
 
     def put(self, key: bytes, value: bytes) -> None:
         """Set a row that may exist."""

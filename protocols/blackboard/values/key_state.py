@@ -76,10 +76,13 @@ class KeyState(msgspec.Struct, eq=False, gc=False):
         """Replace all live ops of one cell. `save` must follow."""
         op = (after or before)[0][0]
         name = cell_name(self.name, op.type, op.field)
-        if before:
-            self._rows.delete(self._count(before, -1) + name)
-        if after:
-            self._rows.add(self._count(after, 1) + name, encode([each[1] for each in after]))
+        old = self._count(before, -1) if before else None
+        new = self._count(after, 1) if after else None
+        if old and old != new:
+            self._rows.delete(old + name)
+        if new:
+            write = self._rows.put if old == new else self._rows.add
+            write(new + name, encode([each[1] for each in after]))
             self.type = op.type if self.type in (None, op.type) else ""
             self.has_fields = self.has_fields or bool(op.field)
 

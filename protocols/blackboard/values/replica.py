@@ -29,8 +29,9 @@ import msgspec
 
 from protocols.blackboard.keys import COUNTER, LOG, PHEROMONE
 from protocols.blackboard.log.ops import PUT, EncodedOp, Op, cause_of, names
+from protocols.blackboard.storage.cells import cell_name
 from protocols.blackboard.storage.rows import Rows
-from protocols.blackboard.storage.tables import CHANGES, KEYS
+from protocols.blackboard.storage.tables import CHANGES, KEYS, PUTS
 from protocols.blackboard.values.crdts import Entry, Reading, is_there, read
 from protocols.blackboard.values.key_state import NO_KEY, KeyState, name_for, name_of
 from protocols.blackboard.values.pheromones import deposit_of
@@ -329,6 +330,17 @@ class Replica:
         name = name_of(key)
         row = self.rows.get(KEYS + name)
         return None if row is None else KeyState.of(self.rows, name, row)
+
+    def read_ahead(self, keys: Iterable[str]) -> None:
+        """Prepares for changes to many keys; see `Rows.read_ahead`."""
+        rows, names = self.rows, dict.fromkeys(map(name_of, keys))
+        rows.read_ahead(KEYS + name for name in names)
+        states = (KeyState.of(rows, name, row) for name in names if (row := rows.get(KEYS + name)))
+        rows.read_ahead(
+            PUTS + cell_name(state.name, state.type, b"")
+            for state in states
+            if state.puts and state.type and not state.has_fields
+        )
 
     def states(self, prefix: str = "", after: str = "") -> Iterator[tuple[str, KeyState]]:
         """The keys with live ops that begin with a prefix, in order, from after one on."""

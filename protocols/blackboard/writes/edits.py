@@ -36,6 +36,7 @@ from protocols.blackboard.log.ops import (
     is_vector,
     parted,
 )
+from protocols.blackboard.storage.rows import FEW_ROWS
 from protocols.blackboard.values.crdts import (
     COUNT_LIMIT,
     count_in,
@@ -140,10 +141,14 @@ class OpBuilder:
         if types is None:
             raise Refused("BadValue", f"no action {edit.action!r}; there are: {', '.join(ACTIONS)}")
         self._state = self._replica.state(key)
-        present = self._present_type(key)
         if edit.action == "delete":
-            self._delete(key, present)
+            self._delete(key)
             return
+        state = self._state
+        if state and state.type == types[0] and not (edit.type or rule or key in self._made):
+            present = types[0]  # Its type stays the same, whether or not it reads as absent.
+        else:
+            present = self._present_type(key)
         type_ = self._type_for(edit, types, key, present)
         match edit.action:
             case "put":
@@ -254,7 +259,7 @@ class OpBuilder:
 
     # Kinds of ops.
 
-    def _delete(self, key: str, present: str) -> None:
+    def _delete(self, key: str) -> None:
         """A delete for each cell that holds anything.
 
         One op for all of them would name all that a writer did up to a number. In a cell
@@ -262,7 +267,7 @@ class OpBuilder:
         """
         cells = self._filled_cells(key)
         if not cells:
-            type_ = present or REGISTER
+            type_ = self._present_type(key) or REGISTER
             self._add(key, type_, b"", DELETE, b"")
         reset: set[Cell] = set()
         for type_, field in sorted(cells):  # A sum comes before its resets.
@@ -314,7 +319,11 @@ class OpBuilder:
         if edit.action in ("remove", "unset"):
             self._add(key, type_, field, DELETE, b"")
             return
-        if not self._to_supersede(key, type_, field) and self._count_cells(key) >= CELLS_LIMIT:
+        if (
+            self._may_be_full(key)
+            and not self._to_supersede(key, type_, field)
+            and self._count_cells(key) >= CELLS_LIMIT
+        ):
             raise Refused(
                 "TooLarge",
                 f"{key} already has {CELLS_LIMIT} parts, which is the limit: use several keys",
@@ -327,17 +336,17 @@ class OpBuilder:
             self._policies.examine(key, value)
         self._add(key, type_, field, PUT, value, edit)
 
+    def _may_be_full(self, key: str) -> bool:
+        puts = self._state.puts if self._state is not None else 0
+        return puts + len(self._made.get(key, ())) >= CELLS_LIMIT
+
     def _count_cells(self, key: str) -> int:
         """How many cells of a key hold a put: those of whoever may not write there do not.
 
         They are counted where there may be too many, and from then on counted along.
         """
-        state = self._state
         parts = self._parts.get(key)
         if parts is None:
-            most = (state.puts if state is not None else 0) + len(self._made.get(key, ()))
-            if most < CELLS_LIMIT:
-                return most
             parts = self._parts[key] = self._filled_cells(key)
         return len(parts)
 
@@ -457,7 +466,8 @@ class OpBuilder:
     ) -> None:
         """Adds an op. Where its context would name too many chains, deletes come before it."""
         sources = self._to_supersede(key, type_, field)
-        if len(context_of(sources)) > NAMED_LIMIT:
+        is_few = len(sources) == 1 and len(sources[0].context) < NAMED_LIMIT
+        if not is_few and len(context_of(sources)) > NAMED_LIMIT:
             is_shown = self._replica.mask(key, self._wall_ms)
             # What shows nothing may stay beside it: else a liar's many chains would swell it.
             sources, *others = parted(
@@ -636,6 +646,8 @@ def make_ops(
     builder = OpBuilder(
         replica, writer, generation, first, wall_ms, policies, once is not None, cause, has_resets
     )
+    if len(edits) > FEW_ROWS:
+        replica.read_ahead(full_key(edit.key) for edit in edits)
     added = []
     for index, edit in enumerate(edits):
         before = len(builder.ops)

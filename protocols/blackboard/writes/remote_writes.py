@@ -24,6 +24,7 @@ from protocols.blackboard.parameters import (
     SIGNATURES_PER_SECOND,
 )
 from protocols.blackboard.records import ForkKept, HeadSeen, SegmentKept
+from protocols.blackboard.storage.rows import FEW_ROWS
 from protocols.blackboard.store import Store
 from protocols.blackboard.writes.quota import Quota
 from protocols.blackboard.writes.writers import Writers
@@ -214,7 +215,10 @@ class RemoteWrites:
             self.lacked_room = True
             return False
         part = segment.part(dict.fromkeys(wanted))
-        self._store.keep(segment, ops)
+        with self._store.replica.rows:
+            if len(ops) > FEW_ROWS:
+                self._store.replica.read_ahead(op.key for op, _ in ops)
+            self._store.keep(segment, ops)
         self._outbox.persist(SegmentKept(part))
         return True
 

@@ -17,6 +17,7 @@ Every store keeps these rules:
 - A read sees every write that was reported. It may also see the one that is under way.
 """
 
+from collections.abc import Sequence
 from typing import Annotated, Protocol
 
 import msgspec
@@ -50,6 +51,9 @@ class Store(Protocol):
 
     def get(self, space: int, key: bytes) -> bytes | None:
         """Return the value of one row, or None if there is no such row."""
+
+    def get_many(self, space: int, keys: Sequence[bytes]) -> list[bytes | None]:
+        """Return what `get` would for each of a few keys."""
 
     def scan(
         self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int

@@ -123,6 +123,15 @@ def test_a_damaged_key_in_the_index_does_not_hide_rows(path: Path, damaged: byte
             store.scan(1, b"key-123", b"key-124", UNLIMITED, UNLIMITED)
         with pytest.raises(StorageCorrupt):
             store.scan(1, b"key-120", b"key-130", UNLIMITED, UNLIMITED)
+        with contextlib.closing(StoreReader(path)) as reader, pytest.raises(StorageCorrupt):
+            reader.get_many(1, [b"key-123"])
+
+
+def test_many_rows_are_read_like_single_ones(path: Path) -> None:
+    keys = [b"", *ROWS, b"key-123", b"key-123x", b"z"]
+    with contextlib.closing(OpenedStore(path)), contextlib.closing(StoreReader(path)) as reader:
+        assert reader.get_many(1, keys) == [ROWS.get(key) for key in keys]
+        assert not any(reader.get_many(2, keys))
 
 
 def test_a_flipped_bit_never_yields_a_wrong_value(path: Path, rng: random.Random) -> None:

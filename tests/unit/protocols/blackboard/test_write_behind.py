@@ -7,8 +7,9 @@ from msgspec.structs import replace
 
 from protocols.blackboard import records
 from protocols.blackboard.commands import Edit, Once, RoomMeasured, RowsWritten
-from protocols.blackboard.storage.rows import SPACE
-from protocols.blackboard.storage.tables import SUMMARY
+from protocols.blackboard.log.segments import read_part
+from protocols.blackboard.storage.rows import FEW_ROWS, SPACE
+from protocols.blackboard.storage.tables import KEYS, LEAVES, SUMMARY
 from protocols.blackboard.write_behind import LOST
 from protocols.errors import Refused
 from protocols.wire import encode
@@ -158,6 +159,21 @@ def test_deleting_everything_leaves_no_rows():
     boards.write(peer, *[Edit(key, "delete") for key in peer.board.replica.keys("")])
     boards.wait(100)
     assert list(peer.store.copy().rows[SPACE]) == [SUMMARY]
+
+
+def test_large_groups_read_their_rows_together_and_leave_provable_segments(monkeypatch):
+    rng, boards, single = random.Random(0), Boards(2), []
+    for peer in boards.peers:
+        get = peer.store.get
+        monkeypatch.setattr(peer.store, "get_many", lambda s, keys, g=get: [g(s, k) for k in keys])
+        monkeypatch.setattr(peer.store, "get", lambda s, k, g=get: single.append(k) or g(s, k))
+    for count in (301, 150, 299, 301, 301):
+        single.clear()
+        keys = rng.sample(range(301), count)
+        boards.write(peer, *[Edit(str(key), "put", encode(count)) for key in keys])
+        assert sum(key.startswith((KEYS, LEAVES)) for key in single) <= 4 * FEW_ROWS
+        assert contents(peer) == contents(boards.peers[0])
+        assert sum(len(read_part(each.part()).ops) for each in peer.board.segments()) == 301
 
 
 def fill(boards, peer, action="put"):

@@ -12,13 +12,19 @@ from simulations.world.store import SimulatedStore
 
 @pytest.mark.parametrize("seed", range(10))
 def test_reads_equal_those_of_a_map(seed, monkeypatch):
-    for name, small in ("CHUNK_KEYS", 2), ("PAGE_BYTES", 30), ("REMEMBERED_LIMIT", 1):
+    for name, small in (
+        ("CHUNK_KEYS", 2),
+        ("PAGE_BYTES", 30),
+        ("REMEMBERED_BYTES", 1),
+        ("FEW_ROWS", 1),
+    ):
         monkeypatch.setattr(module, name, small)
     rng = random.Random(seed)
     rows, store, model = module.Rows(), SimulatedStore(rng), {}
     for _ in range(600):
         key, start, end = (bytes(rng.choices(b"\0a\xff", k=rng.randint(1, 4))) for _ in range(3))
         with rows:
+            rows.read_ahead([start, key, end])
             if rng.random() < 0.4:
                 assert rows.pop(key) == model.pop(key, None)
             else:
