@@ -395,6 +395,11 @@ class Blackboard:
             ]
         return found, seen, is_reset
 
+    @property
+    def position(self) -> int:
+        """The position of the latest change."""
+        return self.replica.position
+
     def changed_after(self, position: int) -> Iterable[tuple[str, int]]:
         """The keys that were changed or removed after a position of this boot, with theirs."""
         return self._feed.changed_after(position, 0, "")

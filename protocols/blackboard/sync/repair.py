@@ -74,6 +74,8 @@ TIMEOUT_OPS = 10_000
 COUNTED_LIMIT = 10_000
 """The most ops that `PeerReset` reports."""
 HASHES_PER_PAGE = 65_536
+MORE_HASHES_LIMIT = 2**21
+"""How many hashes a member may send beyond twice the number of live ops here."""
 SLICE_NS = 10 * MILLISECOND_NS
 """Between two slices of a comparison other things have their turn."""
 _BUCKET_SHIFT = 8 * (ITEM_BYTES - 1)
@@ -84,7 +86,10 @@ class SketchJob:
 
     Attributes:
         peer: for whom.
-        by_item: the ids of the ops by their keyed hashes.
+        by_item: the ids of the ops by their keyed hashes, as far as they are needed.
+        wanted: the hashes of the ops whose ids are needed; None for all but `theirs`.
+        theirs: the member's hashes that have not been found here yet.
+        after: if a page of hashes is wanted, the hash after which it begins.
         is_done: whether all ops are hashed.
     """
 
@@ -98,8 +103,9 @@ class SketchJob:
         self.first = first
         self.symbols = Symbols(count)
         self.by_item: dict[int, bytes] = {}
-        self.after = b""
-        self.wanted = b""
+        self.after: bytes | None = None
+        self.wanted: dict[int, None] | None = None
+        self.theirs: dict[int, None] = {}
         self.is_done = False
         self._store = store
         self._last = b""
@@ -111,8 +117,13 @@ class SketchJob:
         items = []
         for op_id in islice(self._store.live_ids(self._last), SLICE):
             item = item_of(self.salt, op_id[DOT_BYTES:])
-            self.by_item[item] = self._last = op_id
-            self._buckets.setdefault(item >> _BUCKET_SHIFT, []).append(item)
+            self._last = op_id
+            if self.after is not None:
+                self._buckets.setdefault(item >> _BUCKET_SHIFT, []).append(item)
+            elif item in self.theirs:
+                del self.theirs[item]
+            elif self.wanted is None or item in self.wanted:
+                self.by_item[item] = op_id
             items.append(item)
         self.is_done = len(items) < SLICE
         self.symbols.add(items)
@@ -145,6 +156,8 @@ class Comparison(msgspec.Struct):
     left_out: Sequence[tuple[Chain, int, int]]
     theirs: bytes = b""
     is_by_hashes: bool = False
+    their_hashes: dict[int, None] | None = {}
+    """Those that have arrived; None once the last page has."""
     only_mine: list[bytes] = []
     """At the end of a reset: the ids of the ops that the other lacks, until they are dropped."""
 
@@ -294,6 +307,7 @@ class Repair:
         if link not in self._anti_entropy.members or ask.first + ask.count > SYMBOLS_LIMIT:
             return
         job = self._sketch_job(link, ask.session, ask.salt, ask.first, ask.first + ask.count)
+        job.wanted = {}
         self._enqueue(job, self._send_sketch)
 
     def _sketch_job(
@@ -369,25 +383,25 @@ class Repair:
             or comparison.peer != link
             or comparison.number != hashes.session
             or not comparison.is_by_hashes
+            or comparison.their_hashes is None
         ):
             return
-        comparison.theirs += hashes.hashes
+        if len(comparison.their_hashes) > 2 * self._store.live_ops + MORE_HASHES_LIMIT:
+            return  # The comparison times out, and another member has a turn.
+        comparison.their_hashes.update(dict.fromkeys(items_in(hashes.hashes)))
         if hashes.is_more and hashes.hashes:
             after = hashes.hashes[-ITEM_BYTES:]
             self._outbox.send(link, AskHashes(comparison.number, comparison.salt, after))
             return
-        self._enqueue(
-            self._sketch_job(link, hashes.session, comparison.salt, 0, 0), self._compare_hashes
-        )
+        job = self._sketch_job(link, hashes.session, comparison.salt, 0, 0)
+        job.theirs, comparison.their_hashes = comparison.their_hashes, None
+        self._enqueue(job, self._compare_hashes)
 
     def _compare_hashes(self, job: SketchJob) -> None:
         comparison = self._comparison
         if comparison is None or comparison.number != job.session:
             return
-        theirs = dict.fromkeys(items_in(comparison.theirs))
-        only_theirs = [item for item in theirs if item not in job.by_item]
-        only_mine = [item for item in job.by_item if item not in theirs]
-        self._reconcile(comparison, job, only_theirs, only_mine)
+        self._reconcile(comparison, job, list(job.theirs), list(job.by_item))
 
     # What differs.
 
@@ -460,12 +474,11 @@ class Repair:
         """Sends a member the ops with the hashes that it names."""
         if link in self._anti_entropy.members:
             job = self._sketch_job(link, wanted.session, wanted.salt, 0, 0)
-            job.wanted = wanted.hashes
+            job.wanted = dict.fromkeys(items_in(wanted.hashes))
             self._enqueue(job, self._send_ops)
 
     def _send_ops(self, job: SketchJob) -> None:
-        found = [job.by_item[item] for item in items_in(job.wanted) if item in job.by_item]
-        self._show(job.peer, found)
+        self._show(job.peer, list(job.by_item.values()))
 
     def takes_by_hash(self, link: bytes) -> bool:
         """Whether a member's ops are taken though their numbers are known: after a reset to it."""

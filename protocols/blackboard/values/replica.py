@@ -27,6 +27,7 @@ from itertools import islice, product
 
 import msgspec
 
+from mesh.limits import STORES_PREFIX
 from protocols.blackboard.keys import COUNTER, LOG, PHEROMONE
 from protocols.blackboard.log.ops import PUT, EncodedOp, Op, cause_of, names
 from protocols.blackboard.storage.cells import cell_name
@@ -217,7 +218,7 @@ class Replica:
             if last:
                 untouched[prefix] = last
         elif self.totals.unmetered:
-            self._measure(*next(iter(self.totals.unmetered)))
+            self.measure(*next(iter(self.totals.unmetered)))
 
     def _portion(self, prefix: str, after: str) -> tuple[list[KeyState], str]:
         """The next keys at a prefix and below it, and where to go on if there may be more."""
@@ -386,10 +387,11 @@ class Replica:
                 del totals.meters[oldest]
                 totals.unmetered.pop(oldest, None)
             totals.meters[meter] = 0
-            self._measure(*meter)
+            self.measure(*meter)
         return totals.meters[meter]
 
-    def _measure(self, prefix: str, writer: bytes) -> None:
+    def measure(self, prefix: str, writer: bytes) -> None:
+        """Adds the next portion of keys to a count of `bytes_under` that is not complete."""
         states, last = self._portion(prefix, self.totals.unmetered.pop((prefix, writer), ""))
         self.totals.meters[prefix, writer] += sum(
             len(encoded) for state in states for op, encoded in state.live() if op.writer == writer
@@ -501,7 +503,9 @@ class Replica:
 
 def is_coordination(op: Op) -> bool:
     """Whether an op may use the room that a full blackboard reserves (`quota`)."""
-    return op.type in (COUNTER, PHEROMONE) or op.key.startswith(MESH_PREFIX)
+    return op.type in (COUNTER, PHEROMONE) or (
+        op.key.startswith(MESH_PREFIX) and not op.key.startswith(STORES_PREFIX)
+    )
 
 
 def is_under(key: str, prefix: str) -> bool:

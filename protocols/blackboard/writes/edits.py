@@ -66,6 +66,7 @@ from protocols.blackboard.values.receipts import (
 from protocols.blackboard.values.replica import Cell, Replica
 from protocols.blackboard.values.resets import RESET_SUFFIX, SUMS, furthest, is_reset
 from protocols.errors import Malformed, Refused
+from protocols.machine import MILLISECOND_NS
 from protocols.wire import encode
 
 FUTURE_MS = 60_000
@@ -546,6 +547,16 @@ class OpBuilder:
                 "OverQuota",
                 f"this peer would hold {held + grown} bytes under {rule.prefix}, which is over "
                 f"its quota of {rule.policy.quota_bytes}: delete some of it first",
+            )
+        totals = self._replica.totals
+        may_exceed = not op.is_tombstone and totals.size + grown > rule.policy.quota_bytes
+        if may_exceed and (rule.prefix, self._writer) in totals.unmetered:
+            self._replica.measure(rule.prefix, self._writer)  # A refusal wakes no idle peer.
+            raise Refused(
+                "Starting",
+                f"this peer is still measuring what it holds under {rule.prefix}, which has a "
+                "quota: try again shortly",
+                retry_after_ns=5 * MILLISECOND_NS,
             )
         self._grown[rule.prefix] = grown
 

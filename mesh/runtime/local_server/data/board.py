@@ -8,7 +8,7 @@ a question waits for a change; so nothing piles up here for those that are slow.
 import base64
 import binascii
 import unicodedata
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Annotated, Any, Literal, Protocol
 
@@ -56,6 +56,13 @@ class Board(Protocol):
 
     def readings(self, prefix: str, wall_ms: int, after: str) -> Iterator[tuple[str, Entry | None]]:
         """What keys under a prefix read as."""
+
+    @property
+    def position(self) -> int:
+        """The position of the latest change."""
+
+    def changed_after(self, position: int) -> Iterable[tuple[str, int]]:
+        """The keys that changed after a position."""
 
     def cursor(self) -> bytes:
         """From here on."""
@@ -210,13 +217,16 @@ class BoardService:
         return {"entries": shown, "more": is_more} if wanted.paged else shown
 
     async def _page(self, prefix: str, after: str, limit: int, size: int) -> list[Entry]:
-        found, taken = [], 0
+        """Return entries as they all are at one moment, so that no group of edits shows in part."""
+        board, found, last = self._board, list[Entry](), after
         while True:
-            count = 0
-            for key, entry in islice(
-                self._board.readings(prefix, self._wall_ms(), after), TURN_KEYS
-            ):
-                after, count = key, count + 1
+            count = taken = 0
+            for at, each in enumerate(found, 1):
+                taken += each.size
+                if at >= limit or 0 < size <= taken:
+                    return found[:at]
+            for key, entry in islice(board.readings(prefix, self._wall_ms(), last), TURN_KEYS):
+                last, count = key, count + 1
                 if entry is not None:
                     found.append(entry)
                     taken += entry.size
@@ -224,7 +234,15 @@ class BoardService:
                         return found
             if count < TURN_KEYS:
                 return found
+            position = board.position
             await self._waits.sleep(0)
+            if changed := {
+                key: board.read(key, self._wall_ms())
+                for key, _ in board.changed_after(position)
+                if after < key <= last and key.startswith(prefix)
+            }:
+                merged = {each.key: each for each in found} | changed
+                found = [entry for key in sorted(merged) if (entry := merged[key]) is not None]
 
     async def write(self, arguments: Any) -> dict[str, Any]:
         """Answers ``board.write``, when it is stored."""

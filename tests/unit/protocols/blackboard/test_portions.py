@@ -70,14 +70,47 @@ def test_a_new_policy_changes_every_mark_even_across_a_crash(boards):
     assert not before & set(peer.board.replica.marks("", 99))
 
 
-def test_a_new_quota_holds_once_its_prefix_is_measured(boards):
+@pytest.mark.parametrize("spare", [0, 100])
+def test_a_new_quota_holds_from_the_first_write(boards, spare):
+    peer, refusals = boards.peers[0], []
+    policy = {"quota_bytes": peer.board.replica.bytes + spare}
+    boards.write(peer, Edit("mesh/policies/docs", "put", encode(policy)))
+    for _ in KEYS:
+        try:
+            boards.write(peer, Edit("docs/z", "put", encode(1)))
+            break
+        except Refused as refusal:
+            refusals.append(refusal)
+    assert refusals[0].retry_after_ns
+    assert (refusals[-1].kind == "OverQuota") == (not spare)
+    assert bool(peer.board.read("docs/z", 0)) == bool(spare)
+    peer.board.replica.check()
+
+
+def test_a_delete_does_not_wait_until_a_new_quota_is_measured(boards):
     peer = boards.peers[0]
     boards.write(peer, Edit("mesh/policies/docs", "put", encode({"quota_bytes": 1500})))
-    boards.write(peer, Edit(KEYS[0], "delete"), Edit("docs/z", "put", encode(1)))
+    boards.write(peer, Edit(KEYS[0], "delete"), Edit(KEYS[-1], "delete"))
     boards.wait(1)
     peer.board.replica.check()
     with pytest.raises(Refused, match="OverQuota"):
         boards.write(peer, Edit("docs/more", "put", encode(1)))
+
+
+def test_a_reset_by_pages_of_hashes_drops_only_what_was_deleted(boards, monkeypatch):
+    monkeypatch.setattr(repair.Symbols, "difference", lambda *_: None)
+    monkeypatch.setattr(repair, "SYMBOLS_LIMIT", repair.FIRST_SYMBOLS)
+    monkeypatch.setattr(repair, "HASHES_PER_PAGE", PORTION)
+    away = boards.peers[2]
+    boards.wait(3)
+    boards.part(away)
+    boards.write(boards.peers[0], *[Edit(key, "delete") for key in KEYS[::2]])
+    boards.wait(40)
+    boards.meet(*boards.peers)
+    boards.wait(30)
+    assert sorted(away.live().values()) == KEYS[1::2]
+    told = {key for each in away.told if isinstance(each, EntriesChanged) for key in each.keys}
+    assert sorted(told) == KEYS[::2]
 
 
 def test_a_reset(boards):

@@ -209,6 +209,8 @@ def test_documents_cannot_use_the_reserve_even_if_two_peers_fill_the_quota_at_on
     boards.wait(10)
     assert peer.board.replica.bytes > 11_000
     boards.write(peer, Edit("mesh/claims/a", "put", encode(1)))
+    with pytest.raises(Refused, match="is full"):
+        boards.write(peer, Edit("mesh/stores/embedding", "put", encode(1)))
     refusal, deposits = fill(boards, peer, "deposit")
     assert (refusal.kind, deposits > 0) == ("OverQuota", True)
 
