@@ -97,6 +97,7 @@ INTRODUCED: dict[str, int] = {
     "auction.renew:priority": 9,
     "auction.recall:priority": 9,
     "auction.recall:is_turn": 9,
+    "partitions.replica-faulty": 9,
     "mailbox.close": 9,
     "reactions": 9,
     "reactions.list": 9,

@@ -89,7 +89,13 @@ def make_machines(
     trust = Trust(root)
     gossip = Gossip(keyring, credential, boot, settings.gossip, one, trust)
     partitions = Partitions(
-        keyring.peer, settings.partitions, store, five, trust.outcasts, gossip.may_hold_replicas
+        keyring.peer,
+        settings.partitions,
+        store,
+        five,
+        trust.outcasts,
+        gossip.may_hold_replicas,
+        version,
     )
     rows, standby = partitions.rows, partitions.standby_has
     board = Blackboard(

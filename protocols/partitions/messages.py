@@ -143,6 +143,15 @@ class ChecksumReport(Message, frozen=True, array_like=True, tag="partitions.chec
     digest: Annotated[bytes, msgspec.Meta(max_length=CHECKSUM_BYTES)]
 
 
+class ReplicaFaulty(Message, frozen=True, array_like=True, tag="partitions.replica-faulty"):
+    """A leader tells a follower to retire; see `replica/repair.py`. Each heartbeat repeats it."""
+
+    partition: PartitionField
+    sender: NonceField
+    receiver: NonceField
+    term: CountField
+
+
 class EvacuationWanted(Message, frozen=True, array_like=True, tag="partitions.evacuation-wanted"):
     """Asks all leaders to keep no replica at a peer. It is repeated with every heartbeat."""
 
@@ -213,6 +222,7 @@ KINDS = (
     ReportsWanted,
     Reports,
     SpaceReport,
+    ReplicaFaulty,
 )
 FROM_ANY_MEMBER = (Available, ReplicaMissing, SpaceReport, SurveyWanted, ReportsWanted)
 """These ask a question, or say something about the sender alone."""

@@ -59,6 +59,7 @@ from protocols.partitions.storage.layout import (
 from protocols.partitions.storage.leader_rows import LeaderRows
 from protocols.partitions.storage.store import Change, ChangeRows, ChecksumComputed, Store, Written
 from protocols.signals import LEFT, CredentialRenewed, MemberDown, MemberUp
+from protocols.versions import ActiveVersion
 from protocols.wire import encode
 
 EVACUATION_ELECTIONS = 3
@@ -78,12 +79,13 @@ class Partitions:
         rng: random.Random,
         revoked: Container[bytes] = (),
         rights: Rights = all_have_right,
+        version: ActiveVersion | None = None,
     ) -> None:
         """Take the peer's id, its store, and views of who is revoked and who may hold replicas."""
         self._me = me
         self._parameters = parameters
         self._members = Members(revoked, rights)
-        self._context = ReplicaContext.of(me, parameters, store, rng, self._members)
+        self._context = ReplicaContext.of(me, parameters, store, rng, self._members, version)
         self._outbox = self._context.outbox
         self.space = self._context.space
         self._evacuations = Evacuations(self._context)
@@ -302,6 +304,10 @@ class Partitions:
                 replica = self._addressed(link, message.partition, message.receiver, at)
                 if replica is not None:
                     replica.take_chunk(link + message.sender, message, at)
+            case messages.ReplicaFaulty():
+                replica = self._addressed(link, message.partition, message.receiver, at)
+                if replica is not None:
+                    replica.note_faulty(link + message.sender, message.term)
             case messages.Announcement():
                 self._on_announcement(link, message, at)
             case messages.Available():
@@ -505,7 +511,8 @@ class Partitions:
             case messages.ChunkAnswered():
                 leadership.snapshots.answered(link + message.sender, message, now)
             case messages.ChecksumReport():
-                leadership.comparison.reported(link + message.sender, message.index, message.digest)
+                leadership.repair.reported(link + message.sender, message.index, message.digest)
+                leadership.repair.release_snapshots(now)
 
     def _on_announcement(self, link: bytes, message: messages.Announcement, now: Instant) -> None:
         if self._on_routes(link, message.founding, message.routes, now):

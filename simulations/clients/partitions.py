@@ -272,6 +272,8 @@ class PartitionClients:
             self._history.refused(session)
 
     def _check_checksums(self, world: World, session: Session, event: ReplicasCompared) -> None:
+        if session not in self._comparing:  # The check before a snapshot reports only faults.
+            raise Violation(f"checksums-agree: {session.name} finds that its replicas differ")
         versions, digests = self._comparing.pop(session), {digest for _, digest in event.checksums}
         if not any(digests <= {version.checksum()} for version in versions):
             raise Violation(

@@ -14,6 +14,10 @@ WAIT_S = 5.0
 """Long enough for an election, so that a failover is not reported as a lost majority."""
 COMPARE_S = 20.0
 RECOVERED_LATELY_S = 3600
+REBUILT = (
+    "check the disk, and run `mesh doctor` again in a minute: the mesh rebuilds a replica "
+    "if a majority of its partition is sound. If this finding stays: "
+)
 
 
 def ask(sockets: list[Path], compare: bool) -> list[Row] | None:
@@ -166,7 +170,7 @@ def _damage(rows: list[Row]) -> Iterator[Finding]:
     yield Finding(
         "checksums", _named([row for row in rows if damaged([row])]), "problem", found,
         "the store is damaged or the disk fails, and the peer stops as soon as it needs such a row",
-        remedy,
+        REBUILT + remedy,
     )  # fmt: skip
 
 
@@ -197,6 +201,7 @@ def _checksums(rows: list[Row], were_compared: bool) -> Iterator[Finding]:
         yield Finding(
             "checksums", _named(group), "problem",
             f"the rows at {', '.join(odd)} differ from those of the majority", why,
+            REBUILT +
             f"`mesh down {odd[0]}`, move the files partitions.db* out of its folder, and start it "
             "again (`mesh up`): it then gets new replicas from the others. Repair one peer at a "
             "time, and only while `mesh partitions` shows the other replicas up to date, because "
@@ -208,7 +213,9 @@ def _checksums(rows: list[Row], were_compared: bool) -> Iterator[Finding]:
             "checksums", _named(undecided), "problem",
             f"the rows at {names} differ, and no majority agrees", why,
             "copy these peers' folders, start all replicas (`mesh up`), and run `mesh doctor` "
-            "again. If there is still no majority, `mesh remove` the peer whose disk you distrust",
+            "again. If there is still no majority, stop the peer whose disk you distrust, and run "
+            "`mesh recover` if that leaves a partition without a leader. Until then no snapshot of "
+            "these rows is sent, so a missing replica is not replaced",
         )  # fmt: skip
     if unfinished and were_compared:
         yield Finding(

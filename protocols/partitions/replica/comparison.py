@@ -13,7 +13,10 @@ from protocols.wire import encode
 class Comparison:
     """Collects checksums at the leader, for one comparison at a time."""
 
-    def __init__(self, partition: int, raft: Replica, context: ReplicaContext) -> None:
+    def __init__(
+        self, partition: int, raft: Replica, context: ReplicaContext, is_reported: bool = True
+    ) -> None:
+        self._is_reported = is_reported
         self._partition = partition
         self._raft = raft
         self._context = context
@@ -23,6 +26,15 @@ class Comparison:
         self._checksums: list[tuple[bytes, bytes]] = []
         self.last = ReplicasCompared(partition, 0, ())
         """The last comparison that has ended. Its index is 0 if there was none."""
+
+    @property
+    def is_under_way(self) -> bool:
+        """Whether a comparison has started and not ended."""
+        return self._index is not None
+
+    def awaits(self, replica: bytes) -> bool:
+        """Return whether a replica has yet to give its checksum."""
+        return replica in self._awaited
 
     def start(self, replicas: list[bytes], now: Instant) -> None:
         """Have all replicas compute their checksums, and wait for the given ones.
@@ -59,6 +71,11 @@ class Comparison:
         """Report the checksums that have come, if a comparison is under way."""
         if self._index is not None:
             checksums = tuple(sorted(self._checksums))
-            self.last = ReplicasCompared(self._partition, self._index, checksums)
-            self._context.outbox.emit(self.last)
+            self.report(ReplicasCompared(self._partition, self._index, checksums))
             self._index = None
+
+    def report(self, result: ReplicasCompared) -> None:
+        """Make a result the last one."""
+        self.last = result
+        if self._is_reported:
+            self._context.outbox.emit(result)

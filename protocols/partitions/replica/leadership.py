@@ -4,7 +4,7 @@ from protocols.machine import Instant
 from protocols.partitions.events import LeadershipEnded, LeadershipStarted
 from protocols.partitions.membership.placement import leader_order
 from protocols.partitions.replica.commits import Commits
-from protocols.partitions.replica.comparison import Comparison
+from protocols.partitions.replica.repair import Repair
 from protocols.partitions.replica.replacement import Replacement
 from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.replica.snapshots import SnapshotSender
@@ -41,7 +41,10 @@ class Leadership:
         self.term = raft.term
         self.snapshots = SnapshotSender(stored, raft, context)
         self.replacement = Replacement(raft, founding, context, now)
-        self.comparison = Comparison(stored.record.partition, raft, context)
+        self.repair = Repair(
+            stored.record.partition, raft, self.snapshots, self.replacement, context, now
+        )
+        self.comparison = self.repair.comparison
         self.commits: Commits | None = None
         self.route: Route | None = None
         self._announced = Configuration()
@@ -83,15 +86,17 @@ class Leadership:
         """Send heartbeats, and look after snapshots, replicas and the balance of leaders."""
         self._raft.heartbeat(now)
         self.snapshots.tick(now)
-        self.comparison.tick(now)
+        self.repair.tick(now)
         if is_stopping:
             self.hand_over(now)
         elif self.route is not None:
-            if now >= self._balance_at:
+            if better := self.repair.better_leaders():
+                self.hand_over(now, among=better)
+            elif now >= self._balance_at:
                 self._give_way(now, up_since=now - self._context.parameters.balance_ns)
             self.replacement.tick(self.route, now)
 
-    def hand_over(self, now: Instant) -> None:
+    def hand_over(self, now: Instant, among: list[bytes] | None = None) -> None:
         """Transfer leadership to the best voter that can take it."""
         raft, members = self._raft, self._context.members
         if raft.transfer_target is not None:
@@ -100,6 +105,7 @@ class Leadership:
             voter
             for voter in leader_order(self._record.partition, raft.configuration.voters)
             if voter != raft.id
+            and (among is None or voter in among)
             and peer_of(voter) in members.up
             and self.replacement.is_healthy(voter, now)
         ]
@@ -136,7 +142,8 @@ class Leadership:
         needed = raft.last_index
         for follower, progress in raft.followers.items():
             if follower in streams:
-                needed = min(needed, streams[follower].index)
+                if not streams[follower].is_held:
+                    needed = min(needed, streams[follower].index)
             elif self.replacement.is_healthy(follower, now):
                 needed = min(needed, progress.match_index or progress.next_index - 1)
         return needed

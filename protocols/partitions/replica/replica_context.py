@@ -10,6 +10,7 @@ from protocols.partitions.replica.disk_space import Space
 from protocols.partitions.replica.raft_outbox import RaftOutbox
 from protocols.partitions.storage.store import Store
 from protocols.partitions.storage.write_queue import WriteQueue
+from protocols.versions import NEWEST_VERSION, ActiveVersion
 
 
 class ReplicaContext(msgspec.Struct, frozen=True):
@@ -23,6 +24,7 @@ class ReplicaContext(msgspec.Struct, frozen=True):
     outbox: RaftOutbox
     members: Members
     space: Space
+    version: ActiveVersion
 
     @classmethod
     def of(
@@ -32,8 +34,10 @@ class ReplicaContext(msgspec.Struct, frozen=True):
         store: Store,
         rng: random.Random,
         members: Members,
+        version: ActiveVersion | None = None,
     ) -> "ReplicaContext":
         """Return the context of a peer that has written and sent nothing yet."""
         outbox = RaftOutbox()
         space = Space(me, parameters, members, outbox)
-        return cls(me, parameters, store, WriteQueue(), rng, outbox, members, space)
+        version = version or ActiveVersion(NEWEST_VERSION)
+        return cls(me, parameters, store, WriteQueue(), rng, outbox, members, space, version)

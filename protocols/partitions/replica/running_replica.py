@@ -15,6 +15,7 @@ from protocols.partitions.membership.placement import leader_order
 from protocols.partitions.messages import ChecksumReport, ChunkQuery, SnapshotChunk
 from protocols.partitions.parameters import COMMIT_BYTES_LIMIT
 from protocols.partitions.replica.leadership import Leadership
+from protocols.partitions.replica.repair import FAULTY
 from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.replica.snapshots import SnapshotReceiver
 from protocols.partitions.replica.stored_replica import StoredReplica
@@ -75,6 +76,8 @@ class RunningReplica:
         self.leadership: Leadership | None = None
         self.heard_at = now
         self.failure = ""
+        self._is_faulty = False
+        """Whether it has found its own rows faulty, and retires once it has handed over."""
         self.due: Instant = now
         self._receiver = SnapshotReceiver(record.partition, record.replica, context)
         self._unapplied: deque[Entry] = deque()
@@ -166,8 +169,11 @@ class RunningReplica:
         """Do what is done with every heartbeat."""
         self._receiver.tick(self.raft.term, now)
         self._follow_role(now)
+        if self._is_faulty and self.leadership is None:
+            self.failure, self.due = FAULTY, now
         if self.leadership is not None:
             self.leadership.tick(now, is_stopping)
+            self._is_faulty = self.raft.id in self.leadership.repair.faulty(now)
         if now - self._marked_at >= self._context.parameters.log_age_ns:
             self._old, self._marked, self._marked_at = self._marked, self.raft.applied_index, now
 
@@ -219,6 +225,11 @@ class RunningReplica:
             install = InstallSnapshot(raft.term, message.snapshot)
             if not raft.receive_snapshot(now, sender, install):
                 self._receiver.discard()
+
+    def note_faulty(self, sender: bytes, term: int) -> None:
+        """Retire if it is its present leader that has found its rows faulty."""
+        if (sender, term) == (self.raft.leader, self.raft.term):
+            self.failure = FAULTY
 
     def stop(self) -> None:
         """End its duties. It is not used afterwards."""
@@ -295,7 +306,7 @@ class RunningReplica:
     def _report_checksum(self, index: int, digest: bytes) -> None:
         raft = self.raft
         if self.leadership is not None:
-            self.leadership.comparison.reported(raft.id, index, digest)
+            self.leadership.repair.reported(raft.id, index, digest)
         elif raft.leader is not None:
             report = ChecksumReport(self.partition, nonce_of(raft.id), index, digest)
             self._context.outbox.send(peer_of(raft.leader), report)
@@ -332,6 +343,7 @@ class RunningReplica:
             case EntriesLost() if leadership is not None:
                 leadership.replacement.note_lost(event.replica)
             case SnapshotNeeded() if leadership is not None and leadership.term == event.term:
-                leadership.snapshots.start(event.follower, now)
+                leadership.snapshots.hold(event.follower)
+                leadership.repair.release_snapshots(now)
             case ReadConfirmed() if leadership is not None and leadership.commits is not None:
                 leadership.commits.confirmed_round = event.read_round

@@ -35,6 +35,8 @@ class Stream(msgspec.Struct):
         end: Where the rows stood when the last of them had been read.
         sent: The chunk that has not been answered.
         sends: How often that chunk has been sent.
+        is_held: Whether its chunks stay empty, because `repair.py` has yet to check the rows.
+        sequence: The number of the next chunk.
     """
 
     number: int
@@ -44,6 +46,8 @@ class Stream(msgspec.Struct):
     sent: SnapshotChunk | None = None
     sends: int = 0
     query_at: Instant = 0
+    is_held: bool = True
+    sequence: int = 0
 
 
 class SnapshotSender:
@@ -56,12 +60,29 @@ class SnapshotSender:
         self._started = 0
         self.streams: dict[bytes, Stream] = {}
 
-    def start(self, follower: bytes, now: Instant) -> None:
-        """Begin to send a snapshot to a follower."""
+    @property
+    def are_held(self) -> bool:
+        """Whether any snapshot waits for `release`."""
+        return any(stream.is_held for stream in self.streams.values())
+
+    def hold(self, follower: bytes) -> None:
+        """Note that a follower needs a snapshot."""
         self._started += 1
-        # Raft's applied index is the one that reads of the store are certain to see.
         self.streams[follower] = Stream(self._started, self._raft.applied_index)
-        self._send_next(follower, 0, now)
+
+    def release(self, now: Instant) -> None:
+        """Begin to send the snapshots that are held."""
+        for stream in self.streams.values():
+            if stream.is_held:
+                # Raft's applied index is the one that reads of the store are certain to see.
+                stream.index, stream.is_held = self._raft.applied_index, False
+        self.send_waiting(now)
+
+    def send_waiting(self, now: Instant) -> None:
+        """Send a chunk to each follower that awaits one. An empty one tells it that it lags."""
+        for follower, stream in list(self.streams.items()):
+            if stream.sent is None:
+                self._send_next(follower, now)
 
     def answered(self, follower: bytes, answer: ChunkAnswered, now: Instant) -> None:
         """Send the chunk that the follower wants, or end the snapshot."""
@@ -72,7 +93,9 @@ class SnapshotSender:
         if answer.wanted > sequence and snapshot is not None:
             self._end(follower, snapshot.index)
         elif answer.wanted > sequence:
-            self._send_next(follower, sequence + 1, now)
+            stream.sent, stream.sequence = None, sequence + 1
+            if not stream.is_held:
+                self._send_next(follower, now)
         elif answer.wanted < sequence:
             self._end(follower, None)
         elif answer.sends == stream.sends:
@@ -94,12 +117,12 @@ class SnapshotSender:
                 )
                 self._context.outbox.send_in_order(peer_of(follower), query)
 
-    def _send_next(self, follower: bytes, sequence: int, now: Instant) -> None:
+    def _send_next(self, follower: bytes, now: Instant) -> None:
         stream, record = self.streams[follower], self._stored.record
-        if stream.index < self._stored.log.first_index() - 1:
+        if not stream.is_held and stream.index < self._stored.log.first_index() - 1:
             self._end(follower, None)
             return
-        changes = self._read_rows(stream) if stream.end is None else []
+        changes = self._read_rows(stream) if stream.end is None and not stream.is_held else []
         if stream.end is not None:
             changes = self._read_entries(stream, stream.end.index)
         is_last = stream.end is not None and stream.index == stream.end.index
@@ -107,7 +130,7 @@ class SnapshotSender:
             record.partition,
             nonce_of(record.replica),
             nonce_of(follower),
-            ChunkId(self._raft.term, stream.number, sequence),
+            ChunkId(self._raft.term, stream.number, stream.sequence),
             tuple(changes),
             stream.end if is_last else None,
         )

@@ -152,6 +152,10 @@ FROZEN = [
         "95ba706172746974696f6e732e636865636b73756d2d7265706f727401c408 {N} 02c410 {D}",
     ),
     (
+        messages.ReplicaFaulty(partition=1, sender=NONCE, receiver=NONCE, term=2),
+        "95b9706172746974696f6e732e7265706c6963612d6661756c747901c408 {N} c408 {N} 02",
+    ),
+    (
         messages.EvacuationWanted(peer=PEER, request=1),
         "93bc706172746974696f6e732e65766163756174696f6e2d77616e746564c420 {P} 01",
     ),

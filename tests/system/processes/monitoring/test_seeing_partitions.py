@@ -103,20 +103,15 @@ def test_lost_peers_are_named_and_so_are_the_partitions_that_lists_miss(tmp_path
         assert finish(waiting).row["state"] == "done"
 
 
-def test_doctor_finds_a_replica_that_differs_and_its_remedy_works(tmp_path) -> None:
+def test_doctor_finds_a_replica_that_differs_and_it_is_rebuilt(tmp_path) -> None:
     with local_mesh(tmp_path, 3) as mesh:
         mesh.cli("down", "peer-2")
-        store = mesh.folder.peer_folder("peer-2").store
         add_stray_row(mesh, "peer-2")
         mesh.up()
         wait_until_healthy(mesh)
-        found = findings(mesh)["checksums"]
-        assert (found["level"], found["subject"]) == ("problem", "partition 0")
-        assert "`mesh down peer-2`" in found["remedy"]
-        mesh.cli("down", "peer-2")
-        for file in store.parent.glob(f"{store.name}*"):
-            file.rename(tmp_path / file.name)
-        mesh.up()
+        findings(mesh)
+        logs = "logs", "--kind", "partitions.replica-retired"
+        until(lambda: "differ from those" in text_of(mesh, *logs), "the replica to retire")
         wait_until_healthy(mesh)
         assert findings(mesh)["checksums"]["level"] == "ok"
 
@@ -126,14 +121,14 @@ def test_doctor_stops_no_damaged_peer_and_its_remedy_works(tmp_path) -> None:
         task = mesh.cli("call", "echo", "text=x", "--key", "one").row["task"]
         until_balanced(mesh)
         led = [row["partition"] for row in mesh.cli("partitions").rows if row["leader"] == "peer-1"]
-        for name, partition in zip(NAMES[1:], led, strict=False):
+        for name in NAMES[1:]:
             mesh.cli("down", name)
-            add_damaged_row(mesh, name, partition)
+            add_damaged_row(mesh, name, led[0])
             mesh.up()
             wait_until_healthy(mesh)
         found = findings(mesh)
         assert [peer["state"] for peer in mesh.cli("peers").rows] == ["alive"] * 3
-        assert found["checksums"]["subject"] == f"partitions {led[0]}, {led[1]}"
+        assert found["checksums"]["subject"] == f"partition {led[0]}"
         assert "`mesh down peer-2 peer-3`" in found["checksums"]["remedy"]
         assert "not checked" in found["workflows"]["found"]
         assert "damaged at peer-2" in text_of(mesh, "logs", "--kind", "partitions")

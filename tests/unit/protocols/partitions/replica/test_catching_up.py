@@ -34,10 +34,10 @@ def test_a_replica_that_missed_commits_is_behind_until_it_has_them(settings):
     for number in range(30):
         cluster.commit({b"%d" % number: bytes(100_000)})
     cluster.run(1)
-    (leader,) = cluster[cluster.leader()].machine.status()
     cluster.start(name)
     cluster.until(lambda: behind(cluster, name))
     cluster.until(lambda: not behind(cluster, name))
+    (leader,) = cluster[cluster.leader()].machine.status()
     assert cluster[name].machine.status()[0].commit_index == leader.commit_index
 
 

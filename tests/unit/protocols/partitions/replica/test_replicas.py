@@ -135,7 +135,7 @@ def test_a_revoked_peer_is_replaced_without_the_delay():
     revoked = cluster.followers()[0]
     cluster.revoked.add(id_of(revoked))
     cluster.kill(revoked, REVOKED)
-    cluster.run(5)
+    cluster.run(6)
     assert cluster.voters() == "abcd".replace(revoked, "")
 
 

@@ -114,3 +114,27 @@ def test_a_voter_that_was_moved_does_not_undo_what_its_learner_did(state, recove
         made.command_partitions(peer, command)
         made.run(4 * WORK_NS)
     assert (made.view(task).state, made.starts(task)) == (state, starts)
+
+
+@pytest.mark.parametrize("state", ["done", "cancelled"])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_a_voter_that_was_moved_does_not_undo_what_a_late_learner_did(state, restarts):
+    made, given, task = with_call("ab", "a")
+    made.crash("a")
+    fail_over(made, given, "a", "b")
+    if state == "cancelled":
+        made.cancel("b", task)
+    made.run(4 * WORK_NS)
+    seen = made["b"].tasks.view(task)
+    made.crash("b")
+    made.start("a", is_copy=True)
+    for command in (RetireReplicas(), Recover(0)):
+        made.command_partitions(made["a"], command)
+        made.run(4 * WORK_NS)
+    if restarts:
+        made.crash("a")
+        made.start("a")
+    assert made["a"].tasks.view(task).state == "done"  # It does not wait for its learner.
+    made.start("b")
+    made.run(4 * WORK_NS)
+    assert (made.view(task).state, made.view(task).history) == (state, seen.history)
