@@ -19,7 +19,7 @@ from protocols.tasks.local_store.promotion import BATCH_BYTES, BATCH_TASKS, Prom
 from protocols.tasks.messages import IMPORT_CHUNK_BYTES, ImportChunk, ImportProgress
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import Part
-from protocols.tasks.records import Frozen, TasksFrozen
+from protocols.tasks.records import Frozen, QuestionsToldRecorded, TasksFrozen
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.routing.resender import (
     Pace,
@@ -27,6 +27,7 @@ from protocols.tasks.routing.resender import (
     Resender,
 )
 from protocols.tasks.rows.led_partitions import LedPartitions
+from protocols.tasks.rows.snapshots import records_of_snapshots
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import FINISHED
@@ -168,6 +169,9 @@ class Imports(Part):
         )
         if partition not in self._partitions.by_number or is_full:
             return
+        is_own, outgoing = self._interrupted.is_own(link), self._outgoing.get(partition)
+        if is_own and (outgoing is None or outgoing.number != message.number):
+            return  # Its tasks may be back in the local store.
         transfer = self._incoming.get(key)
         if transfer is None or transfer.number != message.number:
             transfer = self._incoming[key] = _Incoming(message.number, bytearray(), 0)
@@ -184,12 +188,30 @@ class Imports(Part):
                 return
             self._partitions.confirm(partition)
             new, left_out = self._split(partition, tasks, now)
+            if is_own and (calls := self._interrupted.staying_local(partition, new)):
+                self._thaw(partition, calls, now)
+                return
             ids = [each.task.accepted.task for each in new]
             self._interrupted.importing(partition, ids, now.monotonic_ns)
             self._restore(partition, new, left_out, now)
         mark = self._outbox.mark()
         self._outbox.send(link, ImportProgress(message.number, partition, len(transfer.data)))
         self._partitions.answered(mark, partition)
+
+    def _thaw(self, partition: int, tasks: list[Frozen], now: Now) -> None:
+        """Take tasks of this peer's own transfer back. The next transfer has the others."""
+        self._resender.finish(self._outgoing.pop(partition))
+        del self._promotion.importing[partition]
+        self.look_again()
+        ids = tuple([each.task.accepted.task for each in tasks])
+        for task in ids:
+            del self._store.frozen[task]
+        self._outbox.persist(TasksFrozen(ids, is_certain=True), sync=True)
+        if told := tuple([question for each in tasks for question in each.told]):
+            self._outbox.persist(QuestionsToldRecorded(told))
+        for record in records_of_snapshots(each.task for each in tasks):
+            self._outbox.persist(record)
+        self._restore(LOCAL, tasks, [], now)
 
     def _split(
         self, partition: int, tasks: list[Frozen], now: Now

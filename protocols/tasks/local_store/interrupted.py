@@ -13,7 +13,8 @@ starts no attempt until one of these things happens:
 - `HOLD_NS` has passed, because acknowledged work has to go on at a peer that is alone.
 
 A frozen call cannot run here, but its twin could not replace it once it is imported. So a single
-voter also waits for `HOLD_NS` before it imports its own frozen calls, from when it begins to lead.
+voter takes its own frozen calls back into the local store, unless the partition has them. It first
+waits for `HOLD_NS` too, from when it begins to lead.
 
 A long backlog of twins arrives in many imports, so an import restarts either wait if it takes over
 a call that is waiting. Each call counts only once, which bounds the wait.
@@ -31,6 +32,7 @@ from protocols.tasks.ids import HINT_LENGTH, local_hint_in
 from protocols.tasks.local_store.promotion import Promotion, group_of
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
+from protocols.tasks.records import Frozen
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.task import CANCELLED, UNFINISHED, Task
@@ -101,17 +103,45 @@ class InterruptedCalls(TimedPart):
 
     def delays_import(self, partition: int, tasks: Iterable[str], now: int) -> bool:
         """Return whether frozen tasks have to wait for another peer to hand over their twins."""
-        leaders, term = self._leaders, self._leaders.terms.get(partition)
-        has_more_voters = leaders.replicas(partition) and not leaders.has_one_voter(partition)
-        if term is None or has_more_voters or leaders.known_peers() <= {self._me}:
+        if not self._may_have_learner(partition):
             return False
-        frozen = [self._store.frozen[task].task for task in tasks if not local_hint_in(task)]
-        if not any(each.accepted.is_awaited and each.end is None for each in frozen):
+        if not any(_is_open_call(self._store.frozen[task]) for task in tasks):
             return False
-        own = self._own_imports.get(partition)
+        own, term = self._own_imports.get(partition), self._leaders.terms[partition]
         if own is None or own.term != term:
             own = self._own_imports[partition] = _OwnImport(term, now + HOLD_NS)
         return now < own.due
+
+    def staying_local(self, partition: int, tasks: list[Frozen]) -> list[Frozen]:
+        """Return the runs among this peer's own imports that a learner's twins may yet replace."""
+        if not (self._may_have_learner(partition) and self._leaders.has_one_voter(partition)):
+            return []
+        roots: dict[str, str] = {}
+        for each in sorted(tasks, key=lambda each: each.task.envelope.depth):
+            task, envelope = each.task.accepted.task, each.task.envelope
+            if envelope.parent in roots:
+                roots[task] = roots[envelope.parent]
+            elif _is_open_call(each) and not (envelope.parent or envelope.is_workflow):
+                roots[task] = task
+        # Runs that share a task have to be in one place.
+        excluded: set[str | None] = {None}
+        for each in tasks:
+            sharers = (each.task.accepted.task, *[asker for asker, _ in each.task.askers if asker])
+            if len(runs := set(map(roots.get, sharers))) > 1:
+                excluded |= runs
+        return [each for each in tasks if roots.get(each.task.accepted.task) not in excluded]
+
+    def _may_have_learner(self, partition: int) -> bool:
+        """Return whether this peer leads a partition as its only voter, and is not alone."""
+        leaders = self._leaders
+        has_more_voters = leaders.replicas(partition) and not leaders.has_one_voter(partition)
+        if partition not in leaders.terms or has_more_voters:
+            return False
+        return not leaders.known_peers() <= {self._me}
+
+    def is_own(self, sender: bytes) -> bool:
+        """Return whether an import comes from this peer."""
+        return sender == self._me
 
     def may_have_unseen_twin(self, task: Task, now: int) -> bool:
         """Return whether a call has yet to be checked, and no other leader can be asked first."""
@@ -170,3 +200,9 @@ class InterruptedCalls(TimedPart):
         if not replicas or partition not in self._leaders.terms:
             return False
         return replicas == 1 or not self._leaders.has_one_voter(partition)
+
+
+def _is_open_call(frozen: Frozen) -> bool:
+    """Return whether a task is an unfinished call that its client may have submitted elsewhere."""
+    accepted = frozen.task.accepted
+    return accepted.is_awaited and frozen.task.end is None and not local_hint_in(accepted.task)

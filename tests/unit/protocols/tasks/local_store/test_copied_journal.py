@@ -6,6 +6,7 @@ from mesh.core.records import encode_entries
 from mesh.core.waiting_skills import declaration_written
 from protocols.machine import SECOND_NS, Now
 from protocols.partitions.commands import Recover, RetireReplicas
+from protocols.signals import MembersRemembered
 from protocols.tasks.commands import FreezeLocalStore
 from protocols.tasks.events import WaitingDeclared
 from protocols.tasks.local_store import imports
@@ -127,7 +128,7 @@ def test_a_voter_that_was_moved_does_not_undo_what_a_late_learner_did(state, res
     made.run(4 * WORK_NS)
     seen = made["b"].tasks.view(task)
     made.crash("b")
-    made.start("a", is_copy=True)
+    made.start("a", is_copy=True).command(MembersRemembered(((made["b"].id, "b"),)))
     for command in (RetireReplicas(), Recover(0)):
         made.command_partitions(made["a"], command)
         made.run(4 * WORK_NS)
