@@ -132,6 +132,7 @@ INTRODUCED: dict[str, int] = {
     "auction.invite:sellers": 9,
     "auction.reveal:seller": 9,
     "protocols.signals.Seller": 9,
+    "index of a LangGraph store": 9,
     "growing slots": 9,
     "tasks.move-jobs": 9,
     "tasks.job-moved": 9,
