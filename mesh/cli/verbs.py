@@ -243,6 +243,7 @@ MESH = Group(
             "reload": Verb("cluster.reload:reload"),
             "drain": Verb("cluster.drain_and_remove:drain"),
             "remove": Verb("cluster.drain_and_remove:remove"),
+            "compact": Verb("cluster.compact:compact"),
             "migrate": Verb("cluster.migrate:migrate"),
         },
         "Many hosts": {

@@ -1,7 +1,7 @@
 """Measures how much disk space the partition store uses and may use, and tells the core.
 
-The store's file never shrinks, so its use is the pages that hold data. Its limit is what it could
-grow to while a reserve of the file system stays free, or the peer's quota if that is less.
+The store's file keeps its freed pages, so its use is those that hold data. Its limit is what it
+could grow to while a reserve of the file system stays free, or the peer's quota if that is less.
 """
 
 import os

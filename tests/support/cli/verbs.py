@@ -53,7 +53,7 @@ SIGNALS = {"kill": ["peer-1"], "pause": ["peer-1"], "resume": ["peer-1"]}
 """Verbs that need a process."""
 FOLDER_ONLY: dict[str, list[str]] = {
     "down": [], "doctor": [], "logs": [], "trace": ["abcdefghij"], "metrics": [], "spans": [],
-    "ui": [], "gateway": [], "probe live": [], "probe ready": [],
+    "ui": [], "gateway": [], "probe live": [], "probe ready": [], "compact": [],
 }  # fmt: skip
 """Verbs that need a mesh folder, but nobody in it."""
 NAMED = {**ASKING, **SIGNALS, **FOLDER_ONLY}
