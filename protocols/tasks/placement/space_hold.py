@@ -13,7 +13,6 @@ from collections.abc import Callable
 
 from protocols.machine import SECOND_NS, Now
 from protocols.signals import SpaceReported
-from protocols.tasks.ids import LOCAL
 from protocols.tasks.messages import DONE
 from protocols.tasks.parameters import NEVER
 from protocols.tasks.parts import TimedPart
@@ -74,7 +73,7 @@ class SpaceHold(TimedPart):
     def cause(self, task: Task) -> SpaceReported | None:
         """Return the report of a peer that has no room for a task's result, if it has to wait."""
         envelope = task.envelope
-        if envelope.parent or task.attempts or task.is_resuming or task.partition == LOCAL:
+        if envelope.parent or task.attempts or task.is_resuming:
             return None
         if task.bounds.turn is not None or envelope.skill in (PEOPLE, SCHEDULE):
             return None
