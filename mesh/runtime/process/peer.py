@@ -768,6 +768,7 @@ class PeerProcess:
                 **self._backups.verbs(),
                 **self._ballots.verbs(),
                 **self._board.verbs(),
+                "board.write": partial(self._search.paced, self._board.write),
                 **self._membership.verbs(),
                 **self._appointments.verbs(),
                 **self._queries.verbs(),

@@ -167,6 +167,7 @@ def restart(folder: Path, label: str) -> Iterator[Figure]:
         yield Figure(f"{label}, until the first read", time.monotonic() - began, "s", "<= 6")
         _search_patiently(client)
         yield Figure(f"{label}, until the first search", time.monotonic() - began, "s")
+    _wait_until_idle(folder)
     yield Figure(f"{label}, private memory", _memory_mb(_processes(folder)[-1:]), "MB", "<= 400")
     yield _longest_pause(folder, label)
 

@@ -19,8 +19,8 @@ T = TypeVar("T")
 
 SLICE_KEYS, SLICE_BYTES = 512, 2 * 1024 * 1024
 """What is read in one turn of the event loop."""
-SLICES = 8
-"""How many slices are read before the index takes them."""
+SLICES = 2
+"""The index takes this many slices at once. Its thread slows the event loop down meanwhile."""
 COMPARED_KEYS = 1024
 CLOCK_STEP_MS = 1000
 """If the clock goes back further, expired entries may have returned."""
@@ -57,6 +57,11 @@ class Follower:
         self._slices = 0
         self.partial_group: Group | None = None
 
+    @property
+    def lag(self) -> int:
+        """How many changes the blackboard has had since the position."""
+        return self._board.replica.position - self._position
+
     async def settle(self, pheromones: bool) -> None:
         """Makes the index equal to the blackboard as it is at one instant during this call."""
         begun_ms = self._wall_ms()
@@ -64,15 +69,15 @@ class Follower:
             wall_ms = min(begun_ms, self._wall_ms())
             outdated = await self._runner.run(partial(self._outdated, wall_ms, pheromones))
             self._stale = deque(dict.fromkeys([*self._stale, *outdated]))
-            while not await self.advance(SLICES):
+            while not await self.advance():
                 pass
             if len(outdated) < COMPARED_KEYS:
                 return
 
-    async def advance(self, slices: int) -> bool:
+    async def advance(self) -> bool:
         """Does a portion of the work on an open index, and returns whether that was all."""
         is_complete = False
-        while self._slices < slices:
+        while self._slices < SLICES:
             self._check_position()
             if self._stale:
                 for _ in range(self._read_slice(self._stale)):

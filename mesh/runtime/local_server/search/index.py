@@ -33,11 +33,12 @@ from protocols.blackboard.keys import PHEROMONE
 from protocols.blackboard.values.crdts import Entry
 from protocols.errors import Refused
 
+PAGE_BYTES = 16 * 1024
 CACHE_KIB = 16 * 1024
 LOG_BYTES = 32 * 1024 * 1024
 """SQLite's write-ahead log is cut back to this size."""
 SMALL_BYTES = 4 * 1024 * 1024
-"""An index up to this size may use the disk's reserve."""
+"""The index may grow this far into the disk's reserve, so that a few new keys stop no search."""
 TAKEN_AT_ONCE = 256
 """The old values of this many keys are in memory together."""
 MAPPED_LIMIT = 8
@@ -47,10 +48,6 @@ STEPS_PER_LOOK = 200_000
 """SQLite's instructions between two looks at the clock."""
 LENGTHS_TOLD = 8
 
-_DISK_FAULTS = (
-    sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN,
-    sqlite3.SQLITE_BUSY, sqlite3.SQLITE_PERM,
-)  # fmt: skip
 _BY_KEY = "keys k join contents c using (id) where key in (select value from json_each(?))"
 
 
@@ -87,6 +84,7 @@ class SearchIndex:
         self._folder = folder
         self._connection: sqlite3.Connection | None = None
         self._inode = 0
+        self._bytes_limit: int | None = None
         self._has_numpy = False
         self._files: dict[int, VectorFile] = {}
         self._where: Where = ()
@@ -193,9 +191,9 @@ class SearchIndex:
         self.path.touch(mode=0o600)
         self._connection = sqlite3.connect(self.path, check_same_thread=False, cached_statements=64)
         self._db.executescript(
-            "pragma page_size = 16384; pragma journal_mode = wal; pragma synchronous = normal; "
+            f"pragma page_size = {PAGE_BYTES}; pragma journal_mode = wal; "
             f"pragma cache_size = -{CACHE_KIB}; pragma journal_size_limit = {LOG_BYTES}; "
-            "pragma temp_store = memory; pragma cell_size_check = on"
+            "pragma synchronous = normal; pragma temp_store = memory; pragma cell_size_check = on"
         )
         self._db.create_function("matches", 4, lambda *row: stored_matches(self._where, *row))
         return int(self._db.execute("pragma user_version").fetchone()[0])
@@ -229,12 +227,11 @@ class SearchIndex:
             yield
         except (OSError, sqlite3.Error, LookupError, TypeError, ValueError) as error:
             # The last three come from rows that SQLite can read, but that we never wrote.
-            code = getattr(error, "sqlite_errorcode", 0) & 0xFF
-            if code == sqlite3.SQLITE_INTERRUPT:
+            if getattr(error, "sqlite_errorcode", 0) == sqlite3.SQLITE_INTERRUPT:
                 text = f"the search took over {SEARCH_S:g} s: use fewer words, or a longer prefix"
                 raise Refused("TimedOut", text) from None
             self.close()
-            if isinstance(error, OSError) or code in _DISK_FAULTS:
+            if tables.is_disk_fault(error):
                 text = f"cannot use the search index ({error}): check this peer's disk"
                 raise Refused("DiskFault", text) from None
             raise Damaged(repr(error)[:200]) from error
@@ -250,7 +247,7 @@ class SearchIndex:
             if dimensions:
                 self._files[dimensions].remove(slot)
         entries = [each.entry for each in changes if each.entry is not None]
-        if len(entries) > len(known):
+        if entries:
             self._check_room()
         vectors = unit_vectors(each.embedding for each in entries if self._has_numpy)
         (last,) = db.execute("select coalesce(max(id), 0) from keys").fetchone()
@@ -289,8 +286,13 @@ class SearchIndex:
 
     def _check_room(self) -> None:
         disk = shutil.disk_usage(self._folder)
-        is_low = disk.free < min(RESERVE_BYTES, disk.total // RESERVE_SHARE)
-        if is_low and sum(each.stat().st_size for each in self._folder.iterdir()) > SMALL_BYTES:
+        if disk.free >= min(RESERVE_BYTES, disk.total // RESERVE_SHARE):
+            self._bytes_limit = None
+            return
+        size = self._db.execute("pragma page_count").fetchone()[0] * PAGE_BYTES
+        size += sum(each.stat().st_size for each in self._folder.glob("*.vectors"))
+        self._bytes_limit = self._bytes_limit or size + SMALL_BYTES
+        if size >= self._bytes_limit:
             raise OSError(errno.ENOSPC, "only the space that is reserved for running work is free")
 
     # Searching.

@@ -1,10 +1,11 @@
 """Answers ``board.search``, and lends the index to SQL queries.
 
 Every search first waits until the index has all that this peer has applied. So that this is
-little, a peer with a large blackboard also updates the index in the background.
+little, a peer with a large blackboard also updates the index in the background, and slows down
+bulk writers that outrun it.
 """
 
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
@@ -13,9 +14,10 @@ from typing import Any, TypeVar
 import msgspec
 import trio
 
-from mesh.runtime.local_server.search.follower import SLICES, Follower
+from mesh.runtime.local_server.search.follower import Follower
 from mesh.runtime.local_server.search.index import SearchIndex
 from mesh.runtime.local_server.search.query import query_of
+from mesh.runtime.local_server.search.scrub import scrub
 from mesh.runtime.local_server.search.tables import Damaged
 from mesh.runtime.local_server.views.step_masks import decoded
 from mesh.runtime.log import get_logger
@@ -36,8 +38,10 @@ LARGE_BYTES = 16 * 1024 * 1024
 """A smaller blackboard has no index until its first query, which can build one quickly."""
 GATHER_S = 1.0
 """Changes are gathered for this long, because they are cheaper together."""
-REST_FACTOR = 7
-"""While writes arrive, the background work rests this many times as long as it has worked."""
+LAG_LIMIT = 1024
+"""With more changes than this to take in, the index is *far behind*, and gathers no more."""
+BULK_EDITS, PACE_S, LOOK_S = 16, 1.0, 0.01
+"""Meanwhile the answer to a write of this many edits waits, at most so long, in such steps."""
 FAULT_S = 30.0
 """How long the background work rests after a fault."""
 
@@ -161,20 +165,40 @@ class SearchService(InlineSearch):
         self._lock = trio.Lock()
         self._deadline = 0.0
         self._is_behind = trio.Event()
+        self._gathering = trio.CancelScope()
+        self._is_following = False
+        self._arrivals = self._served = self._settled_for = 0
+        """Requests are numbered: the latest, the one being served, and the last that the index's
+        present instant is late enough for."""
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes the news that entries have changed."""
         self._is_behind.set()
+        if self._is_far_behind():
+            self._gathering.cancel()
+
+    async def paced(self, write: Callable[[Any], Awaitable[T]], arguments: Any) -> T:
+        """Answers ``board.write``. Only the answer may wait, so writes keep their order."""
+        answer = await write(arguments)
+        if self._is_far_behind() and len(arguments["edits"]) >= BULK_EDITS:
+            with trio.move_on_after(PACE_S):
+                while self._is_far_behind():  # noqa: ASYNC110  # It ends within `PACE_S`.
+                    await trio.sleep(LOOK_S)
+        return answer
 
     async def keep_current(self) -> None:
         """Updates the index in the background until it is cancelled. An idle peer sets no timer."""
-        exists = await self.run(self._index.path.exists)
-        while True:
-            self._is_behind = trio.Event()
-            if exists or self._index.generation or self._board.replica.bytes >= LARGE_BYTES:
+        async with trio.open_nursery() as nursery:
+            if await self.run(self._index.path.exists):
                 await self._catch_up()
-            await self._is_behind.wait()
-            await trio.sleep(GATHER_S)
+                nursery.start_soon(self._scrub)
+            while True:
+                self._is_behind = trio.Event()
+                if self._index.generation or self._board.replica.bytes >= LARGE_BYTES:
+                    await self._catch_up()
+                await self._is_behind.wait()
+                with trio.CancelScope() as self._gathering:
+                    await trio.sleep(0 if self._is_far_behind() else GATHER_S)
 
     def discard(self, reason: str = "a query could not read it") -> None:
         """Has the index rebuilt."""
@@ -190,42 +214,64 @@ class SearchService(InlineSearch):
         """Gives the rest of the peer a turn."""
         await trio.lowlevel.checkpoint()
 
+    def _is_far_behind(self) -> bool:
+        return self._is_following and self._follower.lag > LAG_LIMIT
+
     async def _catch_up(self) -> None:
-        is_complete = False
-        while not is_complete:
+        while True:
             try:
                 async with self._lock:
-                    begun, position = trio.current_time(), self._board.replica.position
+                    self._settled_for = 0
                     await self._delete_if_damaged()
                     await self.run(self._index.open)
-                    is_complete = await self._follower.advance(SLICES // 4)
+                    is_complete = await self._follower.advance()
             except Damaged as error:
                 self.discard(str(error))
-                await trio.sleep(FAULT_S)
             except Refused as error:
                 log.warning("the search index cannot be updated", reason=error.message)
-                await trio.sleep(FAULT_S)
             else:
-                if self._board.replica.position != position:
-                    await trio.sleep(REST_FACTOR * (trio.current_time() - begun))
+                self._is_following = True
+                if is_complete:
+                    return
+                continue
+            self._is_following = False
+            await trio.sleep(FAULT_S)
+
+    async def _scrub(self) -> None:
+        generation = self._index.generation
+        try:
+            await trio.to_thread.run_sync(scrub, self._index.path, abandon_on_cancel=True)
+        except Damaged as error:
+            if generation == self._index.generation:
+                self.discard(str(error))
 
     @asynccontextmanager
     async def _turn(self) -> AsyncIterator[None]:
         if self._lock.statistics().tasks_waiting >= WAITING_LIMIT:
             raise _busy(f"already has {WAITING_LIMIT} queries waiting")
+        number = self._arrivals = self._arrivals + 1
         with trio.move_on_after(WAIT_S) as waiting:
             await self._lock.acquire()
         if waiting.cancelled_caught:
             raise _busy("is catching up, or answering other queries")
-        self._deadline = waiting.deadline
+        self._deadline, self._served = waiting.deadline, number
         try:
             yield
+        except BaseException:
+            self._settled_for = 0  # A fault may have closed the index.
+            raise
         finally:
             self._lock.release()
 
     async def _settle(self, pheromones: bool) -> None:
+        """Catches up once for all the requests that are waiting."""
+        if self._served <= self._settled_for and not (pheromones or self._is_damaged):
+            return
+        waiting, self._settled_for = self._arrivals, 0
         with trio.move_on_at(self._deadline):
-            return await super()._settle(pheromones)
+            await super()._settle(pheromones)
+            self._settled_for = waiting
+            return
         self._is_behind.set()
         raise _busy("is still catching up with the blackboard")
 

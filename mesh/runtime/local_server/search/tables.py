@@ -35,9 +35,20 @@ create virtual table words using fts5 (
 """
 """`sensed_ms` is when a pheromone was last read. SQL queries read `keys` and `contents` too."""
 
+_DISK_FAULTS = (
+    sqlite3.SQLITE_FULL, sqlite3.SQLITE_IOERR, sqlite3.SQLITE_READONLY, sqlite3.SQLITE_CANTOPEN,
+    sqlite3.SQLITE_BUSY, sqlite3.SQLITE_PERM,
+)  # fmt: skip
+
 
 class Damaged(Exception):
     """The files of the index do not hold what was written to them."""
+
+
+def is_disk_fault(error: Exception) -> bool:
+    """Returns whether an error is the disk's, and says nothing about what the index holds."""
+    code = getattr(error, "sqlite_errorcode", 0) & 0xFF
+    return isinstance(error, OSError) or code in _DISK_FAULTS
 
 
 def insert(connection: sqlite3.Connection, into: str, rows: Sequence[Sequence[Any]]) -> None:

@@ -10,6 +10,7 @@ import pytest
 
 from mesh.local.requests.embedding import unpacked
 from mesh.runtime.local_server.search import filters
+from mesh.runtime.local_server.search.scrub import scrub
 from mesh.runtime.local_server.search.vectors import VectorFile
 from mesh.where import OPERATORS, RANGES, matches, parse
 from protocols.blackboard import removed_keys
@@ -206,3 +207,4 @@ def test_a_search_finds_what_a_scan_finds(board, monkeypatch, seed):
             assert found == scanned(entries, **query), query
             hits += len(found)
     assert hits > 200
+    scrub(board.folder / "index.db")

@@ -121,6 +121,19 @@ def test_the_index_leaves_the_reserve_of_the_disk_and_catches_up_later(board, mo
     assert board.keys(vector=[0, 1]) == ["a/002", "a/001", "a/000"]
 
 
+def test_on_a_full_disk_a_new_key_stops_no_search_but_growing_values_do(board, monkeypatch):
+    fill(board, 10)
+    board.keys(text="tide")
+    monkeypatch.setattr(index, "SMALL_BYTES", 50_000)
+    monkeypatch.setattr(index, "TAKEN_AT_ONCE", 1)
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=1, total=1000))
+    board.write(put("b/1", "moon"))
+    assert board.keys(text="moon") == ["b/1"]
+    fill(board, 10, "tide " * 4000)
+    with pytest.raises(Refused, match="DiskFault"):
+        board.keys(text="moon")
+
+
 def test_a_search_is_stopped_at_its_time_limit(board, monkeypatch):
     fill(board, 2)
     with monkeypatch.context() as patch:
@@ -149,7 +162,10 @@ def test_pheromones_and_the_entries_of_stores_stay_out_of_other_searches(board):
 
 
 @pytest.mark.usefixtures("small_portions")
-def test_callers_are_told_to_come_again_during_a_long_build_which_loses_no_work(board, reads):
+def test_callers_are_told_to_come_again_during_a_long_build_which_loses_no_work(
+    board, reads, monkeypatch
+):
+    monkeypatch.setattr(follower, "SLICES", 8)
     fill(board, 150)
     board.start(SlowDisk)
     refusals = []
@@ -188,3 +204,78 @@ def test_only_a_large_blackboard_is_indexed_before_its_first_query(board, reads,
             nursery.cancel_scope.cancel()
 
     in_virtual_time(main)
+
+
+def beside_the_background(board, main):
+    async def both():
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(board.service.keep_current)
+            await main()
+            nursery.cancel_scope.cancel()
+
+    return both
+
+
+@pytest.mark.usefixtures("small_portions")
+def test_a_bulk_writer_does_not_outrun_the_index(board, reads, monkeypatch):
+    for name, value in {"LARGE_BYTES": 0, "LAG_LIMIT": 8, "BULK_EDITS": 4, "LOOK_S": 0.1}.items():
+        monkeypatch.setattr(service, name, value)
+    board.start(SlowDisk)
+
+    async def write(arguments):
+        await trio.sleep(0.01)
+        board.write(*arguments["edits"])
+        board.service.notify(EntriesChanged((), 1, 1))
+
+    async def main():
+        await trio.sleep(10)
+        for n in range(0, 200, 4):
+            await board.service.paced(write, {"edits": [put(f"a/{n + i}") for i in range(4)]})
+            assert n - len(reads) < 20
+        assert len(await board.service.search({"where": {}, "count": 200})) == 200
+
+    in_virtual_time(beside_the_background(board, main))
+
+
+def test_searches_that_wait_together_share_an_instant_and_a_later_one_does_not(board):
+    board.start(SlowDisk)
+    seen = []
+
+    async def search(value):
+        board.write(put("a/1", value))
+        seen.append((await board.service.search({"where": {}}))[0]["value"])
+        board.write(put("a/1", "after"))
+
+    async def main():
+        async with trio.open_nursery() as nursery, board.service.settled():
+            for _ in range(8):
+                nursery.start_soon(search, "before")
+            await trio.sleep(0.1)
+        await search("own")
+
+    in_virtual_time(main)
+    assert seen == ["before"] * 8 + ["own"]
+
+
+@pytest.mark.parametrize("table", ["field_values", "fields", "words_data", "contents"])
+def test_damage_that_no_search_would_notice_is_found_after_a_start(board, table):
+    board.write(put("a/1", {"text": "tide"}), put("a/2", {"text": "tide"}))
+    board.keys(where={})
+    board.service.close()
+    file = board.folder / "index.db"
+    with closing(sqlite3.connect(file)) as db:
+        [(page,)] = db.execute("select rootpage from sqlite_master where name = ?", [table])
+    data = bytearray(file.read_bytes())
+    at = data.index(b"tide", (page - 1) * index.PAGE_BYTES)
+    data[at + (5 if table == "words_data" else 0)] = 0
+    file.write_bytes(data)
+    board.start(service.SearchService)
+    is_found, discard = trio.Event(), board.service.discard
+    board.service.discard = lambda reason: discard(reason) or is_found.set()
+
+    async def main():
+        with trio.fail_after(30):
+            await is_found.wait()
+        assert len(await board.service.search({"text": "tide", "where": {"text": "tide"}})) == 2
+
+    trio.run(beside_the_background(board, main))
