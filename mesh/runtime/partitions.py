@@ -38,6 +38,7 @@ class PeerStore:
     Attributes:
         reader: What the core is given to read from.
         space: Measures the store's disk space, from `begin` on.
+        sync_s: Returns how long a sync takes, if that is known.
     """
 
     def __init__(self, path: Path, mesh: bytes, peer: bytes, watchdog: Watchdog) -> None:
@@ -52,6 +53,7 @@ class PeerStore:
         self._write_watchdog.start()
         self._writer = StoreWriter(path, mesh, peer, self._write_watchdog)
         self._writer.renew_stamp()
+        self.sync_s = self._writer.sync_s
         self.reader = StoreReader(path, watchdog)
         self._writes_until_retired = 0
 
@@ -107,6 +109,7 @@ class PeerStore:
         self.space.close()
         self.reader.close()
         self._writer.close()
+        self._writer.note_stopped()
         self._write_watchdog.stop()
 
 

@@ -9,6 +9,7 @@ without them.
 import contextlib
 import os
 import sqlite3
+import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
@@ -17,10 +18,11 @@ import msgspec
 from mesh.storage.errors import StorageFailed, StorageForbidden
 from mesh.storage.files import PRIVATE_FILE
 from mesh.storage.watchdog import Watchdog
+from mesh.storage.write_ahead_log import WriteAheadLog
 from protocols.errors import ConfigurationError, StorageCorrupt
 
-WAL_PAGES = 1000
-"""Pages in the write-ahead log before SQLite moves them into the main file."""
+LOOK_S = 0.05
+"""A commit checks that its files are still in place, unless one has done so within this time."""
 WAL_KEEP_BYTES = 16 * 1024 * 1024
 """A longer log file is cut when it starts anew."""
 BUSY_TIMEOUT_S = 1.0
@@ -74,6 +76,8 @@ class Database:
         self.failure: str | None = None
         self._watchdog = watchdog or Watchdog(f"an unwatched {kind.name}", lambda message: None)
         self._calls = 0
+        self._log: WriteAheadLog | None = None
+        self._look_at = 0.0
         try:
             _make_private(path)
             self.connection = sqlite3.connect(
@@ -90,7 +94,7 @@ class Database:
             raise self.fail("open", error) from error
 
     def use_write_ahead_log(self) -> None:
-        """Put the file into write-ahead mode.
+        """Put the file into write-ahead mode. Call `after_commit` from then on.
 
         Raises:
             ConfigurationError: Its file system does not support that.
@@ -101,8 +105,38 @@ class Database:
                 f"SQLite cannot keep a write-ahead log for {self.path} (it offers {mode!r}): "
                 "put the mesh folder on a local disk"
             )
-        self.execute(f"PRAGMA wal_autocheckpoint={WAL_PAGES}")
+        self.execute("PRAGMA wal_autocheckpoint=0")
         self.execute(f"PRAGMA journal_size_limit={WAL_KEEP_BYTES}")
+        self.execute("PRAGMA schema_version").fetchall()  # The first read creates the log.
+        self._log = WriteAheadLog(self.path, self.execute("PRAGMA page_size").fetchall()[0][0])
+
+    def after_commit(self) -> None:
+        """Checkpoint a long log, and check the files. Call it before a commit is acknowledged.
+
+        Raises:
+            StorageFailed: A file is no longer the one that was opened.
+            sqlite3.Error, OSError: The disk refused.
+        """
+        assert self._log is not None, "only a file with a write-ahead log is written"
+        self.watch()
+        try:
+            if (now := time.monotonic()) >= self._look_at:
+                self._look_at = now + LOOK_S
+                for name in self._log.displaced():
+                    self.failure = (
+                        f"cannot write to the {self.kind.name} {self.path}: {name} was deleted, "
+                        "moved or replaced while it was open. Put it back if you can, start the "
+                        "peer again, and change a peer's files only while it is stopped"
+                    )
+                    raise StorageFailed(self.failure)
+            if self._log.is_long():
+                self.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+        except sqlite3.Error as error:
+            # A full disk has lost nothing, and the next commit tries again.
+            if _primary_code(error) != sqlite3.SQLITE_FULL:
+                raise
+        finally:
+            self.unwatch()
 
     @contextlib.contextmanager
     def overwriting(self) -> Iterator[None]:
@@ -147,6 +181,8 @@ class Database:
 
     def close(self) -> None:
         """Close the connection, which rolls back an open transaction."""
+        if self._log is not None:
+            self._log.close()
         # A cursor that still holds a failed statement would keep the file open and locked.
         self._cursor.close()
         self.connection.close()
@@ -188,6 +224,11 @@ def _make_private(path: Path) -> None:
         # Never opened beside SQLite: closing any descriptor of a file drops its locks.
         return
     os.close(descriptor)
+
+
+def is_damaged_page(error: Exception) -> bool:
+    """Return whether SQLite has found the structure of its file broken."""
+    return _primary_code(error) == sqlite3.SQLITE_CORRUPT
 
 
 def _primary_code(error: Exception) -> int:

@@ -105,7 +105,7 @@ def checkpoint_rows(first: int, records: Iterable[bytes]) -> Iterator[bytes]:
 class Journal:
     """One peer's journal. One caller at a time; the file is locked for this process.
 
-    Nothing on the append path costs a system call that SQLite does not need:
+    An append makes few system calls:
     the lock is kept (`locking_mode=EXCLUSIVE`), and one INSERT is one transaction.
     """
 
@@ -241,6 +241,7 @@ class Journal:
             if sync is not self._synced:
                 self._set_sync(sync)
             self._execute(_INSERT_GROUP, (sequence, row))
+            self._database.after_commit()
         except (sqlite3.Error, OSError) as error:
             raise self._database.fail("append to", error) from error
         self._sequence = sequence
@@ -391,6 +392,7 @@ class Journal:
             self._execute("BEGIN IMMEDIATE")
             yield
             self._execute("COMMIT")
+            self._database.after_commit()
             self._set_sync(self._always_sync)
         except (sqlite3.Error, OSError) as error:
             raise self._database.fail("write a checkpoint to", error) from error

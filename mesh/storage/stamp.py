@@ -3,13 +3,24 @@
 An empty stamp file lies in the peer's folder and is touched at every start. The store notes
 what no program can give to a copy: its own inode number, and the inode number and change time of
 the stamp file. An operator who has rolled back a whole file system deletes the stamp file.
+
+A new owner, mode or security label also moves the change time. The *seal* tells that from a backup
+that was copied over the files. It is a file that is created anew at every start and clean stop, and
+holds its own inode number and birth time, so an older seal's text does not fit it. After a crash,
+a backup from the same run would fit, so then the stamp's metadata must really have changed too.
 """
 
+import contextlib
+import os
+from hashlib import blake2b
 from pathlib import Path
 
-from mesh.storage.files import PRIVATE_FILE, sync_file
+from mesh.storage.birth_time import birth_ns
+from mesh.storage.files import PRIVATE_FILE, sync_file, sync_folder
 
 STAMP_FILE = "journal.stamp"
+SEAL_FILE = "journal.seal"
+_STOPPED = "stopped"
 
 
 class Stamp:
@@ -19,6 +30,7 @@ class Stamp:
         """Take the path of the database, beside which the stamp file lies."""
         self._database = database
         self._file = database.with_name(STAMP_FILE)
+        self._seal = database.with_name(SEAL_FILE)
 
     def read(self) -> str:
         """Return the text for the database to note, or "" if there is no stamp file."""
@@ -34,6 +46,41 @@ class Stamp:
 
     def renew(self) -> None:
         """Touch the stamp file durably, so that no text that was noted before matches it."""
+        self._seal.unlink(missing_ok=True)
         self._file.touch(PRIVATE_FILE)
         with self._file.open("rb") as file:
             sync_file(file.fileno())
+
+    def seal(self, noted: str, has_stopped: bool) -> None:
+        """Create a new seal for the text that the database has noted, if the disk allows it."""
+        with contextlib.suppress(OSError):
+            self._seal.unlink(missing_ok=True)
+            self._seal.touch(PRIVATE_FILE, exist_ok=False)
+            state = _STOPPED if has_stopped else self._metadata()
+            with self._seal.open("wb", buffering=0) as file:
+                file.write(f"{noted}\n{self._identity()}\n{state}\n".encode())
+                sync_file(file.fileno())
+            sync_folder(self._seal.parent)
+
+    def is_only_relabelled(self, noted: str) -> bool:
+        """Return whether the seal shows that only metadata has changed since a text was noted."""
+        try:
+            text, identity, state, _ = self._seal.read_text("ascii").split("\n")
+            is_original = bool(identity) and (text, identity) == (noted, self._identity())
+            has_same_files = noted.rpartition(" ")[0] == self.read_inodes()
+            return is_original and has_same_files and state != self._metadata()
+        except (OSError, ValueError):
+            return False
+
+    def _identity(self) -> str:
+        """Inode numbers are used again, so the birth times have to be known as well."""
+        born = birth_ns(self._seal), birth_ns(self._file)
+        return f"{self._seal.stat().st_ino} {born[0]} {born[1]}" if all(born) else ""
+
+    def _metadata(self) -> str:
+        file, status = self._file, self._file.stat()
+        found: list[object] = [status.st_uid, status.st_gid, status.st_mode]
+        if hasattr(os, "listxattr"):
+            with contextlib.suppress(OSError):  # The file system may have no extended attributes.
+                found += [(name, os.getxattr(file, name)) for name in sorted(os.listxattr(file))]
+        return blake2b(repr(found).encode(), digest_size=16).hexdigest()

@@ -24,7 +24,7 @@ from functools import cache, partial
 from itertools import chain, islice
 from pathlib import Path
 
-from mesh.storage.database import Database, FileKind
+from mesh.storage.database import Database, FileKind, is_damaged_page
 from mesh.storage.files import sync_file, sync_folder
 from mesh.storage.schema import PUT_META, count_in, migrate, read_meta
 from mesh.storage.stamp import Stamp
@@ -46,6 +46,8 @@ CLEANUP_BYTES = 2 * 1024 * 1024
 """Fewer are deleted at a time if their values take more than this."""
 CACHE_KIB = 4 * 1024
 SYNCS_TIMED = 4
+SYNCS_KEPT_S = 300
+"""The latest syncs say nothing about a disk that has not been synced for this long."""
 IDLE_FACTOR, BURST_S = 10, 1.0
 """A writer is busy while it spends more than one part in `IDLE_FACTOR` of its time on writes, over
 about `BURST_S`. Only a writer that is not busy overwrites the pages that it frees, because that
@@ -116,7 +118,8 @@ class StoreWriter:
         self.has_dropped_rows = True
         self.latest_syncs_s = [math.inf] * SYNCS_TIMED
         self._is_busy = False
-        self._rested_at = 0.0
+        self._rested_at = self._synced_at = 0.0
+        self._noted_stamp = ""
         self._stamp = Stamp(path)
         self._database = Database(path, kind, watchdog)
         with contextlib.ExitStack() as opened:
@@ -162,6 +165,8 @@ class StoreWriter:
         if stamp and meta.get("stamp") in (stamp, self._stamp.read_inodes()):
             return
         if "stamp" in meta:
+            if self._stamp.is_only_relabelled(str(meta["stamp"])):
+                return
             self.is_copy = True
             self._commit([(PUT_META, ("is_copy", 1))], sync=True)
         if not stamp:
@@ -177,7 +182,19 @@ class StoreWriter:
         with self._reporting("record the peer's start in"):
             self._commit([(PUT_META, ("stamp", self._stamp.read_inodes()))], sync=True)
             self._stamp.renew()
-            self._commit([(PUT_META, ("stamp", self._stamp.read()))], sync=True)
+            self._noted_stamp = self._stamp.read()
+            self._commit([(PUT_META, ("stamp", self._noted_stamp))], sync=True)
+            self._stamp.seal(self._noted_stamp, has_stopped=False)
+
+    def note_stopped(self) -> None:
+        """Seal the stamp of `renew_stamp`, after the peer's last write."""
+        self._stamp.seal(self._noted_stamp, has_stopped=True)
+
+    def sync_s(self) -> float | None:
+        """Return the shortest of the latest syncs. The others may have waited for a processor."""
+        latest = self.latest_syncs_s
+        is_known = math.inf not in latest and time.monotonic() < self._synced_at + SYNCS_KEPT_S
+        return min(latest) if is_known else None
 
     def apply(self, write: Write, completes_retirement: bool = False) -> None:
         """Carry out a write in one transaction. Checksums are left to the caller.
@@ -233,7 +250,14 @@ class StoreWriter:
             end = prefix_of(space_of(start) + 1)
             delete = (_DELETE_FIRST_ROWS, (start, end, CLEANUP_ROWS, CLEANUP_BYTES))
             self._follow_load()
-            self._commit([delete, (_FORGET_DROPPED, (start, start, end))], sync=False)
+            try:
+                self._commit([delete, (_FORGET_DROPPED, (start, start, end))], sync=False)
+            except sqlite3.Error as error:
+                if not is_damaged_page(error):
+                    raise
+                # The space may have been dropped for this very damage. Its other rows stay.
+                self._database.connection.rollback()
+                self._commit([("DELETE FROM dropped WHERE start = ?", (start,))], sync=False)
 
     def close(self) -> None:
         """Close the file. This is safe after a failure, and safe twice."""
@@ -271,6 +295,8 @@ class StoreWriter:
             finally:
                 database.unwatch()
             self.latest_syncs_s = [*self.latest_syncs_s[1:], time.monotonic() - began]
+            self._synced_at = began
+        database.after_commit()
         ended = time.monotonic()
         rested_at = max(self._rested_at, started) + IDLE_FACTOR * (ended - started)
         self._rested_at = min(rested_at, ended + 2 * BURST_S)
