@@ -4,13 +4,13 @@ The machine has no state. `mesh.runtime.upgrades.reloads` repeats requests, reco
 ones, and decides who may ask.
 """
 
-from collections.abc import Iterable
 from typing import Annotated
 
 import msgspec
 
 from protocols.effects import Effect, Emit, Send
-from protocols.machine import Instant, Now
+from protocols.machine import Now
+from protocols.stateless import Stateless
 from protocols.wire import CountField, Message, TextField
 
 FILES_LIMIT = 256
@@ -59,7 +59,7 @@ class ReloadReceived(msgspec.Struct, frozen=True, tag="reloads.received"):
     message: ReloadRequest | ReloadReply
 
 
-class Reloads:
+class Reloads(Stateless):
     """Implements `protocols.machine.Machine`."""
 
     def submit(self, command: msgspec.Struct, now: Now) -> tuple[Effect, ...]:
@@ -73,21 +73,3 @@ class Reloads:
         """Report a message."""
         assert isinstance(message, KINDS), "no other kind is routed here"
         return (Emit(ReloadReceived(link, message)),)
-
-    def wake(self, now: Now) -> tuple[Effect, ...]:
-        """Do nothing."""
-        return ()
-
-    def deadline(self) -> Instant | None:
-        """Return None, because there are no timers."""
-        return None
-
-    def snapshot(self) -> Iterable[msgspec.Struct]:
-        """Return no records."""
-        return ()
-
-    def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
-        """Do nothing."""
-
-    def check(self) -> None:
-        """Do nothing."""

@@ -19,6 +19,7 @@ from protocols.blackboard.messages import KINDS as BOARD_KINDS
 from protocols.blobs.messages import KINDS as BLOB_KINDS
 from protocols.credentials import CredentialRefused
 from protocols.errors import Malformed
+from protocols.event_search import KINDS as EVENT_KINDS
 from protocols.gossip.messages import KINDS as GOSSIP_KINDS
 from protocols.gossip.messages import Accusation, MemberRecord
 from protocols.identity import Keyring
@@ -64,6 +65,7 @@ PLAIN_KINDS = tuple(
         *PARTITION_KINDS,
         *RELOAD_KINDS,
         *BACKUP_KINDS,
+        *EVENT_KINDS,
         *BULK_KINDS,
         *RELAY_KINDS,
     )

@@ -9,6 +9,7 @@ from mesh.core.routing import (
     BACKUPS,
     BLOBS,
     BOARD,
+    EVENTS,
     GOSSIP,
     INVITATIONS,
     LOG,
@@ -22,6 +23,7 @@ from protocols.auction.auction import Auction
 from protocols.backups import Backups
 from protocols.blackboard.blackboard import Blackboard
 from protocols.blobs.blobs import Blobs
+from protocols.event_search import EventSearch
 from protocols.gossip.gossip import Gossip
 from protocols.identity import Keyring
 from protocols.invitations.invitations import Invitations
@@ -50,6 +52,7 @@ class Machines(NamedTuple):
     partitions: Partitions
     reloads: Reloads
     backups: Backups
+    events: EventSearch
 
     def by_name(self) -> dict[str, Machine]:
         """The same, by the names that routes and records have for them."""
@@ -65,6 +68,7 @@ class Machines(NamedTuple):
             PARTITIONS: self.partitions,
             RELOADS: self.reloads,
             BACKUPS: self.backups,
+            EVENTS: self.events,
         }
 
 
@@ -125,4 +129,5 @@ def make_machines(
         partitions,
         Reloads(),
         Backups(),
+        EventSearch(),
     )

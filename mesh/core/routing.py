@@ -22,6 +22,8 @@ from protocols.blobs import commands as blob_commands
 from protocols.blobs.messages import KINDS as BLOB_KINDS
 from protocols.blobs.records import RECORDS as BLOB_RECORDS
 from protocols.board_view import KeysChanged
+from protocols.event_search import KINDS as EVENT_KINDS
+from protocols.event_search import SendEventSearch
 from protocols.gossip import commands as gossip_commands
 from protocols.gossip.events import AnsweredIndirectly
 from protocols.gossip.messages import KINDS as GOSSIP_KINDS
@@ -101,6 +103,7 @@ MACHINE_OF: dict[type[msgspec.Struct], str] = {
     **dict.fromkeys(LOG_KINDS, "log"),
     **dict.fromkeys(RELOAD_KINDS, "reloads"),
     **dict.fromkeys(BACKUP_KINDS, "backups"),
+    **dict.fromkeys(EVENT_KINDS, "events"),
 }
 """Which machine takes a message."""
 
@@ -109,7 +112,7 @@ Routed = tuple[str, msgspec.Struct]
 GOSSIP, AUCTION, TASKS, INVITATIONS = "gossip", "auction", "tasks", "invitations"
 BLOBS, PARTITIONS = "blobs", "partitions"
 BOARD, VOTING, LOG = "board", "voting", "log"
-RELOADS, BACKUPS = "reloads", "backups"
+RELOADS, BACKUPS, EVENTS = "reloads", "backups", "events"
 
 
 def _load_observed(event: task_events.LoadObserved) -> list[Routed]:
@@ -324,6 +327,7 @@ COMMANDS: dict[type[msgspec.Struct], str] = {
     blob_commands.BlobChecked: BLOBS,
     **dict.fromkeys(PARTITION_COMMANDS, PARTITIONS),
     SendReload: RELOADS,
+    SendEventSearch: EVENTS,
     **dict.fromkeys(BACKUP_COMMANDS, BACKUPS),
     board_commands.WriteBoard: BOARD,
     board_commands.RowsWritten: BOARD,

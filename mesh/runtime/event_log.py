@@ -29,6 +29,7 @@ from protocols.blobs.events import (
 )
 from protocols.blobs.messages import CopiesCounted, CopyMessageReceived
 from protocols.credentials import decode_chain
+from protocols.event_search import EventSearchReceived
 from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import SECOND_NS, Instant
 from protocols.partitions.events import (
@@ -92,7 +93,7 @@ ANSWERS = frozenset(
         QuestionsListed, StepAnswered, StepsRecalled, TaskLookedUp, TasksAttached, TasksListed,
         PartsRead, RegisterSwapped, RunAnswered, Committed, LeaderReported, ReplicasSurveyed,
         EndsRead, LeaderAnswered, ReloadReceived, RosterReceived, BackupReceived,
-        CopiesCounted,
+        CopiesCounted, EventSearchReceived,
         CopyMessageReceived,
     }
 )  # fmt: skip

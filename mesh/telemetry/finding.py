@@ -1,29 +1,30 @@
-"""Looks up the timelines of some tasks in the event files of a mesh folder.
+"""Looks up the timelines of some tasks in the event logs of a mesh.
 
-The files are read twice: first to find which task started which, and then to collect the events of
-the wanted tasks. Memory use therefore depends on the size of the answer, not of the logs.
+The logs are searched in rounds. A trace leads to its tasks, and those lead to their lots. So what
+is decoded, and what other hosts send, depends on the size of the answer and not of the logs.
 """
 
 import base64
 import contextlib
-from collections.abc import Iterable
-from pathlib import Path
+from collections.abc import Collection, Iterable
 from typing import Any
 
 import msgspec
 
-from mesh.local.ipc.discovery import read_mesh
-from mesh.telemetry import reading
-from mesh.telemetry.event_text import Names
-from mesh.telemetry.stories import TOLD, Family, LotStory, Stories, TaskStory
+from mesh.telemetry.mesh_events import MeshEvents
+from mesh.telemetry.stories import Family, LotStory, Stories, TaskStory
+from protocols.event_search import WORD_LIMIT, EventQuery
 
 PREFIX_LENGTH = 4
 """The minimum length of an id prefix, which is accepted if it matches only one id."""
 TRACE_DIGITS = 32
 DIGEST_DIGITS, DIGEST_LETTERS = 64, 52
 """How long a ballot's id is in hexadecimal, and in base 32."""
-ACCEPTED = (b'"tasks.accepted"',)
-CLAIMED = (b'"tasks.claims-decided"',)
+ACCEPTED = ("tasks.accepted",)
+CLAIMED = ("tasks.claims-decided",)
+TOLD = ("tasks.", "auction.lot-cleared")
+ROUNDS_LIMIT = 4
+"""A run that keeps starting tasks is shown as it was in the last round."""
 CANDIDATES_SHOWN = 8
 
 
@@ -38,7 +39,7 @@ class Found(msgspec.Struct):
         trace: The id of the trace that the tasks belong to.
         roots: The ids of the found tasks whose parent is not among the found tasks.
         tasks: The timeline of each found task, by task id.
-        lots: The auctions in the event files, by their id.
+        lots: The auctions of these tasks, by their id.
     """
 
     trace: str
@@ -47,31 +48,30 @@ class Found(msgspec.Struct):
     lots: dict[str, LotStory]
 
 
-def find(folder: Path, text: str) -> Found:
+def find(events: MeshEvents, text: str) -> Found:
     """Returns the timelines of a task and its descendants, or of all tasks in a trace.
 
     Args:
-        folder: The mesh folder.
+        events: The logs to search.
         text: A task id, a trace id, a prefix of either, or a ``traceparent``. It can also be a
             ballot's id, which selects the trace of the tasks that its voters ran.
 
     Raises:
         NotFound: The text matches no id, or several. The message says what to try.
-        NoMesh: There is no mesh in this folder.
     """
-    family = _family(folder)
     word = text.strip()
     word = digest_of(word)[:TRACE_DIGITS] or word
     parts = word.split("-")
     if len(parts) == 4 and len(parts[1]) == TRACE_DIGITS:
         word = parts[1]
+    family = _family(events, word)
     traces, tasks = family.traces(word), family.tasks(word)
     if word in tasks:
-        return _stories(folder, family.below([word]), family.trace_of(word))
+        return _stories(events, family, [word], family.trace_of(word))
     if len(word) >= PREFIX_LENGTH and len(traces) + len(tasks) == 1:
         if traces:
-            return _stories(folder, family.below(family.of_trace(traces[0])), traces[0])
-        return _stories(folder, family.below(tasks), family.trace_of(tasks[0]))
+            return _stories(events, family, family.of_trace(traces[0]), traces[0])
+        return _stories(events, family, tasks, family.trace_of(tasks[0]))
     raise NotFound(_reason(text, [*tasks, *traces]))
 
 
@@ -88,26 +88,23 @@ def digest_of(text: str) -> str:
     return word if len(word) == DIGEST_DIGITS and set(word) <= set("0123456789abcdef") else ""
 
 
-def below(folder: Path, task: str) -> Found:
+def below(events: MeshEvents, task: str) -> Found:
     """Returns the timelines of a task and its descendants, or none if no event names the task."""
-    family = _family(folder)
-    return _stories(folder, family.below([task]), family.trace_of(task))
+    family = _family(events, task)
+    return _stories(events, family, [task], family.trace_of(task))
 
 
-def claims(folder: Path, lots: Iterable[str]) -> list[dict[str, Any]]:
+def claims(events: MeshEvents, lots: Iterable[str]) -> list[dict[str, Any]]:
     """Returns which peers claimed tasks that were offered on the blackboard, for `mesh why`.
 
     Args:
-        folder: The mesh folder.
+        events: The logs to search.
         lots: The ``lot`` ids of the attempts that resulted from such claims.
-
-    Raises:
-        NoMesh: There is no mesh in this folder.
     """
     wanted = set(lots)
-    names = Names({entry.id: entry.name for entry in read_mesh(folder).peers})
+    names = events.names
     found: dict[str, dict[str, Any]] = {}
-    for entry in reading.events(folder, CLAIMED) if wanted else ():
+    for entry in events.search(EventQuery(CLAIMED, tuple(wanted))) if wanted else ():
         event = entry.event
         if event["event"] != "tasks.claims-decided" or event.get("lot") not in wanted:
             continue
@@ -120,17 +117,27 @@ def claims(folder: Path, lots: Iterable[str]) -> list[dict[str, Any]]:
     return list(found.values())
 
 
-def _family(folder: Path) -> Family:
+def _family(events: MeshEvents, prefix: str) -> Family:
     family = Family()
-    for entry in reading.events(folder, ACCEPTED):
-        family.take(entry)
+    if PREFIX_LENGTH <= len(prefix) <= WORD_LIMIT:
+        for entry in events.search(EventQuery(ACCEPTED, prefix=prefix)):
+            family.take(entry)
     return family
 
 
-def _stories(folder: Path, wanted: set[str], trace: str) -> Found:
-    stories = Stories(wanted.__contains__, limit=max(1, len(wanted)))
-    for entry in reading.events(folder, TOLD):
-        stories.take(entry)
+def _stories(events: MeshEvents, family: Family, tops: Collection[str], trace: str) -> Found:
+    wanted = family.below(tops)
+    ids = {trace, *wanted} - {""}
+    for _ in range(ROUNDS_LIMIT):
+        stories = Stories(wanted.__contains__, limit=max(1, len(wanted)))
+        for entry in events.search(EventQuery(TOLD, tuple(ids))):
+            family.take(entry)
+            stories.take(entry)
+        wanted = family.below(tops)
+        lots = {each.lot for story in stories.tasks.values() for each in story.attempts.values()}
+        if not (new := {*wanted, *lots, *map(family.trace_of, wanted)} - ids - {""}):
+            break
+        ids |= new
     tasks = dict(stories.tasks)
     roots = [task for task, story in tasks.items() if story.parent not in tasks]
     return Found(trace, roots, tasks, dict(stories.lots))
@@ -144,6 +151,6 @@ def _reason(text: str, found: list[str]) -> str:
         more = f"\n  and {len(found) - CANDIDATES_SHOWN} more" if found[CANDIDATES_SHOWN:] else ""
         return f"{text!r} matches several ids, so give more characters:{shown}{more}"
     return (
-        f"no task or trace {text!r} is in the event logs of this folder's peers: its events may "
-        "have been rotated out, or its peer may use another folder; `mesh tasks` lists the tasks"
+        f"no task or trace {text!r} is in the event logs that could be read: its events may "
+        "have been rotated out, or its peer may be down; `mesh tasks` lists the tasks"
     )

@@ -9,7 +9,7 @@ import heapq
 import os
 import re
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any
 
@@ -20,7 +20,6 @@ from mesh.local.ipc.discovery import NoMesh, read_mesh
 from mesh.telemetry.files import Follower, lines_of
 
 Event = dict[str, Any]
-Needles = tuple[bytes, ...]
 
 WARNINGS = frozenset(
     {
@@ -86,6 +85,14 @@ def level_of(event: Event) -> str:
     return "debug" if name in DETAILS else "info"
 
 
+def entry_of(writer: str, line: bytes) -> LoggedEvent | None:
+    """Parses a line of the named peer's event file. Returns None if it is not a valid event."""
+    event = event_of(line)
+    if event is None:
+        return None
+    return LoggedEvent(float(event["time"]), writer, event, level_of(event))
+
+
 class Source:
     """Locates and parses the log files of one peer."""
 
@@ -106,10 +113,7 @@ class Source:
 
     def entry(self, line: bytes) -> LoggedEvent | None:
         """Parses a line of the peer's event file. Returns None if it is not a valid event."""
-        event = event_of(line)
-        if event is None:
-            return None
-        return LoggedEvent(float(event["time"]), self.writer, event, level_of(event))
+        return entry_of(self.writer, line)
 
     def logged(self, line: bytes, seen: float) -> LoggedEvent:
         """Parses a line of the peer's own log. A line without a timestamp gets the time `seen`."""
@@ -142,10 +146,10 @@ def sources(folder: Path) -> list[Source]:
     ]
 
 
-def events(folder: Path, wanted: Needles = ()) -> Iterator[LoggedEvent]:
+def events(folder: Path, wanted: Callable[[bytes], bool] = bool) -> Iterator[LoggedEvent]:
     """Yields the events that all local peers have logged so far, merged in time order.
 
-    If `wanted` is given, only the lines that contain one of its byte strings are read.
+    If `wanted` is given, only the lines that it passes are decoded.
     """
     yield from heapq.merge(
         *(_events_of(source, wanted) for source in sources(folder)), key=_by_time
@@ -160,21 +164,26 @@ def past(folder: Path, since: float = 0.0) -> Iterator[LoggedEvent]:
             yield entry
 
 
-def _by_time(entry: LoggedEvent) -> float:
-    return entry.time
+def merged(streams: Iterable[Iterable[LoggedEvent]]) -> Iterator[LoggedEvent]:
+    """Merges streams that are each in time order. Every host breaks ties in the same way."""
+    return heapq.merge(*streams, key=_by_time)
 
 
-def _events_of(source: Source, wanted: Needles) -> Iterator[LoggedEvent]:
+def _by_time(entry: LoggedEvent) -> tuple[float, str]:
+    return entry.time, entry.writer
+
+
+def _events_of(source: Source, wanted: Callable[[bytes], bool]) -> Iterator[LoggedEvent]:
     for path in source.event_files():
         for line in lines_of(path):
-            if not wanted or any(needle in line for needle in wanted):
+            if wanted(line):
                 entry = source.entry(line)
                 if entry is not None:
                     yield entry
 
 
 def _past_of(source: Source) -> Iterator[LoggedEvent]:
-    streams: list[Iterator[LoggedEvent]] = [_events_of(source, ()), _log_of(source)]
+    streams: list[Iterator[LoggedEvent]] = [_events_of(source, bool), _log_of(source)]
     streams += [_output_of(source, path) for path in source.outputs()]
     yield from heapq.merge(*streams, key=_by_time)
 

@@ -20,8 +20,6 @@ WAITS_LIMIT = 1_000
 """The maximum number of rate limit waits that are kept for one task. Later ones are dropped."""
 PUT_AWAY = ("away", "anew")
 MICROS = 1_000_000
-TOLD = (b'"tasks.', b'"auction.lot-cleared"')
-"""A line of an event file is relevant to task timelines only if it contains one of these."""
 
 
 class Ran(msgspec.Struct):

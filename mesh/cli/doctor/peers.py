@@ -515,7 +515,8 @@ def _lately(folder: Any) -> Iterator[Finding]:
 
     counts: dict[tuple[str, str], int] = {}
     begin = time.time() - LATELY_S
-    for entry in reading.events(folder.path, tuple(name.encode() for name in LATELY)):
+    names = [name.encode() for name in LATELY]
+    for entry in reading.events(folder.path, lambda line: any(name in line for name in names)):
         kind = entry.event["event"]
         if kind in LATELY and entry.time >= begin:
             count = int(entry.event.get("count", 1)) + int(entry.event.get("unsaid", 0))

@@ -18,7 +18,7 @@ def look(folder: Path) -> Iterator[Finding]:
     """A finding for each skill with a target of which tasks have ended."""
     tallies: dict[str, targets.Tally] = {}
     begin = time.time() - LATELY_S
-    for entry in reading.events(folder, (targets.TIMED.encode(),)):
+    for entry in reading.events(folder, lambda line: targets.TIMED.encode() in line):
         if entry.time >= begin:
             targets.count(tallies, entry)
     for skill, tally in sorted(tallies.items()):

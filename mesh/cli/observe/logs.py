@@ -4,13 +4,18 @@ import os
 import shutil
 import sys
 import time
+from collections.abc import Callable, Iterable
+from functools import partial
 from pathlib import Path
-from typing import Annotated, Any
+from typing import TYPE_CHECKING, Annotated, Any
 
 import typer
 
 from mesh.cli.terminal.options import DirOption, JsonOption, parse_seconds
-from mesh.cli.terminal.output import line_of, print_json
+from mesh.cli.terminal.output import line_of, print_json, say
+
+if TYPE_CHECKING:
+    from mesh.telemetry.reading import LoggedEvent
 
 POLL_S = 0.2
 LINES = ("peer", "peer.log", "worker", "worker.output")
@@ -28,7 +33,7 @@ def logs(
         typer.Option("--peer", help="Show only the entries of this peer. Can be repeated."),
     ] = None,
     task: Annotated[
-        str, typer.Option("--task", help="Show only entries that mention this task.")
+        str, typer.Option("--task", help="Show the entries that mention this task, from all hosts.")
     ] = "",
     kind: Annotated[
         list[str] | None,
@@ -62,10 +67,16 @@ def logs(
     from mesh.local.ipc.discovery import find_folder, read_mesh
     from mesh.telemetry import reading
     from mesh.telemetry.event_text import Names
+    from mesh.telemetry.mesh_events import MeshEvents
+    from protocols.event_search import EventQuery
 
     folder = find_folder(at)
-    known = read_mesh(folder).peers
-    _refuse_unknown(peer or [], [entry.name for entry in known])
+    known = {entry.id: entry.name for entry in read_mesh(folder).peers}
+    elsewhere: Callable[[], Iterable[LoggedEvent]] = tuple
+    if task:
+        events = MeshEvents(folder, say)
+        known, elsewhere = events.peers, partial(events.elsewhere, EventQuery(ids=(task,)), {})
+    _refuse_unknown(peer or [], list(known.values()))
     if level not in reading.LEVELS:
         raise typer.BadParameter(
             f"{level!r} is not a log level; choose from {', '.join(reading.LEVELS)}",
@@ -74,28 +85,34 @@ def logs(
     for each in kind or []:
         _check_kind(each)
     wanted = _Wanted(peer or [], task, kind or [], reading.LEVELS.index(level))
-    show = _Shown(Names({entry.id: entry.name for entry in known}), as_json, follow)
+    show = _Shown(Names(known), as_json, follow)
     try:
-        _run(folder, wanted, show, parse_seconds(since) if since else None, follow)
+        _run(folder, elsewhere, wanted, show, parse_seconds(since) if since else None, follow)
     except KeyboardInterrupt:
         # Asked to end, it has done what it was there for.
         return
 
 
 def _run(
-    folder: Path, wanted: "_Wanted", show: "_Shown", since: float | None, follow: bool
+    folder: Path,
+    elsewhere: Callable[[], Iterable["LoggedEvent"]],
+    wanted: "_Wanted",
+    show: "_Shown",
+    since: float | None,
+    follow: bool,
 ) -> None:
     from mesh.telemetry import reading
 
     # Before the past is read, so that nothing is missed in between.
     following = reading.Following(folder) if follow else None
+    earlier = elsewhere()
     if since is not None or not follow:
         begin = time.time() - since if since is not None else 0.0
-        for entry in reading.past(folder, begin):
-            if wanted.takes(entry):
+        for entry in reading.merged([reading.past(folder, begin), earlier]):
+            if entry.time >= begin and wanted.takes(entry):
                 show(entry)
     while following is not None:
-        for entry in following.read():
+        for entry in reading.merged([following.read(), elsewhere()]):
             if wanted.takes(entry):
                 show(entry)
         time.sleep(POLL_S)

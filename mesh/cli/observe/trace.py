@@ -6,7 +6,7 @@ from typing import Annotated, Any
 import typer
 
 from mesh.cli.terminal.options import DirOption, JsonOption
-from mesh.cli.terminal.output import fail, line_of, print_json
+from mesh.cli.terminal.output import fail, line_of, print_json, say
 
 SIBLINGS_SHOWN = 12
 LABEL_LIMIT = 52
@@ -34,26 +34,25 @@ def trace(
 ) -> None:
     """Show a task and all the tasks that it called as a tree, with the duration of each step.
 
-    This reads the events of the local peers, so it works without a running mesh.
+    This reads the events of all hosts. While no local peer runs, it reads only this folder's.
 
     With a blackboard key such as incidents/7, it asks the running mesh instead, and shows what led
     to that entry, the runs that it caused, and the entries that they wrote.
     """
     from mesh.cli.observe.entry_trace import trace_entry
-    from mesh.local.ipc.discovery import find_folder, read_mesh
-    from mesh.telemetry.event_text import Names
+    from mesh.local.ipc.discovery import find_folder
     from mesh.telemetry.finding import NotFound, find
+    from mesh.telemetry.mesh_events import MeshEvents
 
     if "/" in text:
         trace_entry(text, folder, as_json)
         return
-    place = find_folder(folder)
+    events = MeshEvents(find_folder(folder), say)
     try:
-        found = find(place, text)
+        found = find(events, text)
     except NotFound as error:
         fail(str(error))
-    names = Names({entry.id: entry.name for entry in read_mesh(place).peers})
-    rows = _rows(found, names)
+    rows = _rows(found, events.names)
     if as_json:
         for row in rows:
             print_json(row)

@@ -45,6 +45,7 @@ from mesh.cli.terminal.target import connect, is_remote
 
 if TYPE_CHECKING:
     from mesh.client import Client
+    from mesh.telemetry.mesh_events import MeshEvents
 
 FAILURES = ("failed", "dead", "cancelled", "expired")
 """States of a task that has ended without a result."""
@@ -244,6 +245,7 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
     """
     from mesh.client import Client
     from mesh.local.ipc.discovery import find_folder
+    from mesh.telemetry.mesh_events import MeshEvents
     from protocols.tasks.skill_specs import target_of
 
     if is_remote():
@@ -265,9 +267,10 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
         skill = client.ask("skill", {"skill": name, "version": version})
     story["lots"] = _lots(home, story)
     story["target_ms"] = target_of(skill["input_schema"]) or None
-    story.update(spent(home, story))
+    events = MeshEvents(home, say)
+    story.update(spent(events, story))
     if story.get("strategy") == "board":
-        story["claims"] = _claims(home, story)
+        story["claims"] = _claims(events, story)
     _print_story(story, _lines_with_costs, as_json)
 
 
@@ -296,14 +299,14 @@ def _why_ballot(folder: Path, ballot: str, as_json: bool) -> None:
     _print_story(story, ballot_lines, as_json)
 
 
-def _claims(folder: Path, story: dict[str, Any]) -> list[dict[str, Any]]:
+def _claims(events: "MeshEvents", story: dict[str, Any]) -> list[dict[str, Any]]:
     """Who claimed its work; of before its leader was started again, by the events."""
     from mesh.telemetry.finding import claims
 
     known = {each["lot"]: each for each in story["claims"]}
     lots = [attempt["lot"] for attempt in story["history"] if attempt["lot"]]
     known |= {
-        each["lot"]: each for each in claims(folder, (lot for lot in lots if lot not in known))
+        each["lot"]: each for each in claims(events, (lot for lot in lots if lot not in known))
     }
     return [known[lot] for lot in dict.fromkeys(lots) if lot in known]
 

@@ -2,11 +2,14 @@
 
 import time
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from mesh.cli.tasks.bounds import bounds_lines, latency
 from mesh.cli.tasks.wait_chain import chain_line
 from mesh.telemetry.step_titles import state_of, title_of
+
+if TYPE_CHECKING:
+    from mesh.telemetry.mesh_events import MeshEvents
 
 DECISIONS = "decisions"
 """Where in the mesh folder certificates are kept."""
@@ -182,25 +185,22 @@ def progress(row: dict[str, Any]) -> str:
     return f", {row['progress']}" if row.get("progress") else ""
 
 
-def spent(folder: Path, story: dict[str, Any]) -> dict[str, Any]:
+def spent(events: "MeshEvents", story: dict[str, Any]) -> dict[str, Any]:
     """What `mesh why --json` has beside the story.
 
     Args:
-        folder: the mesh folder, whose events tell what the leader does not know.
+        events: the logs of the mesh, which tell what the leader does not know.
         story: as the leader tells it.
     """
-    from mesh.local.ipc.discovery import read_mesh
     from mesh.telemetry import costs, finding, stories
-    from mesh.telemetry.event_text import Names
 
-    found = finding.below(folder, story["task"])
+    found = finding.below(events, story["task"])
     whole = stories.from_view(story, found.tasks.get(story["task"]))
     if not whole.settled_us:
         whole.seen_us = time.time_ns() // 1000
     lots = {**found.lots, **stories.lots_from_view(story)}
     children = costs.children_of(found.tasks.values())
     steps = costs.path(whole, lots, children)
-    names = Names({entry.id: entry.name for entry in read_mesh(folder).peers})
     return {
         **latency(story, found.tasks.values()),
         "whole_ms": costs.whole_us(whole) / 1000,
@@ -212,7 +212,7 @@ def spent(folder: Path, story: dict[str, Any]) -> dict[str, Any]:
                 "ms": step.took_us / 1000,
                 "task": step.task,
                 "skill": step.skill,
-                "peer": names.of(step.peer),
+                "peer": events.names.of(step.peer),
                 "attempt": step.attempt or None,
                 "depth": step.depth,
             }
@@ -341,10 +341,11 @@ def _stories(folder: Path, ballot: str) -> dict[str, dict[str, Any]]:
     from mesh.local.ipc.discovery import sockets
     from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
     from mesh.telemetry.finding import NotFound, find
+    from mesh.telemetry.mesh_events import MeshEvents
 
     addresses = dict(sockets(folder))
     try:
-        found = find(folder, ballot)
+        found = find(MeshEvents(folder), ballot)
     except NotFound:
         return {}
     stories = {}

@@ -73,6 +73,7 @@ from mesh.runtime.local_server.data.board import BoardService
 from mesh.runtime.local_server.data.reactions import ReactionService
 from mesh.runtime.local_server.data.topics import TopicService
 from mesh.runtime.local_server.leaders import LeaderClient
+from mesh.runtime.local_server.query.event_search import EventSearchService
 from mesh.runtime.local_server.query.events import EventService
 from mesh.runtime.local_server.query.sql import SideDatabase
 from mesh.runtime.local_server.query.sql_service import SqlService
@@ -488,6 +489,9 @@ class PeerProcess:
         self._backups = BackupCoordinator(
             self._core, self._driver, self._material.root, self._views.name_of
         )
+        self._event_search = EventSearchService(
+            self._driver, self._core.version, self._place.events
+        )
         self._server = self._make_server(boot)
         remote = WorkerService(
             Host(
@@ -511,7 +515,7 @@ class PeerProcess:
             self._teller, self._leaderships, self._departures, self._surveys, self._reports,
             self._queue,
             self._activity, self._ended_runs, self._leaders, self._versions, self._reloads,
-            self._listing, self._search,
+            self._listing, self._search, self._event_search,
             self._backup_source, self._backups, self._blobs.copies,
         )  # fmt: skip
         self._driver.attach(self)
@@ -561,6 +565,7 @@ class PeerProcess:
                 nursery.start_soon(self._versions.run)
                 nursery.start_soon(self._reloads.run)
                 nursery.start_soon(self._backup_source.run)
+                nursery.start_soon(self._event_search.run)
                 nursery.start_soon(self._ballots.run, self._folder, lambda: self._status()["ready"])
                 if self._serving.in_foreground:
                     nursery.start_soon(self._tell_ready, monitoring)
@@ -773,6 +778,7 @@ class PeerProcess:
                 **self._appointments.verbs(),
                 **self._queries.verbs(),
                 **EventService(self._events, self._place.events).verbs(),
+                "events.search": self._event_search.search,
                 **self._search.verbs(),
                 **self._blobs.verbs(),
                 **self._reports.verbs(),

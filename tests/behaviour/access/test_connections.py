@@ -16,7 +16,7 @@ from mesh.testing.client import ClientLink
 from tests.behaviour.access.refusals import kind
 
 NEVER = {
-    "backup.cut", "backup.end", "backup.keep", "backup.read",
+    "backup.cut", "backup.end", "backup.keep", "backup.read", "events.search",
     "appoint", "appointments", "clones",
     "invite-workers", "backlog.forget",
     "abstention", "connect", "decide", "departure", "drain", "erase", "evacuate",

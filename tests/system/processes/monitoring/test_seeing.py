@@ -17,6 +17,7 @@ import pytest
 from mesh.cli.doctor.doctor import examine
 from mesh.cli.tasks.why import spent
 from mesh.telemetry import finding
+from mesh.telemetry.mesh_events import MeshEvents
 from tests.support.paths import ROOT
 from tests.support.processes.rig import PATIENCE_S, LocalMesh, start_cli, until
 
@@ -49,10 +50,10 @@ def test_a_nested_task_is_traced_and_its_costs_add_up(crew: LocalMesh) -> None:
         assert handle.result(PATIENCE_S) == 2
         story = client.why(handle.id)
     until(lambda: _states(crew, handle.id) == ["done"] * 3, "its events to be written")
-    found = finding.find(crew.path, handle.id)
+    found = finding.find(MeshEvents(crew.path), handle.id)
     assert found.roots == [handle.id]
     assert {task.trace for task in found.tasks.values()} == {found.trace}
-    spending = spent(crew.path, story)
+    spending = spent(MeshEvents(crew.path), story)
     assert sum(step["ms"] for step in spending["path"]) == pytest.approx(spending["whole_ms"])
     assert sum(spending["costs"].values()) == pytest.approx(spending["whole_ms"])
     assert {step["depth"] for step in spending["path"]} == {0, 1, 2}
@@ -60,7 +61,7 @@ def test_a_nested_task_is_traced_and_its_costs_add_up(crew: LocalMesh) -> None:
 
 
 def _states(mesh: LocalMesh, task: str) -> list[str]:
-    return [story.state for story in finding.below(mesh.path, task).tasks.values()]
+    return [story.state for story in finding.below(MeshEvents(mesh.path), task).tasks.values()]
 
 
 @pytest.mark.slow

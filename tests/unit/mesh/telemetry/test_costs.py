@@ -13,6 +13,7 @@ from hypothesis import strategies as st
 from mesh.cli.observe.trace import drawn, trace
 from mesh.cli.tasks.why import spending_lines, spent
 from mesh.telemetry import costs, finding
+from mesh.telemetry.mesh_events import MeshEvents
 from mesh.telemetry.reading import LoggedEvent
 from mesh.telemetry.stories import WAITS_LIMIT, AttemptStory, LotStory, Ran, Stories, TaskStory
 from tests.support.telemetry import recorded
@@ -87,7 +88,7 @@ def test_the_path_of_a_task_that_still_waits_reaches_up_to_now(tmp_path, status,
     view = recorded.view() | {"task": "other", "settled": None, "state": "waiting"}
     view["history"] = [view["history"][0] | {"status": status}] if status else []
     with mock.patch("time.time_ns", return_value=int((view["accepted"] + 3600) * 1e9)):
-        spending = spent(recorded.folder(tmp_path), view)
+        spending = spent(MeshEvents(recorded.folder(tmp_path)), view)
     assert spending["path"][-1]["step"] == phase
     assert spending["costs"][phase] == pytest.approx(3_600_000, rel=0.01)
 
@@ -200,24 +201,24 @@ def test_a_trace_is_found_by_its_beginning_a_task_and_a_traceparent(tmp_path: Pa
         recorded.TRACE, recorded.TRACE[:6], recorded.REVIEW, recorded.REVIEW[:6],
         f"00-{recorded.TRACE}-00f067aa0ba902b7-01",
     ):  # fmt: skip
-        found = finding.find(folder, text)
+        found = finding.find(MeshEvents(folder), text)
         assert (found.trace, found.roots, len(found.tasks)) == (
             recorded.TRACE,
             [recorded.REVIEW],
             6,
         )
-    alone = finding.find(folder, recorded.LAST_CHILD)
+    alone = finding.find(MeshEvents(folder), recorded.LAST_CHILD)
     assert (alone.roots, list(alone.tasks)) == ([recorded.LAST_CHILD], [recorded.LAST_CHILD])
 
 
 @pytest.mark.parametrize(("text", "why"), [("a4", "too short"), ("nowhere", "rotated out")])
 def test_an_id_that_is_none_is_refused_with_a_reason(tmp_path: Path, text: str, why: str) -> None:
     with pytest.raises(finding.NotFound, match=why):
-        finding.find(recorded.folder(tmp_path), text)
+        finding.find(MeshEvents(recorded.folder(tmp_path)), text)
 
 
 def test_why_tells_where_the_time_of_a_recorded_review_went(tmp_path: Path) -> None:
-    spending = spent(recorded.folder(tmp_path), recorded.view())
+    spending = spent(MeshEvents(recorded.folder(tmp_path)), recorded.view())
     assert spending["whole_ms"] == pytest.approx(414.564)
     assert sum(spending["costs"].values()) == pytest.approx(spending["whole_ms"])
     assert sum(step["ms"] for step in spending["path"]) == pytest.approx(spending["whole_ms"])
@@ -231,7 +232,7 @@ def test_without_events_why_still_adds_up(tmp_path: Path) -> None:
     folder = recorded.folder(tmp_path)
     for name in recorded.PEERS:
         recorded.events(folder, name).unlink()
-    spending = spent(folder, recorded.view())
+    spending = spent(MeshEvents(folder), recorded.view())
     view = recorded.view()
     assert spending["whole_ms"] == pytest.approx(1000 * (view["settled"] - view["accepted"]), abs=1)
     assert sum(spending["costs"].values()) == pytest.approx(spending["whole_ms"])
@@ -275,8 +276,10 @@ def test_who_claimed_an_offer_is_known_from_the_events(tmp_path: Path) -> None:
             event = {"event": "tasks.claims-decided", "lot": lot, "claims": claims}
             file.write(json.dumps({"time": 9e9, "peer": "peer-1", **event}) + "\n")
     told = {"peer": "peer-2", "places": 2, "load_ms": 5, "given": 1}
-    assert finding.claims(folder, ["b-1", "b-3", "b-9"]) == [{"lot": "b-1", "claims": [told]}]
-    assert finding.claims(folder, []) == []
+    assert finding.claims(MeshEvents(folder), ["b-1", "b-3", "b-9"]) == [
+        {"lot": "b-1", "claims": [told]}
+    ]
+    assert finding.claims(MeshEvents(folder), []) == []
 
 
 def test_a_dead_letter_that_was_redriven_ends_a_second_time() -> None:

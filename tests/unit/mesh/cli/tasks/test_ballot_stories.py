@@ -8,6 +8,7 @@ import pytest
 
 from mesh.cli.tasks.why import ballot_lines, ballot_of, ballot_story
 from mesh.telemetry import finding
+from mesh.telemetry.mesh_events import MeshEvents
 from tests.support.telemetry import recorded
 from tests.unit.mesh.cli.tasks.task_story import story
 
@@ -69,7 +70,7 @@ def test_a_ballots_id_is_known_in_hexadecimal_and_in_base_32(tmp_path: Path) -> 
 
 
 def test_the_answers_to_a_ballot_are_a_trace_that_its_id_finds(tmp_path: Path) -> None:
-    found = finding.find(recorded.folder(tmp_path), BALLOT)
+    found = finding.find(MeshEvents(recorded.folder(tmp_path)), BALLOT)
     assert (found.trace, found.roots) == (recorded.TRACE, [recorded.REVIEW])
 
 

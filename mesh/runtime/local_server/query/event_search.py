@@ -1,0 +1,128 @@
+"""Searches the event log of any member, for `mesh trace`, `mesh why` and `mesh logs --task`."""
+
+import contextlib
+import secrets
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import trio
+
+from mesh.limits import UNDECODABLE
+from mesh.runtime.driver import CommandSink
+from mesh.runtime.local_server.arguments import checked
+from mesh.runtime.local_server.pending import PendingRequests
+from mesh.runtime.local_server.refusals import UNAVAILABLE
+from mesh.storage.event_filter import EventFilter
+from mesh.storage.event_reader import Cursor, CursorRefused, EventReader
+from protocols.errors import Refused
+from protocols.event_search import (
+    EVENT_SEARCH,
+    PAGE_BYTES,
+    EventQuery,
+    EventSearchReceived,
+    EventsFound,
+    SearchEvents,
+    SendEventSearch,
+    Word,
+)
+from protocols.identity import peer_of_text
+from protocols.versions import ActiveVersion
+
+SHARED = ("tasks.", "auction.lot-cleared", "agent.log", "agent.quote-failed", "access.changed")
+"""Only the events about tasks leave their host."""
+LOOKED_LIMIT = 10_000
+"""The lines that are read for one page."""
+WAITING_LIMIT = 16
+"""Requests that wait for their turn. Further ones are dropped, and their senders repeat them."""
+WAITS_S = (2.0, 4.0)
+"""How long each try of a request waits for its answer."""
+
+
+class _Wanted(msgspec.Struct):
+    peer: str
+    query: EventQuery
+    cursor: Word = ""
+
+
+class _Named(msgspec.Struct):
+    event: str
+
+
+class EventSearchService:
+    """Answers the verb ``events.search``, and the requests of other peers."""
+
+    hears = (EventSearchReceived,)
+
+    def __init__(self, driver: CommandSink, version: ActiveVersion, events: Path) -> None:
+        self._driver = driver
+        self._version = version
+        self._reader = EventReader(events)
+        self._requests = PendingRequests[EventSearchReceived](driver, None, secrets.randbits(48))
+        self._arrive, self._waiting = trio.open_memory_channel[tuple[bytes, SearchEvents]](
+            WAITING_LIMIT
+        )
+
+    async def search(self, arguments: Any) -> dict[str, Any]:
+        """Return one page of a member's events.
+
+        Raises:
+            Refused: InvalidInput, or Unavailable.
+        """
+        wanted = checked(arguments, _Wanted)
+        try:
+            peer = peer_of_text(wanted.peer)
+            Cursor.parse(wanted.cursor)
+        except ValueError as error:
+            raise Refused("InvalidInput", str(error)) from None
+        if not self._version.allows(EVENT_SEARCH):
+            raise Refused(UNAVAILABLE, "other hosts are read only after `mesh upgrade finalize`")
+
+        def request(number: int) -> SendEventSearch:
+            return SendEventSearch(peer, SearchEvents(number, wanted.query, wanted.cursor))
+
+        for wait_s in WAITS_S:
+            with trio.move_on_after(wait_s):
+                answer = await self._requests.ask(request)
+                if answer.peer == peer and isinstance(page := answer.message, EventsFound):
+                    lines = page.lines.decode(errors="replace")
+                    return {"lines": lines, "cursor": page.cursor, "more": page.has_more}
+        raise Refused(UNAVAILABLE, "it did not answer; `mesh peers` shows its state")
+
+    def notify(self, event: msgspec.Struct) -> None:
+        """Take a request or an answer."""
+        assert isinstance(event, EventSearchReceived), "it hears nothing else"
+        if isinstance(event.message, EventsFound):
+            self._requests.answer(event.message.request, event)
+        else:
+            with contextlib.suppress(trio.WouldBlock):
+                self._arrive.send_nowait((event.peer, event.message))
+
+    async def run(self) -> None:
+        """Answer one request at a time, until cancelled."""
+        async for peer, request in self._waiting:
+            began = trio.current_time()
+            with contextlib.suppress(CursorRefused, OSError):
+                page = await trio.to_thread.run_sync(self._page, request)
+                self._driver.submit(SendEventSearch(peer, page))
+                self._driver.flush()
+            # The thread competes with the event loop, so searches get at most half of the time.
+            await trio.sleep(trio.current_time() - began)
+
+    def _page(self, request: SearchEvents) -> EventsFound:
+        cursor, wanted = Cursor.parse(request.cursor), EventFilter(request.query)
+        batch, lines = self._reader.read(cursor, LOOKED_LIMIT), bytearray()
+        for line, end in zip(batch.lines, batch.ends, strict=True):
+            if len(line) < PAGE_BYTES and wanted.passes(line) and _is_shared(line):
+                if len(lines) + len(line) >= PAGE_BYTES:
+                    return EventsFound(request.request, bytes(lines), str(cursor), True)
+                lines += line + b"\n"
+            cursor = end
+        return EventsFound(request.request, bytes(lines), str(batch.cursor), not batch.is_end)
+
+
+def _is_shared(line: bytes) -> bool:
+    try:
+        return msgspec.json.decode(line, type=_Named).event.startswith(SHARED)
+    except UNDECODABLE:
+        return False
