@@ -125,7 +125,7 @@ def _round(entries: list["PeerEntry"], file: Path | None, as_json: bool) -> str:
             _say(entry.name, row, as_json)
         if not all(row["replaced"] for row in rows):
             return f"{entry.name} keeps its previous agents; the remaining peers were not reloaded"
-        await_subscriptions(entry)
+        await_subscriptions(entry, others_follow=entry is not entries[-1])
     return ""
 
 

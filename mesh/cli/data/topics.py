@@ -137,12 +137,16 @@ def rm(
     _print(told, f"removed {name} from {topic}; its lag was {told['lag']}", as_json)
 
 
-def await_subscriptions(peer: "PeerEntry") -> bool:
-    """Wait until a peer's subscriptions are stored. If one is not, say so and return False."""
+def await_subscriptions(peer: "PeerEntry", others_follow: bool = False) -> bool:
+    """Wait until a peer's subscriptions are stored. If one is not, say so and return False.
+
+    With `others_follow`, those that only wait for the reload of other hosts are not mentioned.
+    """
     from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 
     try:
-        problem = ask(Path(peer.socket), "topics.ready", timeout_s=READY_S)["problem"]
+        answer = ask(Path(peer.socket), "topics.ready", timeout_s=READY_S)
+        problem = answer["problem"] or "; ".join(() if others_follow else answer.get("pending", ()))
     except QuestionRefused:
         return True  # It runs a release without topics.
     except NoAnswer as error:

@@ -48,7 +48,21 @@ class LedTopics(Part):
         self._leaders = leaders
         self._partitions = partitions
         self.by_partition: dict[int, dict[str, Topic]] = {}
+        self._catalogue = catalogue
         self.declared = catalogue.subscriptions
+
+    def is_declared_by_any_host(self, topic: str, name: str) -> bool:
+        """Return whether some host declares a subscription, even if `declared` follows another."""
+        catalogue = self._catalogue
+        for skill in catalogue.subscribers:
+            version = catalogue.newest(skill) or ""
+            for peer in catalogue.hosts(skill, version):
+                known = catalogue.skill(skill, version, peer)
+                if known and any(
+                    (it.topic, it.name) == (topic, name) for it in known.subscriptions
+                ):
+                    return True
+        return False
 
     def leadership_started(self, partition: int, now: Now) -> None:
         """Read the topics of a partition whose leadership starts."""

@@ -82,6 +82,10 @@ class Unsubscribe(msgspec.Struct, frozen=True, array_like=True, tag="topics.unsu
     number: Count
 
 
+HOSTS_DIFFER = "HostsDiffer"
+"""The refusal of `AwaitSubscription` while the leader follows code that lacks the subscription."""
+
+
 class AwaitSubscription(msgspec.Struct, frozen=True, array_like=True, tag="topics.await"):
     """Answer once a subscription that the sender hosts is stored."""
 
@@ -227,7 +231,12 @@ class TopicRequests:
             self._topics.subscribe(partition.number, *declared, now)
         topic = self._topic_of(partition, request.topic)
         self._deliveries.touch(topic.subscriptions.values())
-        return self._view(topic) if request.name in topic.subscriptions else None
+        if request.name in topic.subscriptions:
+            return self._view(topic)
+        if not declared and self._topics.is_declared_by_any_host(request.topic, request.name):
+            text = "other hosts of its skill do not declare it, so it starts once they are reloaded"
+            raise Refused(HOSTS_DIFFER, text)
+        return None
 
     def _topic_of(self, partition: Partition, name: str) -> Topic:
         if self._topics.partition_of(name) != partition.number:

@@ -126,13 +126,17 @@ class TopicService:
 
     async def ready(self, arguments: Any) -> dict[str, Any]:
         """Answer once the subscriptions that this peer knows are stored, or say why not."""
+        pending = []
         for topic, name in self._core.tasks.declared_subscriptions:
             request = requests.AwaitSubscription(topic, name)
             try:
                 await self._ask(topic, request, TopicView, is_write=False)
             except Refused as refused:
-                return {"problem": f"{name} on {topic}: {refused.message}"}
-        return {"problem": None}
+                text = f"{name} on {topic}: {refused.message}"
+                if refused.kind != requests.HOSTS_DIFFER:
+                    return {"problem": text}
+                pending.append(text)
+        return {"problem": None, "pending": pending}
 
     async def _find(self, topic: str) -> list[TopicView]:
         found = await self._ask(topic, requests.ListTopics(topic), TopicList, is_write=False)

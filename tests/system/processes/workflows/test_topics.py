@@ -60,3 +60,20 @@ def test_subscriptions_get_every_event_across_a_reload_and_a_kill(tmp_path):
         assert mesh.cli("topics", "retain", "orders", "--age", "1s").row["retention_seconds"] == 1
         until(lambda: not client.topics("orders")[0]["events"], "an empty log")
         mesh.cli("topics", "retain", "orders", expect=2)
+
+
+@pytest.mark.slow
+def test_a_renamed_subscription_does_not_stop_a_rolling_reload(tmp_path):
+    def declare(name):
+        lines = [
+            f"@agent.subscribe('t{n}', name={name!r})\ndef f{n}() -> None: ..." for n in range(9)
+        ]
+        file.write_text("\n".join(["from mesh import Agent", "agent = Agent('views')", *lines]))
+
+    file = tmp_path / "views.py"
+    declare("old")
+    with local_mesh(tmp_path, 3, [str(file)]) as mesh:
+        for scope in ("all", "everywhere"):
+            declare(scope)
+            assert not mesh.cli("reload", f"--{scope}").err
+            assert [row["subscription"] for row in mesh.cli("topics").rows].count(scope) == 9
