@@ -76,12 +76,15 @@ class BackupWriter:
 
     def _create(self, name: str, data: bytes) -> None:
         try:
-            with tempfile.NamedTemporaryFile(prefix="mesh-backup-") as file:
-                file.write(data)
-                file.flush()
-                is_new = self._store.create(name, Path(file.name))
+            with tempfile.TemporaryDirectory(prefix="mesh-backup-") as scratch:
+                file = Path(scratch, "new")
+                file.write_bytes(data)
+                if self._store.create(name, file):
+                    return
+                # If a bucket's answer is lost, the repeated request finds the first one's file.
+                found = self._store.local(name, Path(scratch))
+                if found is None or found.read_bytes() != data:
+                    raise BackupError(f"{name} exists already. Take the backup again")
         except OSError as error:
             text = f"a temporary file cannot be written: {error}"
             raise BackupError(f"{text}. Set TMPDIR to a folder with free space") from None
-        if not is_new:
-            raise BackupError(f"{name} exists already. Take the backup again")

@@ -128,7 +128,7 @@ class BackupSource:
     async def _keep(self, cut: int, spool: Spool, lifetime: trio.CancelScope) -> None:
         try:
             with lifetime:
-                await spool.fill(self._leaders)
+                await spool.fill(self._leaders, self._driver)
                 await trio.sleep_forever()
         finally:
             self._spools.pop(cut, None)

@@ -17,7 +17,9 @@ import trio
 from mesh.core.peer import PeerCore
 from mesh.core.records import encode_entries
 from mesh.core.routing import BLOBS, BOARD, TASKS
+from mesh.local.requests.partition_status import named
 from mesh.runtime.backups.descriptions import LEDGER, LENGTH_BYTES, Captured, SpoolStatus
+from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.refusals import UNAVAILABLE
 from mesh.runtime.partitions import PeerStore
@@ -26,7 +28,8 @@ from mesh.storage.capture import Capture
 from mesh.storage.files import make_private_folder
 from mesh.storage.folder import PeerFolder
 from protocols.backups import PIECE_BYTES
-from protocols.errors import MeshError, Refused
+from protocols.errors import MeshError, Refused, StorageCorrupt
+from protocols.partitions.commands import CompareReplicas
 from protocols.partitions.storage.leader_rows import LeaderRows
 from protocols.partitions.storage.store import LAST_KEY, Row
 from protocols.tasks.handlers.leader_check import ConfirmedLeader, ConfirmLeader
@@ -69,7 +72,7 @@ class Spool:
             self._capture = opened.enter_context(contextlib.closing(Capture(self._serialise)))
             self._opened = opened.pop_all()
 
-    async def fill(self, leaders: LeaderClient) -> None:
+    async def fill(self, leaders: LeaderClient, driver: CommandSink) -> None:
         """Copy the captured state to the folder. `status` reports a failure."""
         try:
             with self._opened:
@@ -78,8 +81,7 @@ class Spool:
                 while page := await trio.to_thread.run_sync(self._page, abandon_on_cancel=True):
                     section, rows = msgspec.msgpack.decode(page, type=tuple[str, msgspec.Raw])
                     await trio.to_thread.run_sync(self._append, section, bytes(rows))
-                while self._rows:
-                    await self._copy_partition(*self._rows.popitem())
+                await self._copy_partitions(driver)
                 records, self._board = self._board, iter(())
                 for entries in _pages(BOARD, records):
                     await trio.to_thread.run_sync(self._append, BOARD, encode(entries))
@@ -115,6 +117,23 @@ class Spool:
             if answers.get(partition) != me or led.get(partition) is not rows:
                 text = f"partition {partition} has lost its majority or changed its leader"
                 raise Refused(UNAVAILABLE, text)
+
+    async def _copy_partitions(self, driver: CommandSink) -> None:
+        """Copy them all, even after damage, so that one try finds every replica that has some."""
+        damaged = []
+        while self._rows:
+            partition, rows = self._rows.popitem()
+            try:
+                await self._copy_partition(partition, rows)
+            except StorageCorrupt:
+                damaged.append(partition)
+                # The comparison makes an intact replica the leader, which the next try reads.
+                with contextlib.suppress(Refused):
+                    driver.submit(CompareReplicas(partition))
+                    driver.flush()
+        if damaged:
+            text = f"its copy of {named(sorted(damaged))} is damaged, so another replica must lead"
+            raise Refused(UNAVAILABLE, f"{text}. If none does, `mesh doctor` says what to do")
 
     async def _copy_partition(self, partition: int, rows: LeaderRows) -> None:
         start = b""

@@ -13,6 +13,8 @@ from mesh.runtime.backups import source, spool
 from mesh.runtime.backups.descriptions import LENGTH_BYTES, SpoolStatus
 from mesh.storage.board_file import BoardFile
 from protocols.backups import BackupReceived, BackupRequest, SendBackup
+from protocols.errors import StorageCorrupt
+from protocols.partitions.commands import CompareReplicas
 from protocols.partitions.routes import FIRST_GENERATION
 from protocols.partitions.storage.leader_rows import LeaderRows
 from protocols.partitions.storage.store import Change
@@ -31,6 +33,7 @@ class Scripted:
         self.core.partitions = self
         self.led = LeaderRows(SimulatedStore(), 1)
         self.confirmed = {0: ConfirmedLeader(self.core.peer)}
+        self.commands = []
         self.may_confirm = trio.Event()
         self.reply, self.replies = trio.open_memory_channel(1000)
         (path / "blobs").mkdir()
@@ -53,6 +56,7 @@ class Scripted:
         return self.confirmed, []
 
     def submit(self, command):
+        self.commands.append(command)
         if isinstance(command, SendBackup):
             self.reply.send_nowait(command.message)
 
@@ -130,3 +134,19 @@ def test_a_peer_without_the_right_is_refused_and_its_requests_are_limited(tmp_pa
         assert (await peer.ask("members")).number == 0
 
     peer.run(script)
+
+
+def test_damage_is_reported_to_the_partition_and_is_worth_another_try(tmp_path, monkeypatch):
+    peer = Scripted(tmp_path)
+
+    def scan(*_):
+        raise StorageCorrupt("a wrong checksum")
+
+    async def script():
+        await peer.ask("capture")
+        monkeypatch.setattr(SimulatedStore, "scan", scan)
+        assert "partition 0 is damaged" in await peer.outcome()
+        assert (await peer.ask("status")).refusal == "Unavailable"
+
+    peer.run(script)
+    assert CompareReplicas(0) in peer.commands
