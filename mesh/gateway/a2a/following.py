@@ -117,10 +117,11 @@ class Follower:
                 before, begun = self.task.status(), time.monotonic()
                 await _through_outage(self._poll)
                 status = self.task.status()
-                pause = min(2 * pause, LAST_POLL_S) if status == before else FIRST_POLL_S
+                is_same = (status.state, status.message) == (before.state, before.message)
+                pause = min(2 * pause, LAST_POLL_S) if is_same else FIRST_POLL_S
                 now = time.monotonic()
                 due = now + max(pause, min(REST_FACTOR * (now - begun), REST_LIMIT_S))
-                if status == before:
+                if is_same:
                     continue
                 if live and self.task.is_at_rest:
                     if reading is not None:  # Its page could be older than what is read now.

@@ -26,8 +26,10 @@ def is_for_caller(question: dict[str, Any], grant: Grant) -> bool:
 
 async def open_question(
     client: AsyncClient, grant: Grant, task: dict[str, Any], known: dict[str, Any] | None
-) -> dict[str, Any] | None:
+) -> tuple[dict[str, Any] | None, float]:
     """Return the oldest question for the caller that a task or its descendants have open.
+
+    With it comes a time since which they have closed no question, or 0.
 
     Args:
         client: The caller's client.
@@ -36,10 +38,11 @@ async def open_question(
         known: A question that need not be fetched again.
     """
     if task["state"] not in UNSETTLED:
-        return None
-    for asked, id in await _open_ids(client, task):
+        return None, 0
+    ids, closed = await _questions_of(client, task)
+    for asked, id in ids:
         if known and (known["asked"], known["id"]) == (asked, id):
-            return known
+            return known, closed
         try:
             question = (await client.questions(id))[0]
         except Refused as refused:
@@ -47,11 +50,15 @@ async def open_question(
                 raise
         else:
             if is_for_caller(question, grant):
-                return question
-    return None
+                return question, closed
+    return None, closed
 
 
-async def _open_ids(client: AsyncClient, task: dict[str, Any]) -> list[tuple[float, str]]:
+async def _questions_of(
+    client: AsyncClient, task: dict[str, Any]
+) -> tuple[list[tuple[float, str]], float]:
+    # Closed questions also vanish with a continue-as-new, an ended child, or a long history.
+    closed = [each["ended"] for each in task["history"] if each["status"] == "anew"]
     rows, is_partial = [task], False
     tops = [task["task"]] if task["children"] else []
     while tops and len(rows) <= RUN_LIMIT:
@@ -62,10 +69,14 @@ async def _open_ids(client: AsyncClient, task: dict[str, Any]) -> list[tuple[flo
         # The call of an actor is a run of its own, for which a child stands in.
         tops += [row["stands_for"] for row in new if row["stands_for"]]
         rows += new
+        closed += [row["settled"] for row in run["tasks"]]
         is_partial |= bool(run["left"])
     steps = [step for row in rows for step in row["journal"]]
     found = {(step["begun"], step["question"]) for step in steps if step["question"]}
     if is_partial or any(row["steps"] > JOURNAL_STEPS for row in rows):
         runs = {row["task"] for row in rows}
         found |= {(it["asked"], it["id"]) for it in await client.questions() if it["run"] in runs}
-    return sorted(found)
+    closed += [step["ended"] for step in steps if step["kind"] == "ask"]
+    long = [row for row in rows if row["steps"] > JOURNAL_STEPS]
+    closed += [step["begun"] for row in long for step in row["journal"][:1]]
+    return sorted(found), max(filter(None, closed), default=0)

@@ -43,7 +43,10 @@ def key_for(*ids: str) -> str:
 class Snapshot:
     """A task at one moment, with the question that its caller is to answer, if there is one."""
 
-    def __init__(self, row: dict[str, Any], question: dict[str, Any] | None = None) -> None:
+    def __init__(
+        self, row: dict[str, Any], question: dict[str, Any] | None = None, closed: float = 0
+    ) -> None:
+        self._closed = closed
         self.row = row
         self.question = question
         self.id: str = row["task"]
@@ -54,10 +57,12 @@ class Snapshot:
 
     @property
     def changed_us(self) -> int:
-        """When it ended, asked its question or was accepted, in microseconds since 1970."""
+        """When it ended, asked, went on or was accepted, in microseconds since 1970."""
         row = self.row
         latest = row["settled"] if self.has_ended else self.question and self.question["asked"]
-        return round(float(latest or row["redriven"] or row["accepted"]) * 1_000_000)
+        return round(
+            float(latest or max(self._closed, row["redriven"] or row["accepted"])) * 1_000_000
+        )
 
     @property
     def state(self) -> "TaskState":
@@ -138,7 +143,7 @@ class Tasks:
         try:
             if len(task) <= TASK_ID_LIMIT and self.includes(row := await self.client.why(task)):
                 known = earlier.question if earlier else None
-                return Snapshot(row, await open_question(self.client, self.grant, row, known))
+                return Snapshot(row, *await open_question(self.client, self.grant, row, known))
         except Refused as refused:
             if refused.kind != "UnknownTask":
                 raise

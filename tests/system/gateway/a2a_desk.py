@@ -32,6 +32,8 @@ async def pay(ctx: Context, text: str) -> AsyncIterator[str]:
     yield "start "
     for amount in (5, 5000):
         yield f"{amount}:{await ctx.ask(f'Pay {amount}?', type=bool)} "
+        if text == "slowly":
+            await ctx.sleep(3600)
 
 
 @agent.workflow

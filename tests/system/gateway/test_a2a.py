@@ -179,6 +179,16 @@ def test_a_repeated_answer_never_answers_the_next_question(alice):
     assert (question.parts[0].text, MessageToDict(answer.parts[0].data)) == ("Pay 5000?", False)
 
 
+def test_an_answer_moves_the_status_time_forward(alice):
+    asking = alice.send("slowly", "pay")
+    alice.send("yes", taskId=asking.id, wait=False)
+    status = alice.get(asking.id).status
+    assert status.state == TaskState.TASK_STATE_WORKING
+    assert status.timestamp.ToMicroseconds() > asking.status.timestamp.ToMicroseconds()
+    changed = alice.list(status_timestamp_after=asking.status.timestamp)
+    assert [each.id for each in changed.tasks] == [asking.id]
+
+
 def test_the_caller_gets_a_descendants_question_but_not_that_for_a_role(alice, mesh, mint):
     task = alice.send("s3cret", "delegate", wait=False).id
     with Client(mesh.path, token=mint(roles=["manager"])) as manager:

@@ -18,7 +18,7 @@ TEMPORARY = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
 
 
 @contextlib.contextmanager
-def proxy(folder: Path, first: str, second: str) -> Iterator[str]:
+def proxy(folder: Path, first: str, second: str, timeout: str = "75s") -> Iterator[str]:
     """Yields the URL of a proxy for two gateways. `folder` has its certificate and its logs."""
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]
@@ -26,6 +26,7 @@ def proxy(folder: Path, first: str, second: str) -> Iterator[str]:
     for old, new in {
         "10.0.0.1:7490": first.removeprefix("http://"),
         "10.0.0.2:7490": second.removeprefix("http://"),
+        "75s": timeout,
         "listen 443": f"listen 127.0.0.1:{port}",
         "/etc/ssl/mesh": str(folder),
         "/var/log/nginx": str(folder),

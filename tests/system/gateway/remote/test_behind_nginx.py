@@ -8,6 +8,7 @@ import contextlib
 import itertools
 import json
 import signal
+import socket
 import ssl
 import threading
 import time
@@ -218,3 +219,14 @@ def test_each_request_takes_effect_once_and_each_stream_is_complete(tmp_path, fa
         was_noticed = first.url in (tmp_path / "error.log").read_text()
         assert load.recoveries or was_noticed, "the faults have disturbed nobody"
         print(f"{load.done.total() - streams} calls, {streams} streams, {load.recoveries}")
+
+
+def test_calls_that_time_out_leave_the_gateways_in_service(tmp_path):
+    tls = ssl.create_default_context(cafile=self_signed(tmp_path)[0])
+    with contextlib.ExitStack() as stack:
+        silent = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(2)]
+        addresses = [f"127.0.0.1:{each.getsockname()[1]}" for each in silent]
+        url = stack.enter_context(proxy(tmp_path, *addresses, timeout="50ms"))
+        http = stack.enter_context(httpx.Client(verify=tls, trust_env=False))
+        # With no gateway left to try, nginx would answer 502.
+        assert [http.post(f"{url}/v1/skills/slow").status_code for _ in range(12)] == [504] * 12
