@@ -78,7 +78,10 @@ def check_query(query: str) -> None:
             kinds = [each.type for each in database.extract_statements(query)]
         except duckdb.Error as error:
             raise InvalidQuery(f"the query is not valid: {error}") from None
-    if kinds != [duckdb.StatementType.SELECT]:
+    # DuckDB turns one PIVOT into several statements, of which the first finds its columns.
+    body = _body_of(query)
+    is_single = all(body.encode()[at] != ord(";") for at, _ in duckdb.tokenize(body))
+    if not is_single or duckdb.StatementType.SELECT not in kinds:
         raise InvalidQuery("the history is read-only: give one SELECT, such as `FROM runs LIMIT 5`")
 
 

@@ -235,7 +235,7 @@ def load_peer(folder: MeshFolder, peer_name: str) -> PeerMaterial:
     except CredentialRefused as error:
         remedy = (
             "check the clocks of this host and of the issuer's host, or restore the credential "
-            "from a backup; otherwise get a token with `mesh invite` at an issuer, and run "
+            "from a copy; otherwise get a token with `mesh invite` at an issuer, and run "
             "`mesh join` with it in a new folder, which creates a new peer"
         )
         if error.kind in OVER:
@@ -328,7 +328,7 @@ def issuer_credential(folder: MeshFolder) -> SignedCredential:
         return msgspec.msgpack.decode(folder.issuer_credential.read_bytes(), type=SignedCredential)
     except (OSError, *UNDECODABLE) as error:
         raise ConfigurationError(
-            f"cannot read {folder.issuer_credential}: {error}; restore it from a backup"
+            f"cannot read {folder.issuer_credential}: {error}; restore it from a copy"
         ) from None
 
 

@@ -122,7 +122,8 @@ def _read(path: Path, kind: KeyKind) -> bytes:
         descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
     except FileNotFoundError:
         raise ConfigurationError(
-            f"the {kind} {path} is missing: restore it from a backup, or check --dir"
+            f"the {kind} {path} is missing: check --dir, or restore it from a copy. "
+            "`mesh backup` saves no keys"
         ) from None
     except OSError as error:
         raise ConfigurationError(f"cannot read the {kind} {path}: {error.strerror}") from None
@@ -151,7 +152,7 @@ def _decode(path: Path, kind: KeyKind, data: bytes) -> bytes:
     header, _, rest = data.partition(b"\n")
     words = header.decode(errors="replace").split(" ")
     if len(data) > KEY_FILE_LIMIT or len(words) != 3 or words[0] != "stigmesh":
-        raise ConfigurationError(f"{path} is not a key file of stigmesh; restore it from a backup")
+        raise ConfigurationError(f"{path} is not a key file of stigmesh; restore it from a copy")
     if words[1] != kind:
         raise ConfigurationError(f"{path} holds a {words[1]!r}, where a {kind} is needed")
     if words[2] != str(FORMAT):
@@ -163,11 +164,11 @@ def _decode(path: Path, kind: KeyKind, data: bytes) -> bytes:
         key = base64.b64decode(rest.removesuffix(b"\n"), validate=True)
     except binascii.Error as error:
         raise ConfigurationError(
-            f"the {kind} {path} is damaged ({error}): restore it from a backup"
+            f"the {kind} {path} is damaged ({error}): restore it from a copy"
         ) from None
     if len(key) != _LENGTHS[kind]:
         raise ConfigurationError(
             f"the {kind} {path} has {len(key)} bytes instead of {_LENGTHS[kind]}: it was cut off "
-            "or edited; restore it from a backup"
+            "or edited; restore it from a copy"
         )
     return key

@@ -36,7 +36,7 @@ def load_successions(folder: MeshFolder) -> tuple[Succession, ...]:
         return ()
     except (OSError, *UNDECODABLE) as error:
         raise ConfigurationError(
-            f"cannot read {folder.roots}: {error}; restore it from a backup"
+            f"cannot read {folder.roots}: {error}; restore it from a copy"
         ) from None
 
 

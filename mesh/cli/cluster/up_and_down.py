@@ -176,7 +176,7 @@ def _missing(folder: Any, runs: dict[str, int]) -> list[str]:
     if lost:
         say(
             f"not started because the key file is missing: {', '.join(lost)}. Restore the peer's "
-            "folder from a backup, or `mesh revoke` the peer and add another with a larger `mesh "
+            "folder from a copy, or `mesh revoke` the peer and add another with a larger `mesh "
             "up -n`"
         )
     return [name for name in names if name not in lost]

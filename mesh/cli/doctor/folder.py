@@ -56,7 +56,7 @@ def _modes(folder: Any) -> Iterator[Finding]:
             wrong += 1
             yield Finding(
                 "keys", str(peer.key), "problem", "missing", "the key is the peer's identity",
-                "restore the peer's folder from a backup, or enrol a new peer",
+                "restore the peer's folder from a copy, or enrol a new peer",
             )  # fmt: skip
     if not wrong:
         yield Finding(

@@ -37,6 +37,7 @@ def look(folder: Path, peers: int, is_alone: bool) -> Iterator[Finding]:
         is_alone: all of them are on this machine, and have one clock.
     """
     yield _python()
+    yield _sqlite()
     yield from _libraries()
     yield _libzmq()
     yield _clock()
@@ -63,6 +64,17 @@ def _python() -> Finding:
             "start it without -O and PYTHONOPTIMIZE",
         )  # fmt: skip
     return Finding("python", "interpreter", "ok", number)
+
+
+def _sqlite() -> Finding:
+    import sqlite3
+
+    from mesh.storage.sqlite_support import ADVICE, lacks_for_peers, lacks_for_search
+
+    for level, lack in ("problem", lacks_for_peers()), ("warning", lacks_for_search()):
+        if lack:
+            return Finding("sqlite", "library", level, sqlite3.sqlite_version, lack, ADVICE)
+    return Finding("sqlite", "library", "ok", sqlite3.sqlite_version)
 
 
 def _libraries() -> Iterator[Finding]:

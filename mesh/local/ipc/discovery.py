@@ -142,7 +142,7 @@ def read_mesh(folder: Path) -> MeshFile:
         ) from None
     except (OSError, *UNDECODABLE) as error:
         raise NoMesh(
-            f"cannot read {path}: {error}; check its permissions, or restore it from a backup"
+            f"cannot read {path}: {error}; check its permissions, or restore it from a copy"
         ) from None
     if found.format > FORMAT:
         raise NoMesh(

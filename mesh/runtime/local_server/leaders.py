@@ -68,7 +68,11 @@ class LeaderClient:
         return _value_of(await self._requests.ask(command), kind)
 
     async def ask_each(
-        self, request: msgspec.Struct, kind: type[T], partitions: Iterable[int] | None = None
+        self,
+        request: msgspec.Struct,
+        kind: type[T],
+        partitions: Iterable[int] | None = None,
+        wait_ms: int = SURVEY_MS,
     ) -> tuple[dict[int, T], list[int]]:
         """Read from several partitions at once, by default from all.
 
@@ -79,7 +83,7 @@ class LeaderClient:
             Refused: A leader's refusal, Unavailable or Busy.
         """
         asked = list(range(await self.count()) if partitions is None else partitions)
-        command = partial(AskLeader, body=encode(request), is_write=False, wait_ms=SURVEY_MS)
+        command = partial(AskLeader, body=encode(request), is_write=False, wait_ms=wait_ms)
         answers = await self._requests.ask_all([partial(command, partition=each) for each in asked])
         found = {
             partition: _value_of(answer, kind)

@@ -12,6 +12,9 @@ So nothing with threads or sockets may be made while these modules are imported.
 
 imports, reads ``{"folder": …, "names": […]}``, prints ``{"name": pid, …}`` and exits.
 Whoever starts it may thus prepare the folder while it imports.
+
+Only Linux forks, because the system libraries elsewhere do not support it. There each peer is a new
+interpreter, which runs this module with the arguments FOLDER and NAME.
 """
 
 import gc
@@ -22,6 +25,7 @@ import sys
 import time
 import traceback
 from pathlib import Path
+from typing import NoReturn
 
 if __name__ == "__main__":
     gc.disable()  # Imports leave almost no garbage. `calm_collector` enables it again.
@@ -46,6 +50,7 @@ from protocols.identity import SIGNATURE_BYTES, Ed25519Keyring
 from protocols.machine import Now
 from protocols.partitions.storage.store import Row
 
+MAY_FORK = sys.platform == "linux"
 BEGUN_S = 10.0
 """How long a peer may take to hold its folder."""
 POLL_S = 0.01
@@ -131,27 +136,34 @@ def _detach(log: Path) -> None:
 
 
 def start(folder: Path, names: list[str]) -> dict[str, int]:
-    """Forks one peer per name; each child never returns. Gives the pids."""
+    """Starts one peer per name, and returns their pids."""
     pids: dict[str, int] = {}
     if any(set(entry.agents) - {PROBE} for entry in MeshFolder(folder).peers()):
         preload_workers()
     calm_collector()
     sys.stdout.flush()
     for name in names:
-        pid = os.fork()
-        if pid == 0:
-            status = 1
-            try:
-                _detach(folder / "peers" / name / "peer.log")
-                status = run_peer(folder, name)
-            except BaseException:  # noqa: BLE001  # what ends here never reaches the interpreter
-                traceback.print_exc()
-            finally:
-                sys.stdout.flush()
-                sys.stderr.flush()
-                os._exit(status)
-        pids[name] = pid
+        if not MAY_FORK:
+            command = [sys.executable, "-P", "-m", f"{__package__}.prefork", str(folder), name]
+            pids[name] = os.posix_spawn(sys.executable, command, os.environ)
+        elif pid := os.fork():
+            pids[name] = pid
+        else:
+            _become_peer(folder, name)
     return pids
+
+
+def _become_peer(folder: Path, name: str) -> NoReturn:
+    status = 1
+    try:
+        _detach(folder / "peers" / name / "peer.log")
+        status = run_peer(folder, name)
+    except BaseException:  # noqa: BLE001  # what ends here never reaches the interpreter
+        traceback.print_exc()
+    finally:
+        sys.stdout.flush()
+        sys.stderr.flush()
+        os._exit(status)
 
 
 def wait_begun(folder: Path, pids: dict[str, int]) -> None:
@@ -168,6 +180,9 @@ def wait_begun(folder: Path, pids: dict[str, int]) -> None:
 
 def main() -> None:
     """See the module."""
+    if sys.argv[1:]:
+        calm_collector()
+        _become_peer(Path(sys.argv[1]), sys.argv[2])
     warm_up()
     line = sys.stdin.readline()
     if not line:

@@ -21,6 +21,9 @@ from protocols.tasks.handlers.backlog_counts import (
 from protocols.tasks.parameters import SPECS_LIMIT
 from protocols.wire import NameField
 
+WAIT_MS = 2000
+"""How long a silent partition is waited for. KEDA gives up its request after three seconds."""
+
 
 class _Wanted(msgspec.Struct):
     skill: NameField = ""
@@ -56,7 +59,7 @@ class BacklogService:
         after, asked = "", None
         for _ in range(SPECS_LIMIT // SKILLS_LIMIT):
             request = CountBacklog(skill, after)
-            pages, silent = await self._leaders.ask_each(request, BacklogCounted, asked)
+            pages, silent = await self._leaders.ask_each(request, BacklogCounted, asked, WAIT_MS)
             missing += silent
             full = [page.skills for page in pages.values() if len(page.skills) == SKILLS_LIMIT]
             after, asked = min((max(names) for names in full), default=""), list(pages)

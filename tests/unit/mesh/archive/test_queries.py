@@ -40,6 +40,8 @@ def test_each_run_has_one_row_with_its_newest_state(tmp_path):
     ]  # fmt: skip
     assert mesh.told == 5, "what is archived is not fetched"
     assert rows("SELECT count(*) n FROM runs; -- é;", archive) == [{"n": 5}]
+    pivot = "PIVOT (SELECT state FROM runs) ON state USING count(*);"
+    assert rows(pivot, archive) == [{"dead": 1, "done": 2, "failed": 2}]
 
 
 def test_text_stays_text_in_a_folder_of_any_name(tmp_path):
@@ -63,6 +65,8 @@ def test_text_stays_text_in_a_folder_of_any_name(tmp_path):
         ("SELECT 1; SELECT 2", "one SELECT"),
         ("COPY runs TO 'copy.csv'", "one SELECT"),
         ("INSTALL httpfs", "one SELECT"),
+        ("CREATE TYPE t AS ENUM ('a'); SELECT 1", "one SELECT"),
+        ("CREATE TABLE t AS PIVOT runs ON state", "one SELECT"),
         ("SELECT colour FROM runs", "colour"),
         (f"FROM read_text('{__file__}')", "disabled"),
     ],

@@ -59,3 +59,12 @@ def test_a_long_log_is_set_aside_when_its_peer_starts(
     assert start_and_wait(tmp_path) == 0
     assert log.read_text() == ""
     assert log.with_name("peer.1.log").read_text() == "a line of before\n"
+
+
+def test_a_system_that_cannot_fork_starts_a_new_interpreter(tmp_path, monkeypatch) -> None:
+    monkeypatch.setattr(prefork, "MAY_FORK", False)
+    monkeypatch.delattr(os, "fork")
+    log = tmp_path / "peers" / "peer-1" / "peer.log"
+    log.parent.mkdir(parents=True)
+    assert start_and_wait(tmp_path) != 0  # The mesh has no such peer.
+    assert "peer-1" in log.read_text()
