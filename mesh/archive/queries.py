@@ -78,11 +78,20 @@ def check_query(query: str) -> None:
             kinds = [each.type for each in database.extract_statements(query)]
         except duckdb.Error as error:
             raise InvalidQuery(f"the query is not valid: {error}") from None
-    # DuckDB turns one PIVOT into several statements, of which the first finds its columns.
-    body = _body_of(query)
-    is_single = all(body.encode()[at] != ord(";") for at, _ in duckdb.tokenize(body))
-    if not is_single or duckdb.StatementType.SELECT not in kinds:
-        raise InvalidQuery("the history is read-only: give one SELECT, such as `FROM runs LIMIT 5`")
+        if kinds != [duckdb.StatementType.SELECT] and not _is_subquery(database, _body_of(query)):
+            text = "the history is read-only: give one SELECT, such as `FROM runs LIMIT 5`"
+            raise InvalidQuery(text)
+
+
+def _is_subquery(database: duckdb.DuckDBPyConnection, body: str) -> bool:
+    """Recognise a query with a PIVOT, which DuckDB reports as several statements."""
+    text = body.encode()
+    if any(text.startswith(b";", at) for at, _ in duckdb.tokenize(body)):
+        return False
+    try:
+        return bool(database.extract_statements(f"FROM (\n{body}\n)"))
+    except duckdb.Error:
+        return False
 
 
 def _body_of(query: str) -> str:

@@ -36,7 +36,8 @@ def proxy(folder: Path, first: str, second: str, timeout: str = "75s") -> Iterat
     paths = "".join(f"{each}_temp_path {folder / each};" for each in TEMPORARY)
     config, pid = folder / "nginx.conf", folder / "nginx.pid"
     config.write_text(
-        f"daemon off; master_process off; pid {pid}; events {{}} http {{ {paths}\n{site} }}"
+        f"user daemon; daemon off; master_process off; pid {pid}; "
+        f"events {{}} http {{ {paths}\n{site} }}"
     )
     with subprocess.Popen([NGINX, "-p", folder, "-c", config, "-e", "error.log"]) as process:
         try:
