@@ -12,6 +12,7 @@ from typing import Any
 
 from prometheus_client.core import Metric
 
+from mesh.storage.last_backup import last_backup_s
 from protocols.quorum import quorum
 
 Row = dict[str, Any]
@@ -35,6 +36,7 @@ GAUGES = {
     "mesh_backlog_queued_tasks": "Number of the skill's tasks in the mesh that are queued.",
     "mesh_backlog_oldest_seconds": "Age of the skill's oldest queued task, or 0 if it has none.",
     "mesh_backlog_missing_partitions": "Number of partitions that the backlog leaves out.",
+    "mesh_backup_last_success_timestamp_seconds": "When this host's last backup began, or 0.",
 }
 
 
@@ -67,6 +69,11 @@ def of_peer(status: Row, ready: Row, trust: Row) -> Iterator[Sample]:
         yield "mesh_electors", {}, len(electors)
         yield "mesh_electors_alive", {}, len(alive.intersection(electors))
         yield "mesh_electors_quorum", {}, quorum(len(electors))
+
+
+def of_backups(folder: Path) -> Sample:
+    """Describe the backups through a mesh folder. Here a zero is what raises the alert."""
+    return "mesh_backup_last_success_timestamp_seconds", {}, last_backup_s(folder)
 
 
 def of_partitions(rows: list[Row]) -> Iterator[Sample]:

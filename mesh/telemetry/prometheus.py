@@ -290,6 +290,7 @@ def _states(
         ready, trust = (_answer(entry, verb) if status else {} for verb in ("ready", "trust"))
         own = *health_metrics.of_peer(status, ready, trust), *health_metrics.of_disk(place)
         health += [(entry.name, sample) for sample in own]
+        health.append((entry.name, health_metrics.of_backups(folder)))
         up.add_metric([entry.name], bool(status))
         if status and status["state"] != "left":
             members_here.append(entry)

@@ -138,3 +138,11 @@ groups:
         annotations:
           summary: "The worker token {{ $labels.token }} expires within two weeks."
           description: "Create another with `mesh invite --workers`, and restart the workers with it."
+
+      - alert: MeshBackupOld
+        expr: time() - max by (job) (mesh_backup_last_success_timestamp_seconds) > 25 * 3600
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The mesh has no backup from the last 25 hours."
+          description: "Read the output of `mesh backup`, or schedule it with `--every`."

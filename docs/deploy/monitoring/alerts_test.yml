@@ -246,3 +246,17 @@ tests:
             exp_annotations:
               summary: "The worker token fleet expires within two weeks."
               description: "Create another with `mesh invite --workers`, and restart the workers with it."
+
+  - interval: 1m
+    input_series:
+      - {series: 'mesh_backup_last_success_timestamp_seconds{job="mesh",peer="anna"}', values: '570x1600'}
+      - {series: 'mesh_backup_last_success_timestamp_seconds{job="mesh",peer="bert"}', values: '0x1600'}
+    alert_rule_test:
+      - {alertname: MeshBackupOld, eval_time: 1539m, exp_alerts: []}
+      - alertname: MeshBackupOld
+        eval_time: 1540m
+        exp_alerts:
+          - exp_labels: {job: mesh, severity: warning}
+            exp_annotations:
+              summary: "The mesh has no backup from the last 25 hours."
+              description: "Read the output of `mesh backup`, or schedule it with `--every`."

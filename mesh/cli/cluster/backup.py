@@ -132,6 +132,7 @@ def _take(target: str, keep: int | None, wait_s: float, folder: Path | None, as_
     if keep:
         verify(Backup(store, manifest.backup))
         deleted = prune(store, manifest, keep)
+    _note(folder, manifest)
     row = _row_of(manifest)
     if as_json:
         print_json({**row, "deleted": deleted})
@@ -140,6 +141,17 @@ def _take(target: str, keep: int | None, wait_s: float, folder: Path | None, as_
         stored = f"{row['bytes']:,} bytes in {target}"
         print(f"took the backup {manifest.backup} ({stored}){older}", flush=True)
     _warn_of_gaps(manifest)
+
+
+def _note(folder: Path | None, manifest: "Manifest") -> None:
+    from mesh.local.ipc.discovery import NoMesh, find_folder
+    from mesh.storage.last_backup import note_backup
+    from protocols.errors import MeshError
+
+    try:
+        note_backup(find_folder(folder), manifest.started_wall_ns // 10**9)
+    except (MeshError, NoMesh, OSError) as error:
+        say(f"mesh: warning: the backup is complete, but the metrics will not show it: {error}")
 
 
 def _verify(target: str, chosen: str | None, max_age: float | None, as_json: bool) -> None:

@@ -5,6 +5,7 @@ import json
 import random
 from collections.abc import Iterator
 from contextlib import closing
+from datetime import datetime
 from pathlib import Path
 
 import msgspec
@@ -15,6 +16,7 @@ from mesh.backup.reader import Backup, backup_ids, backup_store, open_backup
 from mesh.backup.taking import take_backup
 from mesh.client import Refused
 from mesh.runtime.backups.source import SPOOLS_LIMIT
+from mesh.telemetry.health_metrics import of_backups
 from protocols.backups import PIECE_BYTES
 from protocols.tasks.actors.channels import INCOMING, OUTGOING
 from tests.support.processes.rig import AGENTS, LocalMesh, local_mesh, until
@@ -142,6 +144,8 @@ def test_a_schedule_outlasts_a_broken_target_and_deletes_old_backups(mesh, tmp_p
         finally:
             running.terminate()
     assert second["deleted"] == [first["backup"]]
+    assert of_backups(mesh.path)[2] >= datetime.fromisoformat(second["taken"]).timestamp()
+    assert of_backups(tmp_path)[2] == 0
 
 
 @pytest.mark.slow
