@@ -19,8 +19,9 @@ T = TypeVar("T")
 
 SLICE_KEYS, SLICE_BYTES = 512, 2 * 1024 * 1024
 """What is read in one turn of the event loop."""
-SLICES = 2
-"""The index takes this many slices at once. Its thread slows the event loop down meanwhile."""
+SLICES = 8
+"""How many slices are read before the index takes them. Reading is the quicker part, so this lets
+a search reach the end of the changes while writes arrive as fast as the index can take them."""
 COMPARED_KEYS = 1024
 CLOCK_STEP_MS = 1000
 """If the clock goes back further, expired entries may have returned."""
@@ -69,15 +70,15 @@ class Follower:
             wall_ms = min(begun_ms, self._wall_ms())
             outdated = await self._runner.run(partial(self._outdated, wall_ms, pheromones))
             self._stale = deque(dict.fromkeys([*self._stale, *outdated]))
-            while not await self.advance():
+            while not await self.advance(SLICES):
                 pass
             if len(outdated) < COMPARED_KEYS:
                 return
 
-    async def advance(self) -> bool:
+    async def advance(self, slices: int) -> bool:
         """Does a portion of the work on an open index, and returns whether that was all."""
         is_complete = False
-        while self._slices < SLICES:
+        while self._slices < slices:
             self._check_position()
             if self._stale:
                 for _ in range(self._read_slice(self._stale)):

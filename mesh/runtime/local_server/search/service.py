@@ -14,7 +14,7 @@ from typing import Any, TypeVar
 import msgspec
 import trio
 
-from mesh.runtime.local_server.search.follower import Follower
+from mesh.runtime.local_server.search.follower import SLICES, Follower
 from mesh.runtime.local_server.search.index import SearchIndex
 from mesh.runtime.local_server.search.query import query_of
 from mesh.runtime.local_server.search.scrub import scrub
@@ -224,7 +224,7 @@ class SearchService(InlineSearch):
                     self._settled_for = 0
                     await self._delete_if_damaged()
                     await self.run(self._index.open)
-                    is_complete = await self._follower.advance()
+                    is_complete = await self._follower.advance(SLICES // 4)
             except Damaged as error:
                 self.discard(str(error))
             except Refused as error:

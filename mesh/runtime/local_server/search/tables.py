@@ -11,7 +11,7 @@ from typing import Any
 
 import msgspec
 
-FORMAT = 1
+FORMAT = 2
 """Raise this when the tables or the meaning of their rows change. Peers then rebuild the index."""
 STATEMENT_ROWS = (1024, 256, 64, 16, 4, 1)
 """Inserts have only these sizes, so that their prepared statements are reused."""

@@ -18,7 +18,13 @@ _UNSPACED = re.compile(
     "\u3005-\u3007\u3041-\u3096\u30a1-\u30fa\u30fc\uac00-\ud7a3"  # kana and Hangul
     "\u3400-\u4dbf\u4e00-\u9fff\uf900-\ufaff\U00020000-\U000323af]+"  # Han
 )
-_INVISIBLE = re.compile("[\xad\ufe00-\ufe0f\U000e0100-\U000e01ef]")
+_INVISIBLE = re.compile("[\xad\u20e3\ufe00-\ufe0f\U000e0100-\U000e01ef]")
+_PLAIN = {
+    "ł": "l", "ø": "o", "đ": "d", "ð": "d", "ħ": "h", "ŧ": "t", "\u0131": "i", "æ": "ae", "œ": "oe",
+    "þ": "th",
+}  # fmt: skip
+"""Unicode does not decompose these Latin letters, so FTS5 leaves them as they are."""
+_UNUSUAL = re.compile(rf"[^\x00-\x7f\w]|[{''.join(_PLAIN)}]")
 
 
 def text_of(value: Any) -> str:
@@ -46,7 +52,13 @@ def terms_of(text: str) -> list[str]:
 
 
 def _folded(text: str) -> str:
-    return unicodedata.normalize("NFKC", _INVISIBLE.sub("", text)).casefold()[:CHARACTERS_LIMIT]
+    text = unicodedata.normalize("NFKC", _INVISIBLE.sub("", text)).casefold()[:CHARACTERS_LIMIT]
+    return _UNUSUAL.sub(_plain, text)
+
+
+def _plain(found: re.Match[str]) -> str:
+    """Also turns symbols into spaces, because FTS5 takes those after Unicode 6.1 for letters."""
+    return found[0] if unicodedata.category(found[0])[0] == "M" else _PLAIN.get(found[0], " ")
 
 
 def _pairs(run: str) -> str:

@@ -162,10 +162,7 @@ def test_pheromones_and_the_entries_of_stores_stay_out_of_other_searches(board):
 
 
 @pytest.mark.usefixtures("small_portions")
-def test_callers_are_told_to_come_again_during_a_long_build_which_loses_no_work(
-    board, reads, monkeypatch
-):
-    monkeypatch.setattr(follower, "SLICES", 8)
+def test_callers_are_told_to_come_again_during_a_long_build_which_loses_no_work(board, reads):
     fill(board, 150)
     board.start(SlowDisk)
     refusals = []

@@ -7,6 +7,8 @@ from tests.unit.mesh.runtime.local_server.search.searched_board import put
 TEXTS = {
     "en": {"title": "Refunds", "parts": [{"body": "a customer's order ❤️arrived"}]},
     "de": "Café an der Straße",
+    "latin": "Łódź, Søren, Đà Nẵng, İzmir, cœur",
+    "symbols": "great🥳party for 500₽",
     "ru": "Возврат денег",
     "zh": "我想申请iPhone退款。猫很好",
     "ja": "東京でコーヒーを飲む",
@@ -22,6 +24,8 @@ TEXTS = {
     [
         ("en", ["refunded", "ARRIVE", 'order" AND "x', "text:order", "-order", "order\0x"]),
         ("de", ["cafe", "cafe\u0301", "STRASSE"]),
+        ("latin", ["lodz", "ŁÓDŹ", "soren", "da", "nang", "izmir", "coeur"]),
+        ("symbols", ["party", "great🥳", "500"]),
         ("ru", ["возврат"]),
         ("zh", ["退款", "猫", "iphone", "如何申请退款"]),
         ("ja", ["東京", "ｺｰﾋｰ"]),
