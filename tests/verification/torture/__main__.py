@@ -19,6 +19,7 @@ from pathlib import Path
 import msgspec
 
 from tests.support.paths import ROOT
+from tests.support.releases.release import THIRD
 from tests.verification.torture import report, sandbox
 from tests.verification.torture.history import HISTORY
 from tests.verification.torture.nemesis import FAULTS, PLANS
@@ -65,6 +66,8 @@ def _run_plans(given: argparse.Namespace, parser: argparse.ArgumentParser) -> in
 
 
 def _run(folder: Path, settings: Settings) -> None:
+    if settings.plan == "deploys":
+        THIRD.installed()  # The sandbox reaches no package index.
     (folder / "disks").mkdir(parents=True)
     (folder / SETTINGS).write_bytes(msgspec.json.encode(settings))
     (folder / HISTORY).touch()
@@ -114,7 +117,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--seconds", type=_positive, default=300, help="for how long faults begin in a plan (300)")
     add("--rate", type=_positive, default=3, help="operations a second (3)")
     add("--backlog", type=int, default=0, metavar="N", help="tasks that wait meanwhile (none)")
-    add("--workers", type=int, default=20, metavar="N", help="in the plan maintenance (20)")
+    add("--workers", type=int, default=20, metavar="N", help="in maintenance and deploys (20)")
     add("--patience", type=_positive, default=180, help="seconds to wait without progress (180)")
     add(
         "--no-shared-keys",
@@ -130,6 +133,7 @@ def _parser() -> argparse.ArgumentParser:
         metavar="LINE",
         help="a line for each peer's mesh.toml; may be repeated",
     )
+    add("--no-upgrade", dest="upgrades", action="store_false", help="deploys stays on cc0032d2")
     add("--out", type=Path, metavar="FOLDER", help="a new folder; by default in build/torture")
     add("--check", type=Path, metavar="FOLDER", help="give the verdict on an earlier run")
     add("--story", metavar="OPERATION", help="with --check: tell what happened to one operation")

@@ -33,6 +33,7 @@ GUARANTEES = {
     "two-tasks": "One key is one task: it has one id and one input.",
     "two-results": "A task has one result, which is the same for every client at every peer.",
     "effect-repeated": "A step that is not repeatable runs at most once.",
+    "work-repeated": "A deploy makes no step and no task run twice.",
     "step-changed": "A step whose value a workflow has used keeps that value.",
     "step-repeated": "A step whose value a workflow has used does not run in a later attempt.",
     "wrong-result": "A result comes from an execution of its own task.",
@@ -288,6 +289,9 @@ def _check_steps(executions: list[Execution], results: list[object]) -> Findings
     effects = [execution for execution in executions if execution.what == "effect"]
     if len(effects) > 1:
         yield "effect-repeated", f"it ran at {', '.join(effect.host for effect in effects)}"
+    for number, count in Counter(e.number for e in executions if e.what == "once").items():
+        if count > 1:
+            yield "work-repeated", f"step {number} began {count} times"
     values = defaultdict(set)
     for seen in [each.seen for each in executions] + [_field(each, "seen", []) for each in results]:
         for place, value in enumerate(seen):

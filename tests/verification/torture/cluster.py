@@ -44,6 +44,7 @@ class Cluster:
     """
 
     runs_agents = True
+    drain_s = DRAIN_S
 
     def __init__(
         self, run: Path, recorder: Recorder, patience_s: float, settings: list[str]
@@ -78,10 +79,10 @@ class Cluster:
         self.start([founder])
         self.grow()
 
-    def grow(self) -> None:
+    def grow(self, size: int = SIZE) -> None:
         """Adds new hosts until the cluster has its full size."""
         inviter, newcomers = self.having("up")[0], []
-        while len(self.members) < SIZE:
+        while len(self.members) < size:
             token = json.loads(self._invite(inviter))["token"]
             newcomers.append(host := self._add_host())
             try:
@@ -131,7 +132,7 @@ class Cluster:
         return ""
 
     def _add_host(self) -> Host:
-        host = Host(self._run, len(self.hosts) + 1, self._settings, self.runs_agents)
+        host = Host(self._run, len(self.hosts) + 1, self._settings, self.runs_agents, self.drain_s)
         host.release = self.release
         self.hosts.append(host)
         return host
@@ -214,7 +215,7 @@ class Cluster:
             time.sleep(gap_s)
         for host in running:
             try:
-                is_clean = host.process.wait(DRAIN_S + PROCESS_S) == 0
+                is_clean = host.process.wait(self.drain_s + PROCESS_S) == 0
             except subprocess.TimeoutExpired:
                 is_clean = False
             if not is_clean:

@@ -19,6 +19,7 @@ class Worker:
         self.name = f"w{number}"
         self.process: subprocess.Popen[bytes] | None = None
         self._agents, self._log = run / "agents.py", run / "hosts" / f"{self.name}.log"
+        self.drain_s, self._starts = DRAIN_S, 0
         self._ready = SCRATCH / f"{self.name}.ready"
         add_host(self.name, address, SWITCH, f"to-{self.name}")
 
@@ -28,11 +29,12 @@ class Worker:
 
     def launch(self, token: str, peer: Host) -> None:
         """Starts a worker of the peer's release, which is told that one address."""
-        self._ready.unlink(missing_ok=True)
+        self._starts += 1  # The previous worker may still be draining.
+        self._ready = SCRATCH / f"{self.name}-{self._starts}.ready"
         command = command_in(
             self.name,
             *("worker", "--agents", str(self._agents), "--name", self.name),
-            *("--connect", f"{peer.address}:{PORTS[0]}", "--drain", f"{DRAIN_S}s"),
+            *("--connect", f"{peer.address}:{PORTS[0]}", "--drain", f"{self.drain_s}s"),
             *("--ready-file", str(self._ready)),
         )
         environment = os.environ | peer.release | {"MESH_WORKER_TOKEN": token, ON_WORKER: "1"}

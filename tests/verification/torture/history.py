@@ -105,6 +105,7 @@ class Execution(msgspec.Struct, omit_defaults=True):
 
     Attributes:
         what: "effect" is a step that is marked as not repeatable.
+            "once" is any work in a plan without failures, with the `number` of its step.
         nonce: drawn by this execution and returned by it.
         value: the input that tells rival submissions of one key apart.
         seen: the values of the steps before it, as its attempt was given them.
@@ -117,7 +118,7 @@ class Execution(msgspec.Struct, omit_defaults=True):
     operation: str
     what: Literal[
         "work", "step", "effect", "pay", "limited", "count", "published", "delivered", "handled",
-        "enter", "leave", "bid", "advise", "start", "read", "end",
+        "enter", "leave", "bid", "advise", "start", "read", "end", "once",
     ]  # fmt: skip
     time: float
     nonce: str

@@ -43,7 +43,12 @@ class Host:
     """
 
     def __init__(
-        self, run: Path, number: int, settings: list[str], runs_agents: bool = True
+        self,
+        run: Path,
+        number: int,
+        settings: list[str],
+        runs_agents: bool = True,
+        drain_s: int = DRAIN_S,
     ) -> None:
         assert number <= HOSTS_LIMIT, "the subnet has no address left: make the run shorter"
         self.name = f"h{number}"
@@ -62,7 +67,7 @@ class Host:
         self._settings = [
             f'dir = "{self.folder}"',
             f"agents = [{json.dumps(str(run / 'agents.py'))}]" if runs_agents else "",
-            f"drain = {DRAIN_S}",
+            f"drain = {drain_s}",
             *settings,
         ]
 

@@ -54,6 +54,11 @@ PLANS = {
         "upgrades, moves, a far host and a restore, with all agents on workers",
         (*MAINTENANCE, "kill_one", "pause_one", "split"),
     ),
+    "deploys": Plan(
+        "an upgrade from cc0032d2, polite restarts, reloads and scaling, which must harm nothing",
+        ("restart_peers", "restart_workers", "restart_gateways", "reload", "scale"),
+        ("upgrade",),
+    ),
 }
 
 

@@ -18,6 +18,7 @@ import msgspec
 from tests.verification.torture import agents
 from tests.verification.torture.backlog import Backlog
 from tests.verification.torture.cluster import Cluster, Stuck
+from tests.verification.torture.deploys import LONG_S, RUN_S, DeployedCluster, DeployLoad, Deploys
 from tests.verification.torture.history import Event, Record, Recorder
 from tests.verification.torture.maintenance import MaintainedCluster, Maintenance
 from tests.verification.torture.nemesis import Nemesis, plan_named
@@ -41,6 +42,7 @@ class Settings(msgspec.Struct, frozen=True):
     peer_settings: list[str]
     backlog: int
     workers: int
+    upgrades: bool = True
 
 
 class Progress(Recorder):
@@ -73,6 +75,9 @@ def run(folder: Path) -> None:
     os.environ["XDG_RUNTIME_DIR"] = str(SCRATCH)
     is_maintenance = settings.plan == "maintenance"
     given = (folder, progress, settings.patience, settings.peer_settings)
+    if settings.plan == "deploys":
+        run_deploys(DeployedCluster(*given, settings.workers), progress, settings)
+        return
     cluster = MaintainedCluster(*given, settings.workers) if is_maintenance else Cluster(*given)
     shares_keys = plan.shares_keys and settings.shares_keys
     workload = Workload(folder, cluster, progress, settings.seed, shares_keys)
@@ -102,6 +107,25 @@ def run(folder: Path) -> None:
     backlog.audit()
     with contextlib.suppress(Stuck):
         cluster.restart_crashed()
+    cluster.note("finished")
+    cluster.shut_down()
+
+
+def run_deploys(cluster: DeployedCluster, progress: Progress, settings: Settings) -> None:
+    plan, load = plan_named(settings.plan), DeployLoad(cluster, progress, settings.seed)
+    operator = Deploys(cluster, load, settings.seed)
+    cluster.note("founding")
+    cluster.found()
+    with contextlib.suppress(Stuck):
+        cluster.wait_for_copies()
+        load.start(settings.rate)
+        if settings.upgrades:
+            operator.open_with(plan)
+        load.longest_s = min(LONG_S, max(RUN_S, int(settings.seconds / 2)))
+        operator.carry_out(plan, settings.seconds)
+    cluster.note("settling")
+    load.settle()
+    cluster.await_stopped_workers()
     cluster.note("finished")
     cluster.shut_down()
 

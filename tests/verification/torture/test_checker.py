@@ -8,6 +8,7 @@ from tests.verification.torture.history import (
     SCHEDULE,
     Board,
     Event,
+    Execution,
     History,
     Operation,
     Request,
@@ -276,6 +277,10 @@ BROKEN = {
     ),
     "a filter is ignored": ("reaction-unfounded", TWO_PUTS + reacted("plain-1", 3, "escalate")),
     "a healthy peer takes no work": ("unavailable", [Event("no service", 5, ["h1"])]),
+    "a deploy repeats a step": (
+        "work-repeated",
+        [Operation("op", "job", 0), *(Execution("op", "once", 1, nonce, "t") for nonce in "ab")],
+    ),
     "a peer crashes": ("peer-failed", [Event("crashed", 5, ["h1"])]),
     "copies do not come back": ("operator-stuck", [Event("stuck", 5, ["h1"])]),
     "the client has a bug": ("client-crashed", [Event("client crashed", 5, operation="op")]),
