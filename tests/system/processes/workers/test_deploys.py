@@ -2,6 +2,7 @@
 
 import signal
 
+import psutil
 import pytest
 
 from tests.support.processes.fleet import first_line, invite, started
@@ -55,3 +56,21 @@ def test_a_workers_attempts_outlive_its_peer(tmp_path, number):
             assert parent.result(PATIENCE_S) == [1, 2]
             assert set(run.result(PATIENCE_S)) == {alone.result(PATIENCE_S)}
             assert starts(tmp_path, *names) == {1}
+
+
+@pytest.mark.slow
+def test_a_stopping_peer_hands_its_own_workflows_over(tmp_path):
+    with local_mesh(tmp_path, 3, [MOVERS]) as mesh:
+        with mesh.client("peer-1") as client:
+            run = client.submit("pay", folder=str(tmp_path)).id
+        until(lambda: (tmp_path / "first").exists() and starts(tmp_path, "first") == {1}, "a step")
+        peer = psutil.Process(int((tmp_path / "first").read_text())).parent()
+        home = next(row["name"] for row in mesh.cli("peers").rows if row["pid"] == peer.pid)
+        peer.terminate()
+        with mesh.client("peer-2" if home == "peer-1" else "peer-1") as client:
+            client.call("draw")
+            mesh.cli("peers")  # The peer answers this only after it has taken the signal.
+            (tmp_path / "go").touch()
+            until(lambda: client.task(run)["state"] == "done", "the run")
+        assert (tmp_path / "first").read_text() != (tmp_path / "second").read_text()
+        assert starts(tmp_path, "first", "second") == {1}

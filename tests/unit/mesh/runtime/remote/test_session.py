@@ -1,0 +1,83 @@
+"""What a supervisor repeats for a new peer, and when its attempts cannot move."""
+
+import msgspec
+import pytest
+
+from mesh.local import messages as local
+from mesh.local.ipc.codec import LENGTH_BYTES, pack
+from mesh.runtime.remote import session as module
+from mesh.runtime.remote.session import Header, Session
+
+JOB = local.LocalJob(job=7, task="t", attempt=1, skill="s", version="1", input=local.NIL)
+STOP = pack(local.Stop(jobs=[7], reason="cancelled"))
+
+
+def tell(method, message):
+    frame = pack(message)
+    return method(msgspec.msgpack.decode(frame[LENGTH_BYTES:], type=Header), frame, 0.0)
+
+
+def running(job=JOB):
+    session = Session()
+    tell(session.received, local.Run(jobs=[job]))
+    return session
+
+
+def repeated(session):
+    session.begin(0.0)
+    session.to_peer.clear()
+    tell(session.received, local.Brought(7, [JOB]))
+    return bytes(session.to_peer)
+
+
+def step(number):
+    return local.Keep(number, "t", 1, str(number), "note", "pay")
+
+
+def test_only_unanswered_steps_are_repeated():
+    session = running()
+    tell(session.sent, step(1))
+    tell(session.sent, step(2))
+    tell(session.received, local.Kept(1, []))
+    assert (repeated(session), session.is_arriving) == (pack(step(2)), False)
+
+
+def test_a_child_ends_under_the_name_that_the_first_peer_gave_it():
+    def ended(name):
+        return local.Settled([local.SettledTask("c", "done", custodian=name)])
+
+    session = running()
+    call = local.Submit(1, "s", [local.NIL], parent="t", attempt=1, places=["1"])
+    tell(session.sent, call)
+    tell(session.received, local.Accepted(1, ["c"], "old"))
+    assert (repeated(session), session.is_arriving) == (pack(call), True)
+    assert tell(session.received, local.Accepted(1, ["c"], "new")) == b""
+    assert tell(session.received, ended("new")).endswith(pack(ended("old")))
+    assert repeated(session) == b""
+
+
+@pytest.mark.parametrize("is_answered", [True, False])
+def test_an_attempt_that_the_new_peer_does_not_get_is_stopped(is_answered):
+    session = running()
+    session.begin(0.0)
+    assert (tell(session.received, local.Brought(7)) if is_answered else session.give_up()) == STOP
+    assert (session.stopping, session.is_arriving) == ({7}, False)
+
+
+@pytest.mark.parametrize("token", [0, 5])
+def test_a_write_prevents_a_move_until_it_is_answered_or_for_good_under_a_lease(token):
+    session = running(msgspec.structs.replace(JOB, fencing_token=token))
+    tell(session.sent, local.Ask(1, "board.write"))
+    assert not session.can_move(0.0)
+    tell(session.received, local.Answer(request=1, value=local.NIL))
+    assert session.can_move(0.0) == (not token)
+
+
+@pytest.mark.parametrize("limit", ["KEPT_BYTES", "KEPT_LIMIT"])
+def test_an_attempt_whose_requests_were_not_all_kept_does_not_move(monkeypatch, limit):
+    monkeypatch.setattr(module, limit, 0)
+    session = running()
+    tell(session.sent, step(1))
+    assert not session.can_move(0.0)
+    tell(session.sent, local.Ended([local.JobEnd(job=7, status="ok")]))
+    assert session.can_move(0.0)
