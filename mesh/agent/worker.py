@@ -444,7 +444,7 @@ class Worker:
                     self._forget(end.job)
                 self._outbox.flush()
                 if hand_over:
-                    self._loop.post_or_call(runner.hand_over, mine)
+                    self._loop.post(runner.hand_over, mine)
 
     def _give_up_quote(self, job: int) -> None:
         """Have this process replaced before hanging quote handlers take all their slots."""

@@ -781,8 +781,7 @@ class Attempts:
         attempt.peer, attempt.slots, attempt.seen, attempt.adrift_until = peer, None, now, 0
         attempt.has_moved = attempt.is_heard = True
         self._dirty[task.pool] = None
-        if task.partition != LOCAL:
-            self._outbox.touch(task)
+        self._outbox.touch(task)
 
     # Losses.
 

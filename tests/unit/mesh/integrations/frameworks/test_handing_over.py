@@ -27,10 +27,12 @@ def test_one_branch_begins_nothing_while_the_step_of_another_finishes():
     ended = []
 
     async def body(ctx):
+        scheduler = step_runner_of(ctx).scheduler
+
         async def pay(name, seconds):
             await asyncio.sleep(seconds)
             if not ended:
-                step_runner_of(ctx).scheduler.hand_over()
+                scheduler.hand_over()
             ended.append(name)
 
         async def branch(name, seconds):
