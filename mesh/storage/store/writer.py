@@ -62,6 +62,7 @@ _UPSERT = """
     INSERT INTO rows (key, crc, value) VALUES {}
     ON CONFLICT (key) DO UPDATE SET crc = excluded.crc, value = excluded.value
 """
+_FILE_BYTES = "SELECT page_count * page_size FROM pragma_page_count, pragma_page_size"
 _DELETE_KEYS = "DELETE FROM rows WHERE key IN ({})"
 _DELETE_RANGE = "DELETE FROM rows WHERE key >= ? AND key < ?"
 _HAS_ROWS = "EXISTS (SELECT 1 FROM rows WHERE key >= ? AND key < ?)"
@@ -117,7 +118,7 @@ class StoreWriter:
         self.is_copy = False
         self.has_dropped_rows = True
         self.latest_syncs_s = [math.inf] * SYNCS_TIMED
-        self._is_busy = False
+        self._is_sparing = False
         self._rested_at = self._synced_at = 0.0
         self._noted_stamp = ""
         self._stamp = Stamp(path)
@@ -270,10 +271,18 @@ class StoreWriter:
             database.unwatch()
 
     def _follow_load(self) -> None:
-        is_busy = self._rested_at > time.monotonic() + BURST_S
-        if is_busy != self._is_busy:
-            self._is_busy = is_busy
-            self._database.secure_delete("FAST" if is_busy else "ON")
+        is_sparing = self._rested_at > time.monotonic() + BURST_S or self._lacks_room_to_overwrite()
+        if is_sparing != self._is_sparing:
+            self._is_sparing = is_sparing
+            self._database.secure_delete("FAST" if is_sparing else "ON")
+
+    def _lacks_room_to_overwrite(self) -> bool:
+        """Overwritten pages go through the log, and one write may free most of a blackboard."""
+        if self._database.kind is STORE:
+            return False
+        disk = os.fstatvfs(self._log)
+        [(file_bytes,)] = self._database.execute(_FILE_BYTES).fetchall()
+        return bool(disk.f_bavail * disk.f_frsize < 2 * file_bytes)
 
     def _commit(self, statements: Iterable[Statement], sync: bool) -> None:
         database, started = self._database, time.monotonic()
