@@ -12,6 +12,7 @@ from typing import Any
 
 from prometheus_client.core import Metric
 
+from mesh.local.ipc.discovery import disk_fault
 from mesh.storage.last_backup import last_backup_s
 from protocols.quorum import quorum
 
@@ -23,6 +24,10 @@ GAUGES = {
     "mesh_peer_ready": "1 if the peer passes its readiness probe, else 0.",
     "mesh_disk_free_bytes": "Bytes that are free on the file system of the peer's folder.",
     "mesh_disk_size_bytes": "Size in bytes of the file system of the peer's folder.",
+    "mesh_disk_failed": "1 if the peer has stopped on damage or an error of its disk, else 0.",
+    "mesh_disk_sync_seconds": "Duration of the shortest of the store's latest syncs.",
+    "mesh_disk_damage_timestamp_seconds": "When the peer last gave up a damaged replica, or 0.",
+    "mesh_partition_damaged": "1 if the partition has unreadable or differing replicas, else 0.",
     "mesh_credential_expiry_timestamp_seconds": "When the peer's credential expires.",
     "mesh_credential_renewal_timestamp_seconds": "When the peer's credential is due for renewal.",
     "mesh_worker_token_expiry_timestamp_seconds": "When the last worker token of a name expires.",
@@ -50,6 +55,7 @@ def families(samples: Iterable[tuple[str, Sample]]) -> Iterable[Metric]:
 
 def of_disk(folder: Path) -> Iterator[Sample]:
     """Measure the file system of a peer's folder."""
+    yield "mesh_disk_failed", {}, bool(disk_fault(folder))
     with contextlib.suppress(OSError):
         usage = shutil.disk_usage(folder)
         yield "mesh_disk_free_bytes", {}, usage.free
@@ -59,6 +65,10 @@ def of_disk(folder: Path) -> Iterator[Sample]:
 def of_peer(status: Row, ready: Row, trust: Row) -> Iterator[Sample]:
     """Describe one peer by its answers to these three requests. A missing answer is empty."""
     yield "mesh_peer_ready", {}, ready.get("why") == ""
+    if disk := status.get("disk"):
+        yield "mesh_disk_damage_timestamp_seconds", {}, disk["damaged_at"]
+        if disk["sync_seconds"] is not None:
+            yield "mesh_disk_sync_seconds", {}, disk["sync_seconds"]
     if expiry := status.get("credential_ends"):
         yield "mesh_credential_expiry_timestamp_seconds", {}, expiry
     if trust:
@@ -81,6 +91,9 @@ def of_partitions(rows: list[Row]) -> Iterator[Sample]:
     for row in rows:
         labels = {"partition": str(row["partition"])}
         yield "mesh_partition_quorum", labels, row["leader"] is not None
+        if (checksums := row.get("checksums")) is not None:
+            is_damaged = bool(row["damaged"]) or len(set(checksums.values())) > 1
+            yield "mesh_partition_damaged", labels, is_damaged
         if voters := set(row["voters"]):
             yield "mesh_partition_voters", labels, len(voters)
             yield "mesh_partition_voters_alive", labels, len(voters - set(row["silent"]))

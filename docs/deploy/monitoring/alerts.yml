@@ -146,3 +146,35 @@ groups:
         annotations:
           summary: "The mesh has no backup from the last 25 hours."
           description: "Read the output of `mesh backup`, or schedule it with `--every`."
+
+      - alert: MeshDiskFailed
+        expr: mesh_disk_failed == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.peer }} has stopped because of its disk."
+          description: "Run `mesh doctor` on its host."
+
+      - alert: MeshDiskSlow
+        expr: mesh_disk_sync_seconds > 0.25
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.peer }} takes over 250 ms for each sync."
+          description: "Check the disk, and what else uses it."
+
+      - alert: MeshDiskDamaged
+        expr: time() - (mesh_disk_damage_timestamp_seconds > 0) < 86400
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.peer }} has given up a damaged replica."
+          description: "The other peers rebuild it. Check the disk."
+
+      - alert: MeshPartitionDamaged
+        expr: max by (job, partition) (mesh_partition_damaged) == 1
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "Partition {{ $labels.partition }} has damaged or differing replicas."
+          description: "Run `mesh doctor` before you restart any peer."

@@ -260,3 +260,55 @@ tests:
             exp_annotations:
               summary: "The mesh has no backup from the last 25 hours."
               description: "Read the output of `mesh backup`, or schedule it with `--every`."
+
+  - interval: 1m
+    input_series:
+      - {series: 'mesh_disk_failed{job="mesh",peer="anna"}', values: '0x9 1x60'}
+    alert_rule_test:
+      - {alertname: MeshDiskFailed, eval_time: 10m, exp_alerts: []}
+      - alertname: MeshDiskFailed
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: mesh, peer: anna, severity: critical}
+            exp_annotations:
+              summary: "anna has stopped because of its disk."
+              description: "Run `mesh doctor` on its host."
+
+  - interval: 1m
+    input_series:
+      - {series: 'mesh_disk_sync_seconds{job="mesh",peer="anna"}', values: '0.01x9 0.5x60'}
+    alert_rule_test:
+      - {alertname: MeshDiskSlow, eval_time: 19m, exp_alerts: []}
+      - alertname: MeshDiskSlow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {job: mesh, peer: anna, severity: warning}
+            exp_annotations:
+              summary: "The disk of anna takes over 250 ms for each sync."
+              description: "Check the disk, and what else uses it."
+
+  - interval: 1m
+    input_series:
+      - {series: 'mesh_disk_damage_timestamp_seconds{job="mesh",peer="anna"}', values: '0x9 600x60'}
+    alert_rule_test:
+      - {alertname: MeshDiskDamaged, eval_time: 10m, exp_alerts: []}
+      - alertname: MeshDiskDamaged
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {job: mesh, peer: anna, severity: warning}
+            exp_annotations:
+              summary: "anna has given up a damaged replica."
+              description: "The other peers rebuild it. Check the disk."
+
+  - interval: 1m
+    input_series:
+      - {series: 'mesh_partition_damaged{job="mesh",partition="3"}', values: '0x9 1x60'}
+    alert_rule_test:
+      - {alertname: MeshPartitionDamaged, eval_time: 24m, exp_alerts: []}
+      - alertname: MeshPartitionDamaged
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {job: mesh, partition: "3", severity: critical}
+            exp_annotations:
+              summary: "Partition 3 has damaged or differing replicas."
+              description: "Run `mesh doctor` before you restart any peer."

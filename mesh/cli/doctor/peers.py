@@ -14,7 +14,7 @@ from mesh.cli.doctor.folder import door
 from mesh.cli.observe.suspects import suspects
 from mesh.cli.terminal.hosting_limits import FORBIDDEN_REMEDY
 from mesh.local.errors import counted
-from mesh.local.ipc.discovery import DAMAGED_FILE, REVOKED_FILE, read_note
+from mesh.local.ipc.discovery import DAMAGED_FILE, DISK_FAILED_FILE, REVOKED_FILE, read_note
 from mesh.local.requests.partition_status import named
 from mesh.local.wording.drain_warnings import may_hold_replicas
 
@@ -51,6 +51,7 @@ class Seen(msgspec.Struct):
     answered_s: float = 0.0
     clock_off_s: float = 0.0
     revoked: str = ""
+    disk_error: str = ""
     damaged: str = ""
 
 
@@ -68,6 +69,7 @@ def _ask(folder: Any, entry: Any) -> Seen:
         place = folder.peer_folder(entry.name).path
         seen.revoked = read_note(place / REVOKED_FILE)
         seen.damaged = read_note(place / DAMAGED_FILE)
+        seen.disk_error = read_note(place / DISK_FAILED_FILE)
         return seen
     seen.is_paused = bool(seen.pid) and is_paused(seen.pid)
     if seen.is_paused:
@@ -150,6 +152,11 @@ def _state(peer: Seen, others_run: bool) -> Finding:
             "peer", peer.name, "problem", "stopped because its data is damaged", peer.damaged,
             "repair it as that message says, then run `mesh up`; this is reported until the peer "
             "runs again",
+        )  # fmt: skip
+    if peer.disk_error:
+        return Finding(
+            "peer", peer.name, "problem", "stopped because its disk failed", peer.disk_error,
+            "do what that message says, then run `mesh up`",
         )  # fmt: skip
     if peer.pid is None:
         if not others_run:

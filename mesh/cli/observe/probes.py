@@ -38,7 +38,7 @@ def ready(
 
 
 def _probe(probe: str, name: str | None, timeout_s: float, at: Path | None, as_json: bool) -> None:
-    from mesh.local.ipc.discovery import find_folder, read_mesh
+    from mesh.local.ipc.discovery import disk_fault, find_folder, read_mesh
 
     folder = find_folder(at, guess=False)
     known = read_mesh(folder).peers
@@ -47,6 +47,9 @@ def _probe(probe: str, name: str | None, timeout_s: float, at: Path | None, as_j
         names = ", ".join(entry.name for entry in known) or "none"
         fail(f"{folder} has no such peer to probe; its peers are: {names}", USAGE)
     problems = {entry.name: _problem(probe, entry.socket, timeout_s) for entry in peers}
+    for peer in problems:
+        if problems[peer] and (fault := disk_fault(folder / "peers" / peer)):
+            problems[peer] += f": {fault}"
     for peer, why in problems.items():
         if as_json:
             print_json({"name": peer, "probe": probe, "ok": not why, "why": why or None})

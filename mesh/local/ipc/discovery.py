@@ -23,6 +23,8 @@ MESH_FOLDER = ".mesh"
 MESH_FILE = "mesh.json"
 LOCK_FILE = "lock"
 REVOKED_FILE = "revoked"
+DISK_FAILED_FILE = "disk-failed"
+"""In a peer's folder: the error of the disk that ended its last run."""
 DAMAGED_FILE = "damaged"
 RESTARTING_FILE = "restarting"
 """In a peer's folder: notes that say why it has stopped."""
@@ -182,6 +184,11 @@ def refuse_revoked(folder: Path) -> None:
     if peers and all((folder / peer.pid_file).with_name(REVOKED_FILE).exists() for peer in peers):
         names = ", ".join(peer.name for peer in peers)
         raise NoPeer(f"no peer answers ({names}: revoked)\n{AFTER_REVOCATION}")
+
+
+def disk_fault(place: Path) -> str:
+    """Return the damage or the error of the disk that ended a peer's last run, or ""."""
+    return read_note(place / DAMAGED_FILE) or read_note(place / DISK_FAILED_FILE)
 
 
 def read_note(path: Path) -> str:

@@ -20,7 +20,7 @@ import socket
 import sys
 import tempfile
 import time
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any, Protocol
@@ -48,7 +48,15 @@ from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
 from mesh.limits import BOARD_QUOTA
 from mesh.local.exit_statuses import NEEDS_REPAIR, RESTART
-from mesh.local.ipc.discovery import DAMAGED_FILE, RECORDING_MB, PeerEntry, SeedEntry, note_restart
+from mesh.local.ipc.discovery import (
+    DAMAGED_FILE,
+    DISK_FAILED_FILE,
+    RECORDING_MB,
+    PeerEntry,
+    SeedEntry,
+    note_restart,
+    read_note,
+)
 from mesh.local.messages import Welcome
 from mesh.migration.automatic import migrate_if_needed
 from mesh.runtime import builtin_agent, replication
@@ -60,7 +68,8 @@ from mesh.runtime.backups.coordinator import BackupCoordinator
 from mesh.runtime.backups.source import BackupSource
 from mesh.runtime.board_store import BoardStore
 from mesh.runtime.checkpoints import Checkpoints
-from mesh.runtime.driver import Core, Driver, SystemClock, end_hung_process
+from mesh.runtime.disk_health import DiskHealth
+from mesh.runtime.driver import Core, Driver, JournalFailed, SystemClock, end_hung_process
 from mesh.runtime.event_log import Accusations, EventLog
 from mesh.runtime.installed import installed_version
 from mesh.runtime.local_server.cluster.backlog import BacklogService
@@ -121,6 +130,8 @@ from mesh.runtime.workers.forked_worker import ForkedWorker, fork_workers
 from mesh.runtime.workers.host import WorkerHost
 from mesh.runtime.workers.listing import WorkerListing
 from mesh.storage.authority import load_or_renew
+from mesh.storage.damaged_replicas import retire_damaged
+from mesh.storage.errors import StorageFailed
 from mesh.storage.files import write_atomically
 from mesh.storage.folder import MeshFolder
 from mesh.storage.journal import Journal
@@ -173,9 +184,10 @@ def run_peer(path: Path, name: str, serving: Serving = AS_UP) -> int:
         files = [] if entry.python else [each for each in entry.agents if each != PROBE]
         forked = dict(zip(files, fork_workers(len(files)), strict=False))
         migrate_if_needed(folder)
-        with FolderLock(place.path), noting_damage(place.path):
+        with FolderLock(place.path), noting_damage(place.path) as damage:
             _find_temporary_folder(place.path)
-            trio.run(PeerProcess(folder, name, serving, forked).serve)
+            damaged = retire_damaged(folder, name) if damage else []
+            trio.run(PeerProcess(folder, name, serving, forked, damaged).serve)
     except* MeshError as group:
         for error in _leaves(group):
             sys.stderr.write(f"mesh: {name} stops: {error}\n")
@@ -184,16 +196,24 @@ def run_peer(path: Path, name: str, serving: Serving = AS_UP) -> int:
 
 
 @contextlib.contextmanager
-def noting_damage(place: Path) -> Iterator[None]:
-    """Leave a note for `mesh doctor` in a peer's folder if this run ends on damaged data."""
-    note = place / DAMAGED_FILE
-    with contextlib.suppress(OSError):
-        note.unlink()
+def noting_damage(place: Path) -> Iterator[str]:
+    """Leave a note in a peer's folder if this run ends on damaged data or an error of the disk.
+
+    Yields:
+        The last run's note of damage, or "".
+    """
+    earlier = read_note(place / DAMAGED_FILE)
+    for name in (DAMAGED_FILE, DISK_FAILED_FILE):
+        with contextlib.suppress(OSError):
+            (place / name).unlink()
     try:
-        yield
-    except* StorageCorrupt as group:
-        with contextlib.suppress(OSError, MeshError):  # The disk may take nothing any more.
-            write_atomically(note, str(_leaves(group)[0]).encode(errors="replace"))
+        yield earlier
+    except* (StorageCorrupt, StorageFailed, JournalFailed) as group:
+        for error in reversed(_leaves(group)):
+            is_damage = isinstance(error, StorageCorrupt)
+            note = place / (DAMAGED_FILE if is_damage else DISK_FAILED_FILE)
+            with contextlib.suppress(OSError, MeshError):  # The disk may take nothing any more.
+                write_atomically(note, str(error).encode(errors="replace"), durable=is_damage)
         raise
 
 
@@ -250,7 +270,12 @@ class PeerProcess:
     """The parts of one peer, and their order."""
 
     def __init__(
-        self, folder: MeshFolder, name: str, serving: Serving, forked: dict[str, ForkedWorker]
+        self,
+        folder: MeshFolder,
+        name: str,
+        serving: Serving,
+        forked: dict[str, ForkedWorker],
+        damaged: Sequence[int] = (),
     ) -> None:
         """Loads what the peer is from its folder; `forked` wait to be the workers of agent files.
 
@@ -266,6 +291,9 @@ class PeerProcess:
         self._material = load_or_renew(folder, name)
         self._keyring = Ed25519Keyring(self._material.keys.seed, self._material.root)
         self._log = get_logger("mesh.peer").bind(peer=name)
+        self._damaged = damaged
+        if damaged:
+            self._log.warning("damaged-replicas-retired", partitions=damaged)
         self._clock = SystemClock()
         self._watchdog = Watchdog("the disk", end_hung_process)
         self._watchdog.start()
@@ -502,6 +530,9 @@ class PeerProcess:
             )
         )  # fmt: skip
         self._transport.door.accept_workers(remote, self._material.root)
+        self._disk = DiskHealth(
+            self._driver, self._core.partitions, self._store.sync_s, self._damaged
+        )
         self._leaderships = Leaderships(self._driver, self._core)
         self._membership.begin(self._driver, self._transport)
         self._activity = ActivityLog(
@@ -512,6 +543,7 @@ class PeerProcess:
             self._clones,
             self._draining, self._membership, self._invitations, self._ballots, self._board,
             self._addresses, self._member_keys, self._blobs, self._queries, self._questions,
+            self._disk,
             self._teller, self._leaderships, self._departures, self._surveys, self._reports,
             self._queue,
             self._activity, self._ended_runs, self._leaders, self._versions, self._reloads,
@@ -545,6 +577,7 @@ class PeerProcess:
                 self._driver.submit(Announce(self._name, door, self._transport.data_port))
                 self._store.space.measure()
                 nursery.start_soon(self._store.space.run)
+                nursery.start_soon(self._disk.run)
                 known = self._folder.read()
                 seeds = [*self._serving.seeds, *known.seeds]
                 self._driver.submit(Join(contacts(self._name, known.peers, seeds)))
@@ -839,6 +872,7 @@ class PeerProcess:
         own = {"ready": ready, "agents": agents, "ailing": self._workers.ailing}
         own["blobs_lacking_copies"] = self._core.blobs.count_lacking_copies()
         own["starved"] = self._driver.overload.is_starved
+        own["disk"] = self._disk.status(self._driver.overload.is_starved)
         own["forbidden_skills"] = self._workers.forbidden
         own["blackboard"] = self._board_store.status()
         own |= self._store.space.status(self._core, self._views.name_of)

@@ -35,7 +35,9 @@ STORE = FileKind(
         (),  # From version 5 on, there may be access tokens, and runs that their holders own.
         (),  # From version 6 on, the mesh version says which rows there may be.
     ),
-    damage_advice="Check the disk. If `mesh partitions` shows a leader for every partition without "
+    damage_advice="Check the disk, and start the peer again: it gives up the damaged replicas that "
+    "other peers can rebuild. The rest of this applies only if it stops again. "
+    "If `mesh partitions` shows a leader for every partition without "
     "this peer, move the file and its -wal file away, and start the peer again: it joins with new "
     "replicas. Otherwise keep the file, because discarding the stores of a majority of the peers "
     "loses data. In that case delete the file journal.stamp beside each damaged store, start all "
