@@ -286,7 +286,9 @@ class SearchIndex:
 
     def _check_room(self) -> None:
         disk = shutil.disk_usage(self._folder)
-        if disk.free >= min(RESERVE_BYTES, disk.total // RESERVE_SHARE):
+        reserve = min(RESERVE_BYTES, disk.total // RESERVE_SHARE)
+        # New tasks need room beyond the reserve, and what is taken now goes through the log too.
+        if disk.free >= reserve + reserve // 2 + 2 * LOG_BYTES:
             self._bytes_limit = None
             return
         size = self._db.execute("pragma page_count").fetchone()[0] * PAGE_BYTES

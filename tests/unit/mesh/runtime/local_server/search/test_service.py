@@ -109,12 +109,15 @@ def test_a_vector_file_may_be_cut_while_it_is_mapped(board):
     assert board.search(vector=[1, 1]) == found
 
 
-def test_the_index_leaves_the_reserve_of_the_disk_and_catches_up_later(board, monkeypatch):
+@pytest.mark.parametrize(("free", "total"), [(1, 1000), (50e6, 200e6), (600e6, 1e12)])
+def test_the_index_leaves_the_reserve_of_the_disk_and_catches_up_later(
+    board, monkeypatch, free, total
+):
     fill(board, 2)
     board.keys(text="tide")
     with monkeypatch.context() as patch:
         patch.setattr(index, "SMALL_BYTES", 0)
-        patch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=1, total=1000))
+        patch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=free, total=total))
         fill(board, 3)
         with pytest.raises(Refused, match=r"DiskFault.*reserved"):
             board.keys(text="tide")
