@@ -3,11 +3,17 @@
 A million overwrites are `python -m tests.benchmarks.overwrites`; see docs/benchmarks.md.
 """
 
+import os
+import random
+from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
+from mesh.storage.board_file import BoardFile
 from mesh.storage.journal import CHECKPOINT_MINIMUM
+from protocols.blackboard.commands import WriteRows
 from tests.support.storage.overwriting import BATCH, Overwriting
 
 KEYS = 200
@@ -31,3 +37,17 @@ def test_twenty_thousand_overwrites_of_two_hundred_keys_leave_two_hundred(tmp_pa
         assert after.journal_bytes < 4 * CHECKPOINT_MINIMUM
     assert run.read(0) == run.read(1) == run.values
     run.close()
+
+
+@pytest.mark.parametrize(("free_bytes", "is_overwritten"), [(10**6, False), (10**9, True)])
+def test_freed_pages_of_a_blackboard_are_overwritten_only_if_there_is_room(
+    tmp_path, monkeypatch, free_bytes, is_overwritten
+):
+    rows = {bytes([number]): random.Random(number).randbytes(45_000) for number in range(50)}
+    monkeypatch.setattr(os, "fstatvfs", lambda _: SimpleNamespace(f_bavail=free_bytes, f_frsize=1))
+    monkeypatch.setattr("mesh.storage.store.writer.IDLE_FACTOR", 0)
+    for changes in rows, dict.fromkeys(rows):
+        with closing(BoardFile(tmp_path / "board.db", bytes(32), bytes(32))) as file:
+            file.write(WriteRows(changes))
+            logged = (tmp_path / "board.db-wal").stat().st_size
+    assert (logged > 10**6) == is_overwritten
