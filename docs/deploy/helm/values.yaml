@@ -108,7 +108,7 @@ podSecurityContext:
   runAsUser: 10001
   runAsGroup: 10001
   fsGroup: 10001
-  # Otherwise every mount changes all files, and the peer takes its volume for an outdated copy.
+  # Otherwise every mount changes all files, which after a crash looks like an outdated copy.
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 securityContext:

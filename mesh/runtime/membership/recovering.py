@@ -16,7 +16,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.membership.surveys import Surveys
 from mesh.storage.folder import MeshFolder
-from mesh.storage.missed_recovery import Recovery, note_recovery
+from mesh.storage.store.missed_recovery import Recovery, note_recovery
 from protocols.errors import Refused
 from protocols.partitions.commands import Recover
 from protocols.partitions.events import ReplicasSurveyed

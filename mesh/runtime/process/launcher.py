@@ -251,8 +251,8 @@ def prepare_stores(folder: MeshFolder) -> None:
     Raises:
         MeshError: The folder or a store cannot be used.
     """
-    from mesh.storage.copied_folder import recover_copied_folder
     from mesh.storage.founding import found_partitions
+    from mesh.storage.store.copied_folder import recover_copied_folder
 
     found_partitions(folder)
     if recover_copied_folder(folder):

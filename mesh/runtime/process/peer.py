@@ -130,15 +130,15 @@ from mesh.runtime.workers.forked_worker import ForkedWorker, fork_workers
 from mesh.runtime.workers.host import WorkerHost
 from mesh.runtime.workers.listing import WorkerListing
 from mesh.storage.authority import load_or_renew
-from mesh.storage.damaged_replicas import retire_damaged
 from mesh.storage.errors import StorageFailed
 from mesh.storage.files import write_atomically
 from mesh.storage.folder import MeshFolder
 from mesh.storage.journal import Journal
 from mesh.storage.lock import FolderLock
-from mesh.storage.missed_recovery import retire_superseded
 from mesh.storage.recorder import Recorder
 from mesh.storage.set_aside import keep_aside
+from mesh.storage.store.damaged_replicas import retire_damaged
+from mesh.storage.store.missed_recovery import retire_superseded
 from mesh.storage.version_file import read_version
 from mesh.storage.watchdog import Watchdog
 from protocols.blackboard.commands import WriteRows

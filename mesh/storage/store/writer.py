@@ -27,7 +27,7 @@ from pathlib import Path
 from mesh.storage.database import Database, FileKind, is_damaged_page
 from mesh.storage.files import sync_file, sync_folder
 from mesh.storage.schema import PUT_META, count_in, migrate, read_meta
-from mesh.storage.stamp import Stamp
+from mesh.storage.store.stamp import Stamp
 from mesh.storage.store.sync_count import SyncCount
 from mesh.storage.store.tables import STORE, crc_of, long_row, prefix_of, space_of
 from mesh.storage.watchdog import Watchdog

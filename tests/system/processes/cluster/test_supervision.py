@@ -10,7 +10,7 @@ import pytest
 
 from mesh.client import transport
 from mesh.local.errors import NoPeer
-from mesh.storage.stamp import STAMP_FILE
+from mesh.storage.store.stamp import STAMP_FILE
 from tests.support.paths import MONITORING
 from tests.support.processes.rig import finish, local_mesh, until
 from tests.support.processes.supervised import created, served, start

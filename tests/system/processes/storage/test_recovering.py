@@ -9,7 +9,7 @@ import pytest
 
 from mesh.runtime.process import launcher
 from mesh.runtime.process.serve_file import Serving
-from mesh.storage.copied_folder import recover_copied_folder
+from mesh.storage.store.copied_folder import recover_copied_folder
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.tables import prefix_of
 from protocols.partitions.storage.layout import read_replicas

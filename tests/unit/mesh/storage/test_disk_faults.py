@@ -11,13 +11,13 @@ import pytest
 
 from mesh.core.records import StepRecord
 from mesh.storage import database, write_ahead_log
-from mesh.storage.birth_time import birth_ns
-from mesh.storage.damaged_replicas import retire_damaged
 from mesh.storage.errors import StorageFailed
 from mesh.storage.founding import found_partitions
 from mesh.storage.journal import Journal
-from mesh.storage.stamp import STAMP_FILE
+from mesh.storage.store.birth_time import birth_ns
+from mesh.storage.store.damaged_replicas import retire_damaged
 from mesh.storage.store.reader import StoreReader
+from mesh.storage.store.stamp import STAMP_FILE
 from mesh.storage.store.tables import prefix_of
 from mesh.storage.store.writer import SYNCS_TIMED, StoreWriter
 from protocols.partitions.storage.store import DropSpace, Write

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from mesh.storage.authority import enrol, renew
-from mesh.storage.copied_folder import recover_copied_folder
 from mesh.storage.founding import FoundingSettings, found_partitions
+from mesh.storage.store.copied_folder import recover_copied_folder
 from mesh.storage.store.writer import StoreWriter
 from protocols.credentials import ROLE_NO_REPLICAS
 from protocols.errors import ConfigurationError

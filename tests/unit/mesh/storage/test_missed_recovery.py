@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from mesh.storage.authority import load_peer
-from mesh.storage.copied_folder import recover_copied_folder
 from mesh.storage.folder import MeshFolder
 from mesh.storage.founding import found_partitions
-from mesh.storage.missed_recovery import Recovery, note_recovery, retire_superseded
+from mesh.storage.store.copied_folder import recover_copied_folder
+from mesh.storage.store.missed_recovery import Recovery, note_recovery, retire_superseded
 from protocols.errors import ConfigurationError
 from protocols.partitions.routes import FIRST_GENERATION, Generation
 from tests.unit.mesh.storage.founded_folders import copy_of, folder_of, stored

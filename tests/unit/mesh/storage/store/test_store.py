@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from mesh.storage.stamp import Stamp
 from mesh.storage.store import threads as threads_module
 from mesh.storage.store import writer as writer_module
 from mesh.storage.store.reader import StoreReader
+from mesh.storage.store.stamp import Stamp
 from mesh.storage.store.writer import CLEANUP_BYTES, CLEANUP_ROWS, StoreWriter
 from protocols.errors import ConfigurationError
 from protocols.partitions.storage.checksum import checksum_of
