@@ -53,6 +53,7 @@ class BoardChange(msgspec.Struct, frozen=True):
         is_deleted: Whether the entry was deleted or has expired.
         size: The bytes of its value.
         needs: Internal: the version vector that the handler's peer has to reach first.
+        turn: Internal: greater for each later task of this reaction and key.
     """
 
     reaction: Name
@@ -61,6 +62,7 @@ class BoardChange(msgspec.Struct, frozen=True):
     is_deleted: bool
     size: Count
     needs: bytes
+    turn: Count = 0
 
 
 class TopicEvent(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -22,11 +22,12 @@ from msgspec.structs import replace
 from mesh.backup.reader import Backup
 from mesh.backup.restore_journal import records_of
 from mesh.core.routing import BOARD
+from mesh.core.schemas import compile_schema
 from mesh.storage.authority import sign_peer
 from mesh.storage.board_file import BoardFile
 from mesh.storage.folder import MeshFolder
 from mesh.storage.keys import SEED_BYTES
-from protocols.blackboard.log.ops import OP_BYTES_LIMIT, Op, decode_ops
+from protocols.blackboard.log.ops import OP_BYTES_LIMIT, Op, OrderedOp, decode_ops
 from protocols.blackboard.log.segments import (
     NO_HEADER,
     SEGMENT_BYTES_LIMIT,
@@ -39,6 +40,7 @@ from protocols.blackboard.log.segments import (
 from protocols.blackboard.log.version_vectors import Chain, encode_vector, prefixes_of
 from protocols.blackboard.records import FloorKept, SegmentKept, StoreHolds, WriterKnown
 from protocols.blackboard.store import Store
+from protocols.blackboard.values.policies import Policies
 from protocols.blackboard.values.receipts import is_receipt
 from protocols.blackboard.values.replica import Replica, Rights
 from protocols.blackboard.values.resets import is_reset
@@ -103,8 +105,14 @@ class OldBoard:
             is_quorum = len(witnesses) > tolerated(len(boards) + len(manifest.absent))
             return is_quorum or not witnesses.issubset(manifest.untrusted)
 
+        def is_late(op: Op) -> bool:
+            """The tombstone that hides a late put is not restored, so the put must not be."""
+            return isinstance(op, OrderedOp) and op in replica.late_beside(op, 0)
+
+        # This makes the replica apply the policies' roles, so that a masked op overtakes nothing.
+        Policies(replica, compile_schema, lambda: ())
         read = (op for op, _ in replica.live() if not op.is_tombstone or is_reset(op))
-        outlines = (_outline(op) for op in read if not is_deleted(op))
+        outlines = (_outline(op) for op in read if not (is_deleted(op) or is_late(op)))
         self._ops = sorted(outlines, key=attrgetter("dot"))
         """The ops that are restored, without their values."""
         writers = sorted({op.writer for op in self._ops})

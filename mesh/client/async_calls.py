@@ -1652,7 +1652,10 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls):
         return local.AsyncTokens(self._ask_board)
 
     async def _ask_board(self, asked: "BoardAsked") -> Any:
-        ask = Ask(request=0, verb=asked.verb, arguments=encode_arguments(asked.arguments))
+        arguments = asked.arguments
+        if asked.verb == "board.write":
+            arguments = {**arguments, "turn": self._core.next_turn()}
+        ask = Ask(request=0, verb=asked.verb, arguments=encode_arguments(arguments))
         answer = await self._request_patiently(ask, BUSY_S, is_repeatable=asked.is_repeatable)
         return asked.read(answer)
 

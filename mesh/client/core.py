@@ -26,12 +26,13 @@ import time
 import weakref
 from collections import deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from hashlib import blake2b
 from typing import Any, NoReturn, Protocol
 
 import msgspec
 
 from mesh.client.outcome import PresumedExpired
-from mesh.limits import DRAWN_MARK, NUMBER_MARK
+from mesh.limits import DRAWN_MARK, NUMBER_MARK, SOURCE_BYTES
 from mesh.local.errors import RateLimited, Refused, Unauthorized, refusal_of, with_unknown_outcome
 from mesh.local.ipc.codec import ProtocolError, encode_value, pack, withdrawal
 from mesh.local.ipc.value_encoding import decode_answer, encode_inputs
@@ -343,6 +344,7 @@ class ClientCore:
         """Why the token is no longer valid. Every request is then refused."""
         self._requests = itertools.count(1)
         self._numbers = itertools.count()
+        self._turns = itertools.count(1)
         self._live: dict[int, ClientTask] = {}
         self._by_id: dict[str, list[ClientTask]] = {}
         self._submitted: dict[int, list[ClientTask]] = {}
@@ -691,6 +693,11 @@ class ClientCore:
             end = kind(entry.id, "expired", error_kind="Expired", error_message=text)
             self._unlist(entry)
             self._end(entry, end)
+
+    def next_turn(self) -> tuple[bytes, int, bool]:
+        """Numbers a blackboard write, so that a try that it abandons replaces no later write."""
+        source = blake2b(self._run.encode(), digest_size=SOURCE_BYTES).digest()
+        return source, next(self._turns), True
 
     def forked(self, run: str) -> None:
         """This is a copy in a new process. What its parent waits for is not submitted here."""

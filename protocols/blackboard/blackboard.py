@@ -9,7 +9,8 @@ All of that is kept in `rows`, which `write_behind` moves to the disk.
 `anti_entropy` finds what a peer lacks, `repair` what version vectors cannot tell,
 `garbage_collection` drops what every member has, `change_feed` tells readers what changed.
 `receipts` make a write count once although it was tried at several peers, `resets` keep a
-deleted sum deleted, and `catch_up` lets a reader wait for what another peer had seen.
+deleted sum deleted, `turns` keep an abandoned write from replacing a newer one, and `catch_up`
+lets a reader wait for what another peer had seen.
 """
 
 import itertools
@@ -271,7 +272,7 @@ class Blackboard:
             self._local_writes.correct_surplus(self._clock.shared(now))
         with self.replica.rows:
             self._collector.wake(now)
-        self._local_writes.restate_resets(self._collector.take_resets(), self._clock.shared(now))
+        self._local_writes.rewrite(self._collector.take_to_rewrite(), self._clock.shared(now))
         self._repair.wake(now.monotonic_ns)
         return self._end(now)
 

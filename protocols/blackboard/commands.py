@@ -4,6 +4,7 @@ from typing import Annotated
 
 import msgspec
 
+from protocols.blackboard.log.ops import Turn
 from protocols.wire import CountField
 
 
@@ -63,6 +64,7 @@ class WriteBoard(msgspec.Struct, frozen=True, gc=False):
     once: Once | None = None
     cause: bytes = b""
     """The cause of the task that writes, if that is part of a chain."""
+    turn: Turn | None = None
 
 
 class WriteRows(msgspec.Struct, frozen=True, tag="board.write-rows", gc=False):

@@ -53,14 +53,14 @@ class Expiries:
 
     def came(self, op: Op, op_id: bytes, number: int, outline: bytes) -> None:
         """Note a live op. `number` is its hash as it is summed."""
-        self._rows.add(_key(ENDS, op.expires_ms) + op_id, outline)
+        self._rows.add(end_row(op, op_id), outline)
         self._add(op, number, 1)
         if self.state.next_ms is None or op.expires_ms < self.state.next_ms:
             self.state.next_ms = op.expires_ms
 
     def went(self, op: Op, op_id: bytes, number: int) -> None:
         """Note that an op is no longer live."""
-        self._rows.delete(_key(ENDS, op.expires_ms) + op_id)
+        self._rows.delete(end_row(op, op_id))
         self._add(op, -number, -1)
         if not self.state.count:
             self.state.next_ms = None
@@ -108,6 +108,11 @@ class Expiries:
         if later := self.sum_from(span):
             state.span, state.later = span, later
         return list(keys)
+
+
+def end_row(op: Op, op_id: bytes) -> bytes:
+    """Return the key of an op's row in `ENDS`."""
+    return _key(ENDS, op.expires_ms) + op_id
 
 
 def number_of(identity: bytes) -> int:

@@ -20,6 +20,7 @@ from protocols.blackboard.sync.anti_entropy import AntiEntropy
 from protocols.blackboard.sync.catch_up import CatchUp
 from protocols.blackboard.sync.shared_clock import SharedClock
 from protocols.blackboard.values.crdts import Entry, is_correction, is_there
+from protocols.blackboard.values.turns import without_late
 from protocols.board_view import Extent, KeyVersion
 from protocols.scores import MILLION
 from protocols.signals import VECTOR_BYTES_LIMIT
@@ -70,12 +71,15 @@ class KeyVersions:
         replica = self._store.replica
         read_ms = max(wall_ms + self._clock.ahead_ms, recorded.expired_ms)
         state = replica.state(key)
-        ops = [] if state is None else [op for op, _ in state.live()]
+        cells = [] if state is None else list(state.cells())
+        ops = [op for cell in cells for op, _ in cell]
         version = self._compared(ops, recorded, read_ms)
         is_shown = replica.mask(key, read_ms)
-        shown = [
-            op for op in ops if (is_shown is None or is_shown(op.writer)) and not is_correction(op)
-        ]
+        shown: list[Op] = []
+        for cell in cells:
+            unmasked = [op for op, _ in cell if is_shown is None or is_shown(op.writer)]
+            counting = without_late(unmasked) if len(unmasked) > 1 else unmasked
+            shown += [op for op in counting if not is_correction(op)]
         version.needs = version.extent.ops
         if len(version.needs) > VECTOR_BYTES_LIMIT:
             version.needs = self._catch_up.of_dots([op.dot for op in shown])

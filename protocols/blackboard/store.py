@@ -19,7 +19,7 @@ from collections.abc import Iterator
 import msgspec
 from msgspec.structs import replace
 
-from protocols.blackboard.expiries import SPAN_BITS, Expiries, ExpiryState, number_of, plus
+from protocols.blackboard.expiries import SPAN_BITS, Expiries, ExpiryState, end_row, number_of, plus
 from protocols.blackboard.log.causal_delivery import Gaps, HeldOp, HeldOps, Omission, Omissions
 from protocols.blackboard.log.chains import Chains, ChainState
 from protocols.blackboard.log.kept_segments import DOT_BYTES, drop_ops, read_op
@@ -241,6 +241,8 @@ class Store:
             self._sum += sign * number
             return
         self.collectable += sign
+        if not op.is_tombstone:
+            self.replica.count_expiring(op, end_row(op, op_id), sign * len(encoded))
         if op.is_tombstone and sign > 0:
             self._rows.add(TOMBSTONES + op_id, _outline(op))
         elif op.is_tombstone:

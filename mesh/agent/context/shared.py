@@ -5,13 +5,14 @@ from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import msgspec
 
+from mesh.agent.outcome import Cancelled
 from mesh.limits import WRITTEN_LIMIT
 from mesh.local.api.async_blobs import AsyncBlobs
 from mesh.local.api.async_board import AsyncBoard
 from mesh.local.generated.blobs import Blobs
 from mesh.local.generated.board import Board
 from mesh.local.messages import LocalJob, LocalMessage
-from mesh.local.requests.board_requests import BoardAsked
+from mesh.local.requests.board_requests import BoardAsked, source_of
 
 if TYPE_CHECKING:
     from mesh.agent.jobs.children import Children
@@ -46,6 +47,7 @@ class Shared:
 
     _job: LocalJob
     _port: Asking
+    _stops: list[str]
     written_to: dict[tuple[str, str], None]
     """The first keys and topics that this task of a chain has written to. Internal."""
 
@@ -80,16 +82,31 @@ class Shared:
             return await self._port.children.ask(asked)
 
     def _ask_on_loop(self, asked: BoardAsked) -> Any:
+        # Nothing interrupts a thread, so it could outlast the tombstone of a later task's delete.
+        if self._stops and self._turn_for(asked) is not None:
+            raise Cancelled("this attempt was stopped, so it can no longer write to the blackboard")
         return self._port.run_on_loop(self._job.job, lambda: self._ask_peer(asked))
 
     async def _ask_peer(self, asked: BoardAsked) -> Any:
-        """Send a request. A write gets its cause only here, so no step's fingerprint has it."""
+        """Send a request. A write gets its cause and turn only here, so no fingerprint has them."""
+        if (turn := self._turn_for(asked)) is not None:
+            asked = msgspec.structs.replace(asked, arguments={**asked.arguments, "turn": turn})
         if not self._job.cause or asked.verb not in ("board.write", "publish"):
             return await self._port.children.ask(asked)
         arguments = {**asked.arguments, "cause": self._job.cause}
         answer = await self._port.children.ask(msgspec.structs.replace(asked, arguments=arguments))
         self._note_written(asked)
         return answer
+
+    def _turn_for(self, asked: BoardAsked) -> tuple[bytes, int, bool] | None:
+        """Return the turn of a reaction's write. A fork has the event of another task, and none."""
+        event = self._job.event
+        if asked.verb != "board.write" or event is None or event.id != self._job.task:
+            return None
+        if (change := event.change) is None:
+            return None
+        source = source_of("reaction", change.reaction, str(event.offset), change.key)
+        return source, change.turn, False
 
     def _note_written(self, asked: BoardAsked) -> None:
         targets = [("topic", asked.arguments["topic"])] if asked.verb == "publish" else []

@@ -4,10 +4,12 @@ Users call `board` and `async_board`, which both send these requests.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from hashlib import blake2b
 from typing import Any, TypeVar
 
 import msgspec
 
+from mesh.limits import SOURCE_BYTES
 from mesh.local.errors import Refused
 from mesh.local.ipc.value_encoding import SHARED, encode_plain, made_plain
 from mesh.local.options import SECONDS_LIMIT, milliseconds
@@ -183,6 +185,11 @@ class BoardAsked(msgspec.Struct, frozen=True):
 def _write(*edits: dict[str, Any], durable: bool = False, is_repeatable: bool = True) -> BoardAsked:
     arguments = {"edits": list(edits), "durability": "disk" if durable else "process"}
     return BoardAsked("board.write", arguments, lambda answer: Written(**answer), is_repeatable)
+
+
+def source_of(*names: str) -> bytes:
+    """Returns the name under which a writer numbers its writes, so that late ones lose."""
+    return blake2b(msgspec.msgpack.encode(names), digest_size=SOURCE_BYTES).digest()
 
 
 def _edit(key: str, action: str, value: Any = msgspec.UNSET, **more: Any) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from typing import Any
 import msgspec
 
 from mesh.local.ipc.codec import encode_value
-from mesh.local.requests.board_requests import PAGE, full_prefix
+from mesh.local.requests.board_requests import PAGE, full_prefix, source_of
 from mesh.runtime.access import blobs
 from mesh.runtime.access.requests import Request, busy, forbidden
 from mesh.runtime.access.scopes import scoped
@@ -17,6 +17,7 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.board import narrowed, spellings
 from protocols.blackboard.commands import Once
 from protocols.blackboard.keys import full_key
+from protocols.blackboard.log.ops import Turn
 from protocols.blackboard.writes.local_writes import EDITS_LIMIT
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS
@@ -36,6 +37,7 @@ class _Edit(msgspec.Struct):
 class _Write(msgspec.Struct):
     edits: list[_Edit]
     once: Once | None = None
+    turn: Turn | None = None
 
 
 def _allowed(request: Request, action: str) -> tuple[str, ...]:
@@ -129,6 +131,9 @@ async def write(request: Request) -> Any:
     if once is not None:
         wall_ms = request.access.tokens.host.clock().wall_ns // MILLISECOND_NS
         once = Once(scoped(request.grant.principal, once.id, ID_LIMIT), min(once.begun_ms, wall_ms))
+    if (turn := asked.turn) is not None:  # A token must not overtake anybody else's writes.
+        source = source_of("token", request.grant.principal, turn.source.hex())
+        turn = msgspec.structs.replace(turn, source=source)
     request.caller.use.charge(1)
     request.about = {"keys": keys[:LOGGED_KEYS], "edits": len(asked.edits)}
-    return await request.pass_on(once=once)
+    return await request.pass_on(once=once, turn=turn)

@@ -159,7 +159,7 @@ RULES = {
     "board.scan": Rule(board.scan, None),
     "board.changes": Rule(board.changes, None),
     "board.search": Rule(board.search, None),
-    "board.write": Rule(board.write, "edits durability once", writes=True),
+    "board.write": Rule(board.write, "edits durability once turn", writes=True),
     "blob.put": Rule(blobs.put, "upload offset data size last", writes=True),
     "blob.fetch": Rule(blobs.read, "blob at wait_ms"),
     "blob.read": Rule(blobs.read, "blob offset bytes"),

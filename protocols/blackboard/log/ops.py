@@ -17,7 +17,7 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.limits import CAUSE_BYTES, NotAValue, check_value, is_whole
+from mesh.limits import CAUSE_BYTES, SOURCE_BYTES, NotAValue, check_value, is_whole
 from protocols.blackboard.keys import (
     EMBEDDING_BYTES_LIMIT,
     FIELD_BYTES_LIMIT,
@@ -34,6 +34,8 @@ OP_BYTES_LIMIT = 128 * 1024
 CONTEXT_LIMIT = 1024
 NAMED_LIMIT = CONTEXT_LIMIT // 2
 """What names more than so many chains puts nothing, so that whatever is put can be named."""
+EARLIER_TURNS_LIMIT = 4
+"""How many other sources an op remembers (`turns`)."""
 
 PUT, DELETE = "put", "delete"
 
@@ -113,6 +115,27 @@ class CausedOp(Op, frozen=True, array_like=True, gc=False):
     cause: Annotated[bytes, msgspec.Meta(max_length=CAUSE_BYTES)] = b""
 
 
+class Turn(msgspec.Struct, frozen=True, array_like=True, forbid_unknown_fields=True, gc=False):
+    """The place of a write among those of its source (`turns`).
+
+    Attributes:
+        source: Names a client, or a reaction and its key.
+        number: Greater for each later turn of that source.
+        is_one_write: Whether all writes with this number are tries of one request.
+    """
+
+    source: Annotated[bytes, msgspec.Meta(max_length=SOURCE_BYTES)]
+    number: CountField
+    is_one_write: bool
+
+
+class OrderedOp(CausedOp, frozen=True, array_like=True, gc=False):
+    """An op that has a turn, or has superseded ops with the turns `earlier`."""
+
+    turn: Turn | None = None
+    earlier: Annotated[tuple[Turn, ...], msgspec.Meta(max_length=EARLIER_TURNS_LIMIT)] = ()
+
+
 def cause_of(op: Op) -> bytes:
     """Return the cause of an op (`protocols/tasks/causes.py`), or b"" if it has none."""
     return op.cause if isinstance(op, CausedOp) else b""
@@ -122,9 +145,11 @@ EncodedOp = tuple[Op, bytes]
 """An op, and the bytes that were signed."""
 
 _decoder = msgspec.msgpack.Decoder(Op)
-_caused_decoder = msgspec.msgpack.Decoder(CausedOp)
-_CAUSED_HEADER = 0x90 + len(CausedOp.__struct_fields__)
-"""The first byte of a MessagePack array that has the length of a `CausedOp`."""
+_LONGER_DECODERS: dict[int, msgspec.msgpack.Decoder[Op]] = {
+    0x90 + len(kind.__struct_fields__): msgspec.msgpack.Decoder(kind)
+    for kind in (CausedOp, OrderedOp)
+}
+"""By the first byte of a MessagePack array that has the length of such an op."""
 
 
 def decode_op(encoded: bytes | msgspec.Raw) -> Op:
@@ -136,9 +161,9 @@ def decode_op(encoded: bytes | msgspec.Raw) -> Op:
     if len(encoded) > OP_BYTES_LIMIT:
         raise Malformed("a blackboard operation is too long")
     op = decode_as(_decoder, encoded, "an op")
-    if memoryview(encoded)[0] == _CAUSED_HEADER:
+    if longer := _LONGER_DECODERS.get(memoryview(encoded)[0]):
         with suppress(Malformed):  # Older releases accept an op whatever follows its fields.
-            op = decode_as(_caused_decoder, encoded, "an op")
+            op = decode_as(longer, encoded, "an op")
     if not is_key(op.key):
         raise Malformed("a blackboard operation has an invalid key")
     if op.action == PUT and not (is_value(op.value) and (op.type != SET or is_value(op.field))):
@@ -152,9 +177,11 @@ def decode_op(encoded: bytes | msgspec.Raw) -> Op:
 
 def decode_stored(encoded: bytes) -> Op:
     """Return the op that `decode_op` has returned for these bytes, without checking it again."""
-    if encoded[0] == _CAUSED_HEADER:
-        with suppress(Malformed):
-            return decode_as(_caused_decoder, encoded, "an op")
+    if longer := _LONGER_DECODERS.get(encoded[0]):
+        try:
+            return decode_as(longer, encoded, "an op")
+        except Malformed:
+            pass  # It counts without its further fields.
     try:
         return _decoder.decode(encoded)
     except RecursionError:

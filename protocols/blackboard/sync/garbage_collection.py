@@ -4,7 +4,7 @@ Each peer states, signed, the version vector that it has on its disk, and its *f
 newest numbers, per chain, of what it has collected. The frontier is the least vector of all
 members heard from within the horizon. A tombstone, or an op whose time has run out, may go
 once it and its context are within the frontier: everybody has dropped what it supersedes,
-and it hides nothing else (`crdts`). Who was silent for longer than the horizon may still
+and it hides no late put (`turns`). Who was silent for longer than the horizon may still
 hold that; it does not dominate the floor and is reset when it returns (`repair`). Only a
 majority of all that may come back collects: the two sides of a partition never collect what
 the other has not seen. Who left or was revoked may not, nor whose credential has ended; but
@@ -21,7 +21,7 @@ import msgspec
 
 from protocols.blackboard.log.kept_segments import CHAIN_BYTES
 from protocols.blackboard.log.merkle import HASH_BYTES
-from protocols.blackboard.log.ops import Op, decode_stored
+from protocols.blackboard.log.ops import Op, OrderedOp, decode_stored
 from protocols.blackboard.log.version_vectors import (
     Chain,
     covers,
@@ -121,7 +121,7 @@ class GarbageCollector:
         self._next_at: Instant | None = None
         self._resume_at = b""
         """The row at which collecting goes on, if the last step has not looked at all."""
-        self._resets: dict[Op, None] = {}
+        self._to_rewrite: dict[Op, None] = {}
 
     # Stating.
 
@@ -301,6 +301,7 @@ class GarbageCollector:
         frontier = least([store.chains.prefixes(), *(each.vector for each in heard)])
         gone, is_needed = [], self._needed_receipts(len(heard), now)
         sums: list[Op] = []
+        has_all = self._has_own_ops_of(heard)
         for identity, op in self._candidates(start, frontier, now):
             if is_receipt(op) and is_needed(op):
                 continue
@@ -311,6 +312,8 @@ class GarbageCollector:
                 if is_reset(op) and self._may_be_needed(op, now):
                     continue
                 sums.append(op)
+            elif isinstance(op, OrderedOp) and (not has_all or self._hides_a_put(op, now)):
+                continue
             gone.append((*op.dot, identity))
             # What it superseded nobody can account for any more: that is below the floor, too.
             for writer, generation, sequence in dots:
@@ -344,6 +347,25 @@ class GarbageCollector:
                     continue
                 yield key[-HASH_BYTES:], op
 
+    def _has_own_ops_of(self, heard: list[Statement]) -> bool:
+        """Whether all that members wrote before their statements is here, late puts included."""
+        mine = self._store.chains.prefixes()
+        return all(
+            last <= mine.get(chain, 0)
+            for said in heard
+            for chain, last in said.vector.items()
+            if chain[0] == said.author
+        )
+
+    def _hides_a_put(self, op: Op, now: Now) -> bool:
+        """Whether there are late puts beside an op. They are noted, to be discarded first."""
+        wall_ms = self._clock.shared(now).wall_ns // MILLISECOND_NS
+        late = self._store.replica.late_beside(op, wall_ms)
+        puts = [each for each in late if not each.is_tombstone]
+        if len(self._to_rewrite) < COLLECTED_LIMIT:
+            self._to_rewrite.update(dict.fromkeys(puts))
+        return bool(puts)
+
     def _may_be_needed(self, reset: Op, now: Now) -> bool:
         """Whether a reset's series has survived, or may have in an op that is still on its way."""
         said = self.statements.get(reset.field[:PEER_ID_BYTES])
@@ -368,13 +390,13 @@ class GarbageCollector:
             return [each for each, _ in live if is_shown is None or is_shown(each.writer)]
 
         found = resets_to_restate(shown_in(field), shown_in(field + RESET_SUFFIX))
-        if len(self._resets) < COLLECTED_LIMIT:
-            self._resets.update(dict.fromkeys(found))
+        if len(self._to_rewrite) < COLLECTED_LIMIT:
+            self._to_rewrite.update(dict.fromkeys(found))
         return found
 
-    def take_resets(self) -> list[Op]:
-        """Returns the resets that collecting has found to be in the wrong form (`resets`)."""
-        found, self._resets = list(self._resets), {}
+    def take_to_rewrite(self) -> list[Op]:
+        """Returns the late puts, and the resets in the wrong form, that collecting has found."""
+        found, self._to_rewrite = list(self._to_rewrite), {}
         return found
 
     def _needed_receipts(self, heard: int, now: Now) -> Callable[[Op], bool]:

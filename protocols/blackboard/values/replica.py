@@ -34,9 +34,11 @@ from protocols.blackboard.storage.cells import cell_name
 from protocols.blackboard.storage.rows import Rows
 from protocols.blackboard.storage.tables import CHANGES, KEYS, PUTS
 from protocols.blackboard.values.crdts import Entry, Reading, is_there, read
+from protocols.blackboard.values.expired_bytes import ExpiredBytes
 from protocols.blackboard.values.key_state import NO_KEY, KeyState, name_for, name_of
 from protocols.blackboard.values.pheromones import deposit_of
 from protocols.blackboard.values.receipts import Receipt, Receipts, is_receipt
+from protocols.blackboard.values.turns import without_late
 from protocols.credentials import ROLE_POLICIES
 
 POLICIES_PREFIX = "mesh/policies/"
@@ -133,6 +135,7 @@ class Replica:
         self.rows = Rows()
         self.totals = Totals()
         self.salt = 0
+        self._expired: dict[tuple[str, bytes], ExpiredBytes] = {}
         self.rights = rights or Rights(everybody)
         self.receipts = Receipts(self.rows)
         self.policies: dict[str, None] = {}
@@ -248,6 +251,13 @@ class Replica:
     def beside(self, op: Op) -> Sequence[EncodedOp]:
         """The live ops in the cell of an op."""
         return self._state(name_for(op)).in_cell(op.type, op.field)
+
+    def late_beside(self, op: Op, wall_ms: int) -> list[Op]:
+        """The ops in the cell of an op that do not count, because they were overtaken."""
+        is_shown = self.mask(op.key, wall_ms)
+        cell = [each for each, _ in self.beside(op) if is_shown is None or is_shown(each.writer)]
+        counting = without_late(cell)
+        return [each for each in cell if each not in counting]
 
     def _count(self, op: Op, size: int) -> None:
         totals = self.totals
@@ -385,10 +395,25 @@ class Replica:
             if len(totals.meters) >= METERS_LIMIT:
                 oldest = next(iter(totals.meters))
                 del totals.meters[oldest]
+                self._expired.pop(oldest, None)
                 totals.unmetered.pop(oldest, None)
             totals.meters[meter] = 0
             self.measure(*meter)
         return totals.meters[meter]
+
+    def expired_under(self, prefix: str, writer: bytes, wall_ms: int) -> tuple[int, bool]:
+        """How many of `bytes_under` have expired, and whether all of those are counted yet."""
+        expired = self._expired.setdefault((prefix, writer), ExpiredBytes())
+        is_all = expired.advance(
+            self.rows, wall_ms, lambda op: self.beside(op) if _is_of(op, prefix, writer) else ()
+        )
+        return expired.size, is_all
+
+    def count_expiring(self, op: Op, row: bytes, size: int) -> None:
+        """Notes that an op with this row in `ENDS` has come or, with a negative size, gone."""
+        for meter, expired in self._expired.items():
+            if row < expired.until and _is_of(op, *meter):
+                expired.size += size
 
     def measure(self, prefix: str, writer: bytes) -> None:
         """Adds the next portion of keys to a count of `bytes_under` that is not complete."""
@@ -513,6 +538,10 @@ def is_under(key: str, prefix: str) -> bool:
     return key.startswith(prefix) and (len(key) == len(prefix) or key[len(prefix)] == "/")
 
 
+def _is_of(op: Op, prefix: str, writer: bytes) -> bool:
+    return op.writer == writer and is_under(op.key, prefix) and not is_receipt(op)
+
+
 def _by_type(state: KeyState, is_shown: Shown | None) -> dict[str, dict[bytes, list[Op]]]:
     found: dict[str, dict[bytes, list[Op]]] = {}
     # Only a sum depends on tombstones, which are its resets.
@@ -525,5 +554,5 @@ def _by_type(state: KeyState, is_shown: Shown | None) -> dict[str, dict[bytes, l
             cells = found.get(type_)
             if cells is None:
                 cells = found[type_] = {}
-            cells[field] = ops
+            cells[field] = ops if len(ops) == 1 else without_late(ops)
     return found

@@ -30,6 +30,8 @@ from protocols.blackboard.log.ops import (
     CausedOp,
     EncodedOp,
     Op,
+    OrderedOp,
+    Turn,
     context_of,
     decode_op,
     is_value,
@@ -65,6 +67,7 @@ from protocols.blackboard.values.receipts import (
 )
 from protocols.blackboard.values.replica import Cell, Replica
 from protocols.blackboard.values.resets import RESET_SUFFIX, SUMS, furthest, is_reset
+from protocols.blackboard.values.turns import inherited, overtakes
 from protocols.errors import Malformed, Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.wire import encode
@@ -104,7 +107,9 @@ class OpBuilder:
         has_identity: bool = False,
         cause: bytes = b"",
         has_resets: bool = False,
+        turn: Turn | None = None,
     ) -> None:
+        self._turn = turn
         self._has_resets = has_resets
         self._has_identity = has_identity
         self._cause = cause
@@ -198,6 +203,10 @@ class OpBuilder:
         """Turns a reset that is a tombstone into a put, or the other way round."""
         action = PUT if reset.is_tombstone else DELETE
         self._note(reset.key, reset.type, reset.field, reset.value, [reset], action=action)
+
+    def discard(self, late: Op) -> None:
+        """Makes the op that removes a late put and nothing else (`turns`)."""
+        self._note(late.key, late.type, late.field, b"", [late])
 
     def _note(
         self,
@@ -467,6 +476,10 @@ class OpBuilder:
     ) -> None:
         """Adds an op. Where its context would name too many chains, deletes come before it."""
         sources = self._to_supersede(key, type_, field)
+        if (turn := self._turn) is not None and type_ not in SUMS:
+            for op in sources:
+                if overtakes(op, turn) and self._is_shown(op):
+                    return
         is_few = len(sources) == 1 and len(sources[0].context) < NAMED_LIMIT
         if not is_few and len(context_of(sources)) > NAMED_LIMIT:
             is_shown = self._replica.mask(key, self._wall_ms)
@@ -479,6 +492,10 @@ class OpBuilder:
             for group in others:
                 self._append(key, type_, field, DELETE, b"", group)
         self._append(key, type_, field, action, value, sources, edit)
+
+    def _is_shown(self, op: Op) -> bool:
+        is_shown = self._replica.mask(op.key, self._wall_ms)
+        return is_shown is None or is_shown(op.writer)
 
     def _append(
         self,
@@ -509,12 +526,16 @@ class OpBuilder:
             # What has evaporated takes no memory, and whoever follows it hears of it.
             gone_ms = deposit_of(msgspec.msgpack.decode(value)).ends_ms
             ends_ms = min(ends_ms or gone_ms, gone_ms)
-        op = Op(
+        fields = (
             self._writer, self._generation, self._next, key, type_, field, action, value, context,
             self._stamp(key), ends_ms, embedding,
         )  # fmt: skip
-        if self._cause:
-            op = CausedOp(**msgspec.structs.asdict(op), cause=self._cause)
+        turn = None if type_ in SUMS and value else self._turn
+        earlier = inherited(filter(self._is_shown, sources), turn) if sources else ()
+        if turn or earlier:
+            op: Op = OrderedOp(*fields, self._cause, turn, earlier)
+        else:
+            op = CausedOp(*fields, self._cause) if self._cause else Op(*fields)
         encoded = encode(op)
         _check_readable(encoded)
         if self._rule is not None and self._rule.policy.quota_bytes:
@@ -539,10 +560,20 @@ class OpBuilder:
 
     def _charge(self, rule: Rule, op: Op, size: int, sources: list[Op]) -> None:
         """Counts an op towards its writer's quota under a prefix."""
-        ours = (each for each in sources if each.writer == self._writer)
+        ours = (
+            each
+            for each in sources
+            if each.writer == self._writer and not 0 < each.expires_ms <= self._wall_ms
+        )
         grown = self._grown.get(rule.prefix, 0) + size - sum(len(encode(each)) for each in ours)
-        held = self._replica.bytes_under(rule.prefix, self._writer)
+        held, is_counted = self._replica.bytes_under(rule.prefix, self._writer), True
         if not op.is_tombstone and held + grown > rule.policy.quota_bytes:
+            ended, is_counted = self._replica.expired_under(
+                rule.prefix, self._writer, self._wall_ms
+            )
+            held -= ended
+        is_over = not op.is_tombstone and held + grown > rule.policy.quota_bytes
+        if is_over and is_counted:
             raise Refused(
                 "OverQuota",
                 f"this peer would hold {held + grown} bytes under {rule.prefix}, which is over "
@@ -550,8 +581,9 @@ class OpBuilder:
             )
         totals = self._replica.totals
         may_exceed = not op.is_tombstone and totals.size + grown > rule.policy.quota_bytes
-        if may_exceed and (rule.prefix, self._writer) in totals.unmetered:
+        if is_unmetered := may_exceed and (rule.prefix, self._writer) in totals.unmetered:
             self._replica.measure(rule.prefix, self._writer)  # A refusal wakes no idle peer.
+        if is_unmetered or is_over:
             raise Refused(
                 "Starting",
                 f"this peer is still measuring what it holds under {rule.prefix}, which has a "
@@ -648,15 +680,17 @@ def make_ops(
     once: Once | None = None,
     cause: bytes = b"",
     has_resets: bool = False,
+    turn: Turn | None = None,
 ) -> list[EncodedOp]:
-    """The ops of a local request, numbered from `first`.
+    """The ops of a local request, numbered from `first`. There are none if all of it is late.
 
     Raises:
         Refused: nothing has changed.
     """
     builder = OpBuilder(
-        replica, writer, generation, first, wall_ms, policies, once is not None, cause, has_resets
-    )
+        replica, writer, generation, first, wall_ms, policies, once is not None, cause, has_resets,
+        turn,
+    )  # fmt: skip
     if len(edits) > FEW_ROWS:
         replica.read_ahead(full_key(edit.key) for edit in edits)
     added = []

@@ -15,6 +15,7 @@ Invariants:
 import random
 from collections.abc import Collection
 from contextlib import suppress
+from itertools import islice
 
 from protocols.blackboard import records
 from protocols.blackboard.commands import Once, WriteBoard
@@ -37,8 +38,15 @@ from protocols.blackboard.parameters import (
 )
 from protocols.blackboard.store import Store
 from protocols.blackboard.values.policies import Policies
-from protocols.blackboard.values.receipts import ADDING, RECEIPTS, REMEMBERED_MS, digest_of
-from protocols.blackboard.values.resets import RESETS
+from protocols.blackboard.values.receipts import (
+    ADDING,
+    RECEIPTS,
+    REMEMBERED_MS,
+    digest_of,
+    is_receipt,
+)
+from protocols.blackboard.values.resets import RESETS, SUMS
+from protocols.blackboard.values.turns import TURNS, has_turn, overtakes
 from protocols.blackboard.writes.edits import OpBuilder, make_ops
 from protocols.blackboard.writes.quota import Quota
 from protocols.errors import Refused
@@ -51,6 +59,8 @@ GENERATION_RANDOM_BITS = 16
 EDITS_LIMIT = 4096
 CORRECTIONS_LIMIT = 128
 """The corrections that are written in one step."""
+TOMBSTONES_LIMIT = 256
+"""The tombstones of a key among which an earlier try of its delete is looked for."""
 
 
 class UnreplicatedWrite:
@@ -221,12 +231,19 @@ class LocalWrites:
                     "this write began more than a day ago, so the blackboard no longer knows "
                     "whether it was applied then: read the value before you repeat it",
                 )
+        if (deleted := self._earlier_delete(command, wall_ms)) is not None:
+            self._confirm_again(command, deleted, now)
+            return
         generation = self._generation_at(wall_ms)
         ops = make_ops(
             store.replica, command.edits, me, generation, self._next, wall_ms, self._policies, once,
             cause=command.cause if self._version.allows("causes") else b"",
             has_resets=self._version.allows(RESETS),
+            turn=command.turn if self._version.allows(TURNS) else None,
         )  # fmt: skip
+        if not ops:
+            self._confirm_again(command, self._later_op(command), now)
+            return
         size = sum(len(encoded) for _, encoded in ops)
         if size > SEGMENT_BYTES_LIMIT:
             raise Refused(
@@ -257,16 +274,40 @@ class LocalWrites:
                     break
         return found
 
-    def _confirm_again(self, command: WriteBoard, receipt: Op, now: Now) -> None:
-        """Ends a request that was applied before, once that is as durable as a new write."""
-        segment = next(self._store.chains.make(receipt.chain).kept.from_number(receipt.sequence))
+    def _earlier_delete(self, command: WriteBoard, wall_ms: int) -> Op | None:
+        """Returns a trace of another try of a delete, which must not take the parts added since."""
+        edit, turn, replica = command.edits[0], command.turn, self._store.replica
+        if edit.action != "delete" or len(command.edits) > 1 or not (turn and turn.is_one_write):
+            return None
+        key = full_key(edit.key)
+        if (state := replica.state(key)) is None or not state.has_fields:
+            return None
+        is_shown = replica.mask(key, wall_ms)
+        for op, _ in islice(state.live(), state.puts + TOMBSTONES_LIMIT):
+            if has_turn(op, turn) and (is_shown is None or is_shown(op.writer)):
+                return op
+        return None
+
+    def _later_op(self, command: WriteBoard) -> Op:
+        """Returns an op that has overtaken a write of which nothing is left."""
+        state, turn = self._store.replica.state(full_key(command.edits[0].key)), command.turn
+        assert state is not None, "a write makes ops unless its key has later ones"
+        assert turn is not None, "only a write with a turn can be late"
+        return next(op for op, _ in state.live() if overtakes(op, turn))
+
+    def _confirm_again(self, command: WriteBoard, op: Op, now: Now) -> None:
+        """Ends a request that was applied or overtaken, once that is as durable as a new write."""
+        segment = next(self._store.chains.make(op.chain).kept.from_number(op.sequence))
         header = segment.header
         if command.durability == "disk":
             self._outbox.persist(records.HeadSeen(segment.signed), sync=True)
         if header.writer != self._keyring.peer:
-            self._outbox.emit(BoardWritten(command.request, *receipt.dot, 1, True))
+            self._outbox.emit(BoardWritten(command.request, *op.dot, 1, True))
             return
         if (earlier := self._waiting.get((header.generation, header.last))) is not None:
+            if not is_receipt(op):  # Somebody may still wait for the other request.
+                self._outbox.emit(BoardWritten(command.request, *op.dot, 1, False))
+                return
             self._end_write(earlier, is_replicated=False)
         self._replicate(command.request, header, segment.part(), now)
 
@@ -292,20 +333,20 @@ class LocalWrites:
                 break
         self._publish(generation, builder.ops)
 
-    def restate_resets(self, resets: list[Op], now: Now) -> None:
-        """Makes resets last that are needed, and lets those be collected that no longer are."""
-        if not (resets and self._is_ready and self._version.allows(RESETS)):
+    def rewrite(self, ops: list[Op], now: Now) -> None:
+        """Restates the resets and discards the late puts that hold up garbage collection."""
+        if not (ops and self._is_ready and self._version.allows(RESETS)):
             return
         replica, me = self._store.replica, self._keyring.peer
         wall_ms = now.wall_ns // MILLISECOND_NS
         generation = self._generation_at(wall_ms)
         builder = OpBuilder(replica, me, generation, self._next, wall_ms)
         size = 0
-        for reset in resets:
-            is_shown = replica.mask(reset.key, wall_ms)
+        for op in ops:
+            is_shown = replica.mask(op.key, wall_ms)
             if (is_shown is None or is_shown(me)) and size < SEGMENT_BYTES_LIMIT // 2:
                 with suppress(Refused):  # Only a liar's op has a context that cannot be named.
-                    builder.restate(reset)
+                    (builder.restate if op.type in SUMS else builder.discard)(op)
                     size += len(builder.ops[-1][1])
         self._publish(generation, builder.ops)
 

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from mesh.topic_format import BOARD_TOPIC, BoardChange, TopicEvent
 from protocols.board_view import BoardView, Extent, KeyVersion
-from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
+from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.bounds import REACTIONS_FORMAT, UNBOUND, ReactionTerms
 from protocols.tasks.causes import ENTRY, Link, caused
 from protocols.tasks.ids import hint_for
@@ -258,6 +258,7 @@ class Reactions(Feeder[Share]):
             note_cause(state, version, Link(ENTRY, key, share.terms.name), was_due)
         is_ready = state.is_due and not (state.is_running or is_behind)
         if is_ready and template is not None:
+            share.progress.turn = max(share.progress.turn + 1, now.wall_ns // MICROSECOND_NS)
             group = self._group(share, template, key, version, state.cause)
             start(state, version, share.terms, group.tasks[0].task)
             share.progress.started += 1
@@ -315,7 +316,7 @@ class Reactions(Feeder[Share]):
         task = self._submissions.ids.next(hint_for(share.partition))
         change = BoardChange(
             name, key, version.digest.hex(), not version.digest, len(version.value),
-            version.needs,
+            version.needs, share.progress.turn,
         )  # fmt: skip
         event = TopicEvent(
             BOARD_TOPIC, name, task, share.progress.number, version.stamp_ms, key, change=change

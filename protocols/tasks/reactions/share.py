@@ -39,6 +39,8 @@ class ReactionProgress(msgspec.Struct, array_like=True):
         ticket: The last place in the queue that was given out.
         started: How many of its tasks are unfinished.
         failed: How many have become dead letters, and have not been redriven.
+        turn: The number of its last task, which orders that task's blackboard writes. It keeps up
+            with the clock's microseconds, so it also grows after a recovery has lost commits.
     """
 
     number: int
@@ -48,6 +50,7 @@ class ReactionProgress(msgspec.Struct, array_like=True):
     started: int = 0
     done: int = 0
     failed: int = 0
+    turn: int = 0
 
 
 class Share:

@@ -80,3 +80,11 @@ def test_prefixes_are_checked_and_need_a_finalised_upgrade(mesh, monkeypatch):
     assert b"board" not in msgspec.json.encode(mesh.client.tokens.create("al").grant)
     with pytest.raises(Refused, match="mesh upgrade finalize"):
         mesh.client.tokens.create("al", board_read="al/")
+
+
+def test_a_token_overtakes_only_the_writes_of_its_principal(mesh, connect):
+    al, bo = (connect(name, board_write="docs/") for name in ("al", "bo"))
+    for client, number in (al, 9), (bo, 2), (bo, 1):
+        edit = {"key": "docs/a", "action": "put", "value": number}
+        client.ask("board.write", {"edits": [edit], "turn": [b"same", number, True]})
+    assert mesh.client.board.get("docs/a") == 2

@@ -24,6 +24,7 @@ from protocols.blackboard.change_feed import POSITION_BYTES, Change, Prefix, key
 from protocols.blackboard.commands import Edit, Once, WriteBoard
 from protocols.blackboard.events import BoardWritten, EntriesChanged
 from protocols.blackboard.keys import DEFAULT_SPACE, PHEROMONE, full_key
+from protocols.blackboard.log.ops import Turn
 from protocols.blackboard.values.crdts import Entry
 from protocols.blackboard.values.replica import Replica
 from protocols.blackboard.writes.edits import make_ops
@@ -129,6 +130,7 @@ class _Write(msgspec.Struct):
     durability: Literal["process", "disk"] = "process"
     once: Once | None = None
     cause: Annotated[bytes, msgspec.Meta(max_length=CAUSE_BYTES)] = b""
+    turn: Turn | None = None
 
 
 class _Waiting:
@@ -251,7 +253,9 @@ class BoardService:
         number = self._number
         wall_ms = self._wall_ms()
         edits = tuple(_edit(each, self._spelled(each.key), wall_ms) for each in wanted.edits)
-        command = WriteBoard(number, edits, wanted.durability, wanted.once, cause=wanted.cause)
+        command = WriteBoard(
+            number, edits, wanted.durability, wanted.once, wanted.cause, wanted.turn
+        )
         waiting = self._waiting[number] = _Waiting(self._waits.event())
         try:
             self._submit(command)
@@ -261,14 +265,17 @@ class BoardService:
         return {"replicated": waiting.is_replicated}
 
     def _submit(self, command: WriteBoard) -> None:
-        """Each op repeats the cause. A write that fits only without it is made without it."""
+        """Each op repeats the cause and the turn. A write leaves out what it does not fit with."""
         try:
             self._driver.submit(command)
         except Refused as refused:
             cause = decode_cause(command.cause)
-            if refused.kind != "TooLarge" or cause is None or cause.budgets:
+            if refused.kind == "TooLarge" and cause is not None and not cause.budgets:
+                self._submit(msgspec.structs.replace(command, cause=b""))
+            elif refused.kind == "TooLarge" and command.turn is not None:
+                self._submit(msgspec.structs.replace(command, turn=None))
+            else:
                 raise
-            self._driver.submit(msgspec.structs.replace(command, cause=b""))
 
     async def changes(self, arguments: Any) -> dict[str, Any]:
         """Answers ``board.changes``, when there are some or the time is up."""

@@ -1,0 +1,60 @@
+"""Turns keep an abandoned write from taking effect after a newer one.
+
+Peers order ops by when they apply them, which is too late for a request that a frozen peer finds in
+its socket, or for an attempt that has been replaced. So a *source* of writes numbers them itself:
+a client each request, and a reaction each task of a key. An op carries its own turn, and the latest
+turns of the other sources whose ops it has superseded.
+
+A write is *late* in a cell that shows a later turn of its source. A peer that knows this leaves the
+cell alone. One that does not yet makes an op, which readers leave out wherever both are live, so a
+value still depends only on the set of live ops. An amount of a sum has no turn: it always counts.
+
+Invariants:
+    board-late-stays-hidden: An op is not collected while it hides a late put.
+"""
+
+from collections.abc import Iterable
+
+from protocols.blackboard.log.ops import EARLIER_TURNS_LIMIT, Op, OrderedOp, Turn
+
+TURNS = "board.turns"
+"""The name of turns in `protocols.versions.INTRODUCED`."""
+
+
+def overtakes(op: Op, turn: Turn) -> bool:
+    """Return whether an op shows that a write with this turn is late."""
+    if not isinstance(op, OrderedOp):
+        return False
+    if op.turn is not None and op.turn.source == turn.source:
+        return op.turn.number > turn.number
+    for each in op.earlier:
+        if each.source == turn.source:
+            return each.number > turn.number or (each == turn and turn.is_one_write)
+    return False
+
+
+def has_turn(op: Op, turn: Turn) -> bool:
+    """Return whether an op shows that a write with this turn has been applied."""
+    return isinstance(op, OrderedOp) and turn in (op.turn, *op.earlier)
+
+
+def without_late(cell: list[Op]) -> list[Op]:
+    """Return those of a cell's ops that count. If all have overtaken each other, all do."""
+    return [op for op in cell if not _is_late(op, cell)] or cell
+
+
+def _is_late(op: Op, cell: list[Op]) -> bool:
+    turn = op.turn if isinstance(op, OrderedOp) else None
+    return turn is not None and any(overtakes(other, turn) for other in cell)
+
+
+def inherited(superseded: Iterable[Op], own: Turn | None) -> tuple[Turn, ...]:
+    """Return the latest turns of the other sources that wrote a cell last, newest first."""
+    latest: dict[bytes, Turn] = {}
+    for op in sorted(superseded, key=lambda op: -op.stamp):
+        for turn in (op.turn, *op.earlier) if isinstance(op, OrderedOp) else ():
+            if turn is not None and turn.number >= latest.get(turn.source, turn).number:
+                latest[turn.source] = turn
+    if own is not None:
+        latest.pop(own.source, None)
+    return tuple(latest.values())[:EARLIER_TURNS_LIMIT]

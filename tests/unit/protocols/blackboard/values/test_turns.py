@@ -1,0 +1,110 @@
+"""An abandoned write does not take effect after a newer one."""
+
+import pytest
+
+from protocols.blackboard.commands import Edit
+from protocols.blackboard.events import BoardWritten
+from protocols.blackboard.log.ops import EARLIER_TURNS_LIMIT, Op, Turn
+from protocols.blackboard.messages import Delta, Push
+from protocols.board_view import Extent
+from protocols.versions import ActiveVersion
+from protocols.wire import encode
+from tests.support.protocols.boards import Boards, told
+
+KEY = "default/k"
+FIRST, SECOND = Turn(b"client", 1, True), Turn(b"client", 2, True)
+OLD, NEW = Edit(KEY, "put", encode("old")), Edit(KEY, "put", encode("new"))
+DELETE = Edit(KEY, "delete")
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+@pytest.mark.parametrize("next_turn", [SECOND, Turn(b"other", 1, True), None])
+@pytest.mark.parametrize(
+    ("old", "new", "wanted"),
+    [
+        (OLD, NEW, "new"),
+        (OLD, DELETE, None),
+        (DELETE, NEW, "new"),
+        (OLD, Edit(KEY, "put", encode("brief"), ttl_ms=1), None),
+        (Edit(KEY, "add", encode(1)), Edit(KEY, "remove", encode(1)), None),
+        (Edit(KEY, "set", encode(1), "f"), Edit(KEY, "set", encode(2), "f"), {"f": 2}),
+    ],
+)
+def test_an_abandoned_try_loses(old, new, wanted, next_turn, is_cut_off):
+    boards = Boards(2)
+    frozen, other = boards.peers
+    boards.loses = lambda *_: is_cut_off
+    boards.write(other, old, turn=FIRST)
+    boards.write(other, new, turn=next_turn)
+    boards.wait(1)
+    version = other.board.key_versions.version(KEY, Extent(), boards.wall_ms)
+    request = boards.write(frozen, old, turn=FIRST)
+    boards.loses = lambda *_: False
+    for _ in range(90):
+        boards.wait(1)
+        assert boards.value(other, "k") == wanted
+    assert other.board.key_versions.version(KEY, Extent(), boards.wall_ms).digest == version.digest
+    frozen.restart(boards.now)
+    assert boards.value(frozen, "k") == wanted
+    assert [each.request for each in told(frozen, BoardWritten)] == [request]
+    assert [len(peer.board.replica) for peer in boards.peers] == [wanted is not None] * 2
+
+
+def test_a_tombstone_waits_for_a_late_put_that_is_on_its_way():
+    boards = Boards(2)
+    frozen, other = boards.peers
+    boards.loses = lambda sender, _, message: sender is frozen and isinstance(message, Push | Delta)
+    boards.write(frozen, OLD, turn=FIRST)
+    boards.loses, loses = (lambda *_: True), boards.loses
+    boards.write(other, DELETE, turn=SECOND)
+    boards.loses = loses
+    boards.wait(15)
+    assert boards.value(frozen, "k") is None
+    assert len(other.board.replica) == 1
+
+
+def test_a_task_may_write_again_after_somebody_else_but_not_after_the_next_task():
+    boards = Boards(1)
+    (peer,) = boards.peers
+    task = Turn(b"reaction", 1, False)
+    for edit, turn in (OLD, task), (DELETE, FIRST), (OLD, task):
+        boards.write(peer, edit, turn=turn)
+    assert boards.value(peer, "k") == "old"
+    boards.write(peer, NEW, turn=Turn(b"reaction", 2, False))
+    boards.write(peer, OLD, Edit("default/more", "put", encode(1)), turn=task)
+    assert (boards.value(peer, "k"), boards.value(peer, "more")) == ("new", 1)
+
+
+@pytest.mark.parametrize(("beyond", "wanted"), [(0, "new"), (1, "old")])
+def test_a_cell_remembers_a_limited_number_of_sources(beyond, wanted):
+    boards = Boards(1)
+    (peer,) = boards.peers
+    boards.write(peer, OLD, turn=FIRST)
+    for source in range(EARLIER_TURNS_LIMIT + beyond):
+        boards.write(peer, NEW, turn=Turn(bytes([source]), 1, True))
+    boards.write(peer, OLD, turn=FIRST)
+    assert boards.value(peer, "k") == wanted
+
+
+def test_ops_have_no_turns_until_the_upgrade_is_finalised():
+    boards = Boards(1, has_stores=False)
+    (peer,) = boards.peers
+    peer.version = ActiveVersion(8)
+    peer.restart(boards.now)
+    boards.write(peer, OLD, turn=FIRST)
+    assert [type(op) for op, _ in peer.board.replica.live()] == [Op]
+
+
+@pytest.mark.parametrize("is_cut_off", [False, True])
+@pytest.mark.parametrize(("action", "wanted"), [("increment", 2), ("append", [2]), ("add", [2])])
+def test_an_abandoned_delete_leaves_what_was_added_since(action, wanted, is_cut_off):
+    boards = Boards(2)
+    frozen, other = boards.peers
+    boards.write(other, Edit(KEY, action, encode(1)))
+    boards.loses = lambda *_: is_cut_off
+    boards.write(other, DELETE, turn=FIRST)
+    boards.write(other, Edit(KEY, action, encode(2)))
+    boards.write(frozen, DELETE, turn=FIRST)
+    boards.loses = lambda *_: False
+    boards.wait(20)
+    assert [boards.value(peer, "k") for peer in boards.peers] == [wanted] * 2
