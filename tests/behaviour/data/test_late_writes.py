@@ -2,7 +2,7 @@
 
 import pytest
 
-from mesh import Agent, Context
+from mesh import Agent, Cancelled, Context
 from protocols.blackboard.commands import WriteBoard
 from protocols.blackboard.writes.local_writes import LocalWrites
 from tests.support.local_mesh.token_mesh import TokenMesh
@@ -38,3 +38,20 @@ def test_a_late_request_does_not_replace_a_newer_value(outputs, key):
         mesh.run(2)
         assert len(outputs) == 3
         assert mesh.client.board.get("out/a") == 2
+
+
+def test_a_plain_reaction_cannot_write_once_it_is_stopped(outputs):
+    agent, refused = Agent("a"), []
+
+    @agent.on("in/", retries=0)
+    def copy(ctx: Context, value: int) -> None:
+        ctx.stop("timeout")
+        try:
+            ctx.board_sync.put("out/a", value)
+        except Cancelled:
+            refused.append(value)
+
+    with TokenMesh(agents=agent) as mesh:
+        mesh.client.board.put("in/a", 1)
+        mesh.run(2)
+    assert (refused, outputs) == ([1], [])

@@ -21,7 +21,8 @@ from mesh.core.routing import BLOBS, BOARD, TASKS
 from mesh.storage import authorities
 from mesh.storage.authority import create_mesh
 from mesh.testing import local_mesh
-from protocols.blackboard.commands import Once, WriteBoard
+from protocols.blackboard.commands import Edit, Once, WriteBoard
+from protocols.blackboard.log.ops import Turn
 from protocols.blackboard.records import FloorKept, SegmentKept, WriterKnown
 from protocols.errors import ConfigurationError
 from protocols.identity import text_id
@@ -250,6 +251,19 @@ def test_a_stale_peer_brings_back_no_key_whose_tombstone_is_gone(tmp_path, monke
     assert keys(absent=list("abcd")) == 1
     assert keys(untrusted=list(backup.manifest.peers)[:2]) == 2, "two of seven may be lying"
     assert keys(absent=[]) == 1
+
+
+@pytest.mark.slow
+def test_a_late_put_is_not_restored_without_the_delete_that_hides_it(tmp_path, monkeypatch):
+    monkeypatch.setattr(local_mesh, "World", partial(World, keyrings=real_keyrings))
+    with TokenMesh(agents=bank.agent, seed=1) as mesh:
+        mesh.client.board.put("kept", 1)
+        for number, edit in enumerate([Edit("a/b", "put", b"1"), Edit("a/b", "delete")]):
+            write = WriteBoard(99, (edit,), turn=Turn(b"client", number, True))
+            assert mesh.world.peers[number].submit(write) is None
+        back_up(mesh, tmp_path)
+        assert mesh.world.peers[0].core.board.replica.state("a/b").puts == 1
+    assert OldBoard(open_backup(str(tmp_path))).count_keys() == 1
 
 
 def test_an_untrusted_peer_brings_only_tasks_of_its_own(saved, tmp_path):
