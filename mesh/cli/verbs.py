@@ -127,6 +127,7 @@ _BOOTSTRAP = _group(
     {
         "prepare": Verb("cluster.bootstrap:prepare"),
         "maintain": Verb("cluster.bootstrap:maintain"),
+        "roll": Verb("cluster.bootstrap:roll"),
     },
 )
 _ISSUER = _group(

@@ -1,4 +1,4 @@
-"""The commands with which containers set up a mesh: bootstrap prepare and bootstrap maintain."""
+"""The commands with which containers set up a mesh: bootstrap prepare, maintain and roll."""
 
 import math
 import time
@@ -152,16 +152,42 @@ def maintain(
         else:
             print(done, subject, flush=True)
 
-    def stop(*_: object) -> None:
-        raise SystemExit(0)
-
     tokens = token_commands(worker_token, scaler_token)
     maintenance = Maintenance(MeshFolder(new_folder(at)), _open(store), root_key, tokens, report)
-    signal.signal(signal.SIGTERM, stop)
+    signal.signal(signal.SIGTERM, _stop)
     while True:
         # No failure ends it, because a pod with a failing container counts as not ready.
         _retry(maintenance.run_once, MeshError, None)
         time.sleep(LONGEST_PAUSE_S)
+
+
+def roll(
+    name: Annotated[str, typer.Argument(metavar="STATEFULSET", help="The peers' StatefulSet.")],
+    as_json: JsonOption = False,
+) -> None:
+    """Replace outdated pods of peers on Kubernetes, each only while all the others are ready.
+
+    It runs in a pod of the same namespace until it is stopped.
+    """
+    import signal
+
+    from mesh.bootstrap.kubernetes_api import Api
+    from mesh.bootstrap.rollout import Rollout
+    from mesh.bootstrap.store import NotYet
+
+    rollout = Rollout(Api(), name)
+    signal.signal(signal.SIGTERM, _stop)
+    while True:
+        pod = _retry(lambda: rollout.step(time.monotonic()), NotYet, None)
+        if pod and as_json:
+            print_json({"done": "stopped", "subject": pod})
+        elif pod:
+            print("stopped", pod, flush=True)
+        time.sleep(LONGEST_PAUSE_S)
+
+
+def _stop(*_: object) -> None:
+    raise SystemExit(0)
 
 
 def _open(store: str) -> "Store":

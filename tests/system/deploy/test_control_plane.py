@@ -6,6 +6,7 @@ There is no kubelet, so pods are admitted and scheduled, but not started.
 import contextlib
 import json
 import os
+import shlex
 import shutil
 import subprocess
 import sys
@@ -25,6 +26,15 @@ import pathlib, sys
 from mesh.bootstrap.kubernetes import SecretStore
 from tests.system.deploy.secrets_api import check_store
 check_store(SecretStore("m", pathlib.Path(sys.argv[1])))
+"""
+ROLL = """
+import contextlib, pathlib, sys
+from mesh.bootstrap.rollout import Api, NotYet, Rollout
+rollout = Rollout(Api(pathlib.Path(sys.argv[1])), "m-peer")
+for now in (0, 29, 30):
+    with contextlib.suppress(NotYet):
+        print(now, rollout.step(now))
+        break
 """
 
 
@@ -119,7 +129,7 @@ def test_the_chart_is_installed_scheduled_upgraded_and_removed(plane, engine):
     def nodes():
         pods = plane.get("pods")["items"]
         found = {pod["metadata"]["name"]: pod["spec"].get("nodeName") for pod in pods}
-        return len(found) == 3 + 1 + 2 + 2 and all(found.values()) and found
+        return len(found) == 3 + 1 + 2 + 2 + 1 and all(found.values()) and found
 
     def prepare(*names):
         pods = [Pod(engine, render(), name) for name in names]
@@ -143,7 +153,7 @@ def test_the_chart_is_installed_scheduled_upgraded_and_removed(plane, engine):
     assert outcome == "founded:"
     plane.run(sys.executable, "-c", CHECK_STORE, accounts[ADMIN])
     assert prepare("m-gateway-a") == ("joined:", mesh)
-    for account in ("m-peer", "m-gateway", "default"):
+    for account in ("m-peer", "m-gateway", "m-rollout", "default"):
         for request in ("get secret m-mesh", "get secrets", "create secret generic new"):
             with pytest.raises(AssertionError, match="is forbidden"):
                 plane.run("kubectl", f"--as=system:serviceaccount:shop:{account}", *request.split())
@@ -164,6 +174,45 @@ def test_the_chart_is_installed_scheduled_upgraded_and_removed(plane, engine):
     plane.run("helm", "uninstall", "m")
     plane.run("helm", "install", *RELEASE)
     assert prepare(PEERS[0]) == ("joined:", mesh)
+
+
+@pytest.mark.namespaces
+def test_an_update_stops_no_peer_while_another_is_down(plane, engine):
+    def mark(name, ready, state="running"):
+        status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(ready)}]}
+        status["containerStatuses"] = [{"name": "peer", "state": {state: {}}}]
+        patch = "--subresource=status", "--type=merge", "-p", json.dumps({"status": status})
+        eventually(lambda: plane.run("kubectl", "patch", "pod", name, *patch))
+
+    def roll():
+        return plane.run(sys.executable, "-c", ROLL, pod.volumes["account"]).strip()
+
+    # Earlier releases of the chart left updates to Kubernetes.
+    earlier = shutil.copytree(DEPLOY / "helm", engine.folder / "earlier")
+    peers = earlier / "templates/peers.yaml"
+    peers.write_text(peers.read_text().replace("updateStrategy:", "#"))
+    # A pod without a node is deleted at once, although there is no kubelet.
+    nowhere = "--set=peers.nodeSelector.pool=none"
+    plane.run("helm", "install", "m", earlier, *RELEASE[2:], nowhere)
+    for name in PEERS:
+        mark(name, ready=True)
+    upgrade = "helm", "upgrade", *RELEASE, nowhere, "--set=image.tag=next"
+    with pytest.raises(AssertionError, match="upgrade again: ") as refusal:
+        plane.run(*upgrade)
+    plane.run(*shlex.split(str(refusal.value).partition("again: ")[2].splitlines()[0]))
+    plane.run(*upgrade)
+    plane.act_as(pod := Pod(engine, render(), "m-rollout-a"))
+    assert eventually(roll) == "30 m-peer-2"
+    mark("m-peer-2", ready=False)
+    mark("m-peer-0", ready=False)
+    assert not roll()
+    mark("m-peer-2", ready=True)
+    assert eventually(roll) == "30 m-peer-0"
+    mark("m-peer-0", ready=False)
+    assert not roll()
+    mark("m-peer-1", ready=False, state="waiting")
+    assert roll() == "0 m-peer-1"
+    plane.run("helm", "rollback", "m")
 
 
 @pytest.mark.parametrize(

@@ -1,5 +1,5 @@
 {{- $name := include "mesh.name" . }}
-{{- range $component := list "admin" "peer" "gateway" }}
+{{- range $component := list "admin" "peer" "gateway" "rollout" }}
 {{- $metadata := include "mesh.metadata" (list $ $component) | nindent 2 }}
 ---
 apiVersion: v1
@@ -22,6 +22,15 @@ rules:
     verbs: [get, patch]
   {{- else if eq $component "peer" }}
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-roster], verbs: [get, patch]}
+  {{- else if eq $component "rollout" }}
+  {{- /* An empty list of names would allow all pods. */}}
+  {{- $pods := list }}
+  {{- range until (int (max 1 $.Values.peers.replicas)) }}
+  {{- $pods = append $pods (printf "%s-peer-%d" $name .) }}
+  {{- end }}
+  - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}-peer], verbs: [get]}
+  - {apiGroups: [""], resources: [pods], resourceNames: {{ toJson $pods }}, verbs: [get, delete]}
+  - {apiGroups: [""], resources: [pods/eviction], resourceNames: {{ toJson $pods }}, verbs: [create]}
   {{- else }}
   - {apiGroups: [""], resources: [secrets], resourceNames: [{{ $name }}-roster], verbs: [get]}
   {{- end }}

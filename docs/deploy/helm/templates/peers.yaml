@@ -28,8 +28,10 @@ metadata: {{- include "mesh.metadata" $peer | nindent 2 }}
 spec:
   serviceName: {{ $name }}-peers
   replicas: {{ $peers.replicas }}
-  # No peer waits for the first one after an outage. Updates still go one pod at a time.
+  # No peer waits for the first one after an outage.
   podManagementPolicy: Parallel
+  # With that policy, a rolling update may stop a peer while another is down. See rollout.yaml.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   minReadySeconds: {{ $peers.minReadySeconds }}
   selector:
     matchLabels: {{- include "mesh.selector" $peer | nindent 6 }}

@@ -14,7 +14,7 @@ NO_PEER = 3
 FAILED = 1
 
 ELSEWHERE = {
-    "bootstrap prepare", "bootstrap maintain",
+    "bootstrap prepare", "bootstrap maintain", "bootstrap roll",
     "worker",
     "up", "init", "join", "verify", "serve", "demo", "sim list", "sim run", "sim sweep",
     "sim invariants", "sim replay", "sim shrink", "sim report", "sim experiment", "migrate",

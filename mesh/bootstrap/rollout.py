@@ -1,0 +1,100 @@
+"""Replaces the outdated pods of the peers' StatefulSet, without taking a second peer down.
+
+Kubernetes' own rolling update cannot promise that for pods that start in parallel. A running peer
+is only ever evicted, so the disruption budget also settles a race with the drain of a node.
+"""
+
+from typing import Any
+
+import msgspec
+
+from mesh.bootstrap.kubernetes_api import Api
+from mesh.bootstrap.store import NotYet
+
+CONTAINER = "peer"
+Object = dict[str, Any]
+
+
+class _Pod(msgspec.Struct):
+    metadata: Object
+    status: Object = {}
+
+    @property
+    def is_stopping(self) -> bool:
+        return "deletionTimestamp" in self.metadata
+
+    @property
+    def runs_peer(self) -> bool:
+        containers = self.status.get("containerStatuses", ())
+        states = [each["state"] for each in containers if each["name"] == CONTAINER]
+        return bool(self.ready_period) or any("running" in state for state in states)
+
+    @property
+    def ready_period(self) -> str:
+        """A name for the time that it has been ready without a break, or "" if it is not ready."""
+        for each in self.status.get("conditions", ()):
+            if (each["type"], each["status"]) == ("Ready", "True") and not self.is_stopping:
+                return f"{self.metadata['uid']} {each.get('lastTransitionTime')}"
+        return ""
+
+
+class Rollout:
+    """Updates one StatefulSet with the strategy ``OnDelete``. A restart only lengthens a pause."""
+
+    def __init__(self, api: Api, name: str) -> None:
+        self._api = api
+        self._name = name
+        self._first_seen: dict[str, float] = {}
+        """When each ready period was first seen. The nodes' clocks are not relied on."""
+
+    def step(self, now_s: float) -> str:
+        """Replace one pod and return its name, or return "" if none is outdated.
+
+        Raises:
+            NotYet: No pod may be stopped now, or the API has failed.
+        """
+        found = self._api.request("GET", f"statefulsets/{self._name}", Object, group="apis/apps/v1")
+        if found is None:
+            raise NotYet(f"there is no StatefulSet {self._name} in this pod's namespace")
+        spec, status = found["spec"], found["status"]
+        if spec["updateStrategy"]["type"] != "OnDelete":
+            raise NotYet(f"Kubernetes updates {self._name} itself: set its strategy to OnDelete")
+        is_observed = status.get("observedGeneration") == found["metadata"]["generation"]
+        if not is_observed or status["replicas"] > spec["replicas"]:
+            raise NotYet(f"Kubernetes is still applying the last change of {self._name}")
+        names = [f"{self._name}-{number}" for number in reversed(range(spec["replicas"]))]
+        pods = {it: pod for it in names if (pod := self._api.request("GET", f"pods/{it}", _Pod))}
+        pause_s = spec.get("minReadySeconds", 0)
+        unsteady = set(names) - self._ready_for(pods, pause_s, now_s)
+        outdated = {
+            name: pod
+            for name, pod in pods.items()
+            if pod.metadata["labels"].get("controller-revision-hash") != status["updateRevision"]
+        }
+        for name, pod in outdated.items():
+            # A peer that is not ready may still vote. One that does not run cannot be missed.
+            if not pod.is_stopping and (unsteady <= {name} or not pod.runs_peer):
+                self._replace(name, pod)
+                return name
+        if outdated:
+            raise NotYet(f"{', '.join(sorted(unsteady))} must first be ready for {pause_s} s")
+        return ""
+
+    def _ready_for(self, pods: dict[str, _Pod], pause_s: float, now_s: float) -> set[str]:
+        periods = {pod.ready_period: name for name, pod in pods.items() if pod.ready_period}
+        self._first_seen = {each: self._first_seen.get(each, now_s) for each in periods}
+        return {periods[each] for each, seen in self._first_seen.items() if now_s - seen >= pause_s}
+
+    def _replace(self, name: str, pod: _Pod) -> None:
+        if pod.runs_peer:
+            eviction = {
+                "apiVersion": "policy/v1",
+                "kind": "Eviction",
+                "metadata": {"name": name},
+                "deleteOptions": {"preconditions": {"uid": pod.metadata["uid"]}},
+            }
+            self._api.request("POST", f"pods/{name}/eviction", Object, eviction)
+        else:
+            # The budget would keep a fix from reaching several pods that cannot start.
+            unchanged = {key: pod.metadata[key] for key in ("uid", "resourceVersion")}
+            self._api.request("DELETE", f"pods/{name}", Object, {"preconditions": unchanged})
