@@ -17,6 +17,7 @@ import msgspec
 
 from mesh.storage.errors import StorageFailed, StorageForbidden
 from mesh.storage.files import PRIVATE_FILE
+from mesh.storage.sqlite_support import ADVICE, lacks_for_peers
 from mesh.storage.watchdog import Watchdog
 from mesh.storage.write_ahead_log import WriteAheadLog
 from protocols.errors import ConfigurationError, StorageCorrupt
@@ -26,6 +27,8 @@ LOOK_S = 0.05
 WAL_KEEP_BYTES = 16 * 1024 * 1024
 """A longer log file is cut when it starts anew."""
 BUSY_TIMEOUT_S = 1.0
+READER_WAIT_MS = 10
+"""How long emptying the log waits for readers: enough for one read, but not for a snapshot."""
 STATEMENTS_LIMIT = 512
 """Compiled statements that a connection keeps."""
 SECURE_DELETE = ("OFF", "ON", "FAST")
@@ -78,6 +81,7 @@ class Database:
         self._calls = 0
         self._log: WriteAheadLog | None = None
         self._look_at = 0.0
+        self._must_empty_log = False
         try:
             _make_private(path)
             self.connection = sqlite3.connect(
@@ -97,8 +101,10 @@ class Database:
         """Put the file into write-ahead mode. Call `after_commit` from then on.
 
         Raises:
-            ConfigurationError: Its file system does not support that.
+            ConfigurationError: Its file system does not support that, or SQLite is too old.
         """
+        if lack := lacks_for_peers():
+            raise ConfigurationError(f"{lack}, and this is {sqlite3.sqlite_version}: {ADVICE}")
         mode = self.execute("PRAGMA journal_mode=WAL").fetchone()[0]
         if mode != "wal":
             raise ConfigurationError(
@@ -129,6 +135,8 @@ class Database:
                         "peer again, and change a peer's files only while it is stopped"
                     )
                     raise StorageFailed(self.failure)
+                if self._must_empty_log:
+                    self._empty_log(0)
             if self._log.is_long():
                 self.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
         except sqlite3.Error as error:
@@ -142,13 +150,23 @@ class Database:
     def overwriting(self) -> Iterator[None]:
         """Overwrite the pages that are freed meanwhile, and then empty the write-ahead log.
 
-        A reader that holds a snapshot for long keeps the log from being emptied.
+        If a reader holds a snapshot, a commit after its end empties the log instead.
         """
         before = self.secure_delete()
         self.secure_delete("ON")
         yield
         self.secure_delete(before)
-        self.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+        self._empty_log(READER_WAIT_MS)
+
+    def _empty_log(self, wait_ms: int) -> None:
+        # See `secure_delete` for why each statement has a new text.
+        self.execute(f"PRAGMA busy_timeout={wait_ms} -- {self._calls}").fetchall()
+        try:
+            ((is_busy, _, _),) = self.execute("PRAGMA wal_checkpoint(TRUNCATE)").fetchall()
+        finally:
+            usual_ms = round(BUSY_TIMEOUT_S * 1000)
+            self.execute(f"PRAGMA busy_timeout={usual_ms} -- {self._calls}").fetchall()
+        self._must_empty_log = bool(is_busy)
 
     def secure_delete(self, mode: str = "") -> str:
         """Set how much of what is deleted SQLite overwrites, and return the mode in force."""
