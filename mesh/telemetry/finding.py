@@ -126,7 +126,7 @@ def _family(events: MeshEvents, prefix: str) -> Family:
 
 
 def _stories(events: MeshEvents, family: Family, tops: Collection[str], trace: str) -> Found:
-    wanted = family.below(tops)
+    wanted, stories = family.below(tops), Stories()
     ids = {trace, *wanted} - {""}
     for _ in range(ROUNDS_LIMIT):
         stories = Stories(wanted.__contains__, limit=max(1, len(wanted)))

@@ -71,9 +71,10 @@ def _sqlite() -> Finding:
 
     from mesh.storage.sqlite_support import ADVICE, lacks_for_peers, lacks_for_search
 
-    for level, lack in ("problem", lacks_for_peers()), ("warning", lacks_for_search()):
-        if lack:
-            return Finding("sqlite", "library", level, sqlite3.sqlite_version, lack, ADVICE)
+    if lack := lacks_for_peers():
+        return Finding("sqlite", "library", "problem", sqlite3.sqlite_version, lack, ADVICE)
+    if lack := lacks_for_search():
+        return Finding("sqlite", "library", "warning", sqlite3.sqlite_version, lack, ADVICE)
     return Finding("sqlite", "library", "ok", sqlite3.sqlite_version)
 
 

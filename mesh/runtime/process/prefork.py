@@ -24,6 +24,7 @@ import random
 import sys
 import time
 import traceback
+from collections.abc import Sequence
 from pathlib import Path
 from typing import NoReturn
 
@@ -73,6 +74,9 @@ class _EmptyStore:
 
     def get(self, space: int, key: bytes) -> bytes | None:
         return None
+
+    def get_many(self, space: int, keys: Sequence[bytes]) -> list[bytes | None]:
+        return [None] * len(keys)
 
     def scan(
         self, space: int, start: bytes, end: bytes, max_rows: int, max_bytes: int

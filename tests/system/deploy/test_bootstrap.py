@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from mesh.bootstrap import kubernetes, maintenance, preparation
+from mesh.bootstrap import kubernetes, kubernetes_api, maintenance, preparation
 from mesh.bootstrap.record import RECORD, ROSTER
 from mesh.bootstrap.store import FolderStore, NotYet
 from mesh.storage import succession
@@ -329,7 +329,7 @@ def test_a_failing_api_is_never_taken_for_a_missing_secret(tmp_path, monkeypatch
             (tmp_path / "token").write_text("expired")
             with pytest.raises(NotYet, match="Unauthorized"):
                 secrets.read("mesh")
-            monkeypatch.setattr(kubernetes, "ANSWER_LIMIT", 10)
+            monkeypatch.setattr(kubernetes_api, "ANSWER_LIMIT", 10)
             with pytest.raises(NotYet, match="no valid answer"):
                 secrets.read("mesh")
             make_account(tmp_path, "127.0.0.1")
