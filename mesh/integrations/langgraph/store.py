@@ -37,6 +37,7 @@ from mesh.integrations.durable import units
 from mesh.integrations.langgraph import store_actor
 from mesh.integrations.langgraph.history.log import LOG, is_on_loop
 from mesh.integrations.langgraph.store_items import Get, Namespaces, Search, Stored, packed_vector
+from mesh.local.store_keys import ACTOR_KEY
 
 
 class MeshStore(BaseStore):
@@ -119,7 +120,7 @@ class MeshStore(BaseStore):
                 f"the store would write {found} to disk: read the secret wherever it is needed",
             )
         text = b64encode(encoded).decode()
-        return await ctx.call(f"{self._name}.{skill}", store="items", encoded_request=text)
+        return await ctx.call(f"{self._name}.{skill}", store=ACTOR_KEY, encoded_request=text)
 
 
 def _context() -> Context:

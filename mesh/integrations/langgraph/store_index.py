@@ -19,7 +19,6 @@ from typing import Any, NamedTuple
 from msgspec.msgpack import encode
 
 from mesh.integrations.langgraph.store_items import Search, Stored, name_of, path_of
-from mesh.limits import STORES_PREFIX
 from mesh.local.api.async_board import AsyncBoard
 from mesh.local.requests.board_requests import Edits
 from mesh.where import CONDITIONS_LIMIT
@@ -40,14 +39,14 @@ END = "~"
 COMPARISONS = {"$eq": "=", "$ne": "is not", "$gt": ">", "$gte": ">=", "$lt": "<", "$lte": "<="}
 
 # A key ends with ".ORDER.HASH", each of 12 digits.
-_BELOW = f"from entries where key >= :prefix and key < :prefix || '{END}'"
+_BELOW = f"from _all_entries where key >= :prefix and key < :prefix || '{END}'"
 _CHECKSUM = f"select 'checksum', count(*), sum(cast(substr(key, -12) as integer)) {_BELOW}"
 _OPAQUE = "select 'opaque', key, null from opaque"
 _NEAREST = "select 'ranked', key, score from nearest"
 _NEWEST = """select * from (
     select 'ranked', key, cast(substr(key, -25, 12) as integer) as rank {} order by rank desc
     limit :count)"""
-_BETWEEN = """select e.key from json_each(:ranges) r cross join entries e
+_BETWEEN = """select e.key from json_each(:ranges) r cross join _all_entries e
     where e.key > max(:after, json_extract(r.value, '$[0]'))
     and e.key < json_extract(r.value, '$[1]') order by e.key"""
 
@@ -79,9 +78,9 @@ class Candidates(NamedTuple):
 class StoreIndex:
     """Reads and writes the entries of one store. Each request is a step, and may be `Refused`."""
 
-    def __init__(self, board: AsyncBoard, store: str) -> None:
+    def __init__(self, board: AsyncBoard, root: str) -> None:
         self._board = board
-        self._root = f"{STORES_PREFIX}{store}/"
+        self._root = root
 
     def keys_of(self, item: Stored) -> list[str]:
         """Returns the keys of an item's entries."""

@@ -21,7 +21,6 @@ from msgspec.structs import replace
 from mesh.agent import Context, Refused
 from mesh.agent.actors.memory import OPERATIONS_LIMIT
 from mesh.integrations.durable import units
-from mesh.integrations.langgraph.digests import name_digest
 from mesh.integrations.langgraph.patches import matches_filter
 from mesh.integrations.langgraph.store_index import (
     CANDIDATES_LIMIT,
@@ -32,7 +31,6 @@ from mesh.integrations.langgraph.store_index import (
 )
 from mesh.integrations.langgraph.store_items import (
     ITEMS,
-    LABEL_DIGITS,
     NAMED_LABELS,
     Namespace,
     Search,
@@ -41,6 +39,7 @@ from mesh.integrations.langgraph.store_items import (
     path_of,
 )
 from mesh.integrations.langgraph.threads.actor_memory import OwnMemory
+from mesh.local.store_keys import store_root
 
 INDEXED_SINCE = 9
 """The mesh version from which a store's turns use the index."""
@@ -102,8 +101,8 @@ class IndexedItems:
         self._memory = OwnMemory(ctx)
         _, self._step_runner = units.workflow()
         assert ctx.actor is not None, "this runs in a turn"
-        store = name_digest(self._step_runner.job.space, ctx.actor.type, ctx.actor.key)
-        self._index = StoreIndex(ctx.board, store[:LABEL_DIGITS])
+        root = store_root(self._step_runner.job.space, ctx.actor.type, ctx.actor.key)
+        self._index = StoreIndex(ctx.board, root)
 
     async def write(
         self, before: dict[str, bytes | None], after: dict[str, bytes | None], *, is_sensitive: bool

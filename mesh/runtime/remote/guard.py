@@ -13,6 +13,7 @@ from mesh.limits import DURATION_LIMIT_MS
 from mesh.local import messages as local
 from mesh.local.ipc.codec import WITHDRAW
 from mesh.local.requests.streams import PARTS
+from mesh.local.store_keys import WRITING_HANDLERS, store_root
 from mesh.runtime import builtin_agent
 from mesh.runtime.workers.hosted_skills import skill_spec
 from protocols.errors import Refused
@@ -62,9 +63,9 @@ class _Arguments(msgspec.Struct):
     edits: tuple[_Edit, ...] = ()
     actions: tuple[_Action, ...] = ()
 
-    def written_keys(self) -> list[str]:
+    def written_keys(self, but_under: tuple[str, ...]) -> list[str]:
         strong = [key for action in self.actions for key in action.writes]
-        return [edit.key for edit in self.edits] + strong
+        return [edit.key for edit in self.edits if not edit.key.startswith(but_under)] + strong
 
 
 class WorkerGuard:
@@ -83,6 +84,8 @@ class WorkerGuard:
         """By running attempt, the open calls in its history, which earlier attempts have made."""
         self.exclusive: dict[int, tuple[str, int]] = {}
         """By job, the running attempts that hold a lease."""
+        self._stores: dict[int, str] = {}
+        """By job, the prefix of the entries of the store whose items it writes."""
         self._replays: dict[int, str] = {}
         self._quotes: set[int] = set()
         """The jobs that ask for quotes. They give no rights but to read and to reserve."""
@@ -113,6 +116,8 @@ class WorkerGuard:
                     self._attempts.setdefault(key, {})[job.job] = inherited
                     if job.fencing_token:
                         self.exclusive[job.job] = key
+                    if job.skill.endswith(WRITING_HANDLERS):
+                        self._stores[job.job] = store_root(job.space, job.skill.rpartition(".")[0])
             case local.Stop():
                 self._quotes.difference_update(message.jobs)
             case local.Kept():
@@ -199,6 +204,7 @@ class WorkerGuard:
 
     def _ended(self, job: int) -> None:
         self.exclusive.pop(job, None)
+        self._stores.pop(job, None)
         self._quotes.discard(job)
         if (key := self._jobs.pop(job, None)) is not None:
             del self._attempts[key][job]
@@ -258,7 +264,8 @@ class WorkerGuard:
             raise _forbidden("read a history that it was not asked to replay")
         if arguments.holder is not None:
             raise _forbidden("store or remove a blob for somebody else")
-        if any(key.startswith(RESERVED_SPACE) for key in arguments.written_keys()):
+        written = arguments.written_keys(but_under=tuple(self._stores.values()))
+        if any(key.startswith(RESERVED_SPACE) for key in written):
             raise _forbidden(f"write the blackboard's keys under {RESERVED_SPACE}")
         if len(self._requests) >= REQUESTS_LIMIT or ask.request in self._requests:
             raise Refused("Busy", "too many requests are waiting for their answers", SECOND_NS)

@@ -1,9 +1,11 @@
 """What a remote worker may send to its peer."""
 
 import pytest
+from msgspec.structs import replace
 
 from mesh.local import messages as local
 from mesh.local.ipc.codec import encode_value
+from mesh.local.store_keys import store_root
 from mesh.runtime import builtin_agent
 from mesh.runtime.remote import guard as limits
 from mesh.runtime.remote.guard import WorkerGuard
@@ -77,6 +79,16 @@ def test_a_worker_cannot_pass_for_a_client_or_for_the_peers_own_process(guard):
 def test_a_child_is_charged_to_the_principal_of_its_parent(guard):
     child = guard.screen(submit(parent="mine", attempt=2, principal="bob", space="other"))
     assert (child.principal, child.space, child.depth) == ("ada", "default", 4)
+
+
+def test_a_worker_may_index_only_the_store_that_it_is_writing(guard):
+    own, other = (
+        ask("board.write", edits=[{"key": store_root("default", name) + "x"}]) for name in "ab"
+    )
+    guard.sent(local.Run(jobs=[replace(JOB, job=2, task="turn", skill="a.write_items")]))
+    assert (guard.screen(own), refusal(guard, other)) == (own, "Forbidden")
+    guard.screen(local.Ended(ends=[local.JobEnd(job=2, status="ok")]))
+    assert refusal(guard, own) == "Forbidden"
 
 
 def test_rights_end_with_the_attempt(guard):

@@ -12,7 +12,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.limits import UNDECODABLE
+from mesh.limits import STORES_PREFIX, UNDECODABLE
 from mesh.runtime.local_server.search.contents import sql_value, unpacked
 from mesh.runtime.local_server.search.tables import insert
 from protocols.errors import Refused
@@ -56,18 +56,21 @@ create view awards as select lot, skill, version, units, awarded, opened, cleare
     coalesce(name, bidder) as bidder, bid_units, completion_ms, cost, confidence, multiplier,
     slots, outcome from _awards left join _names on id = bidder;
 create view entries as select * from _entries;
+create view _all_entries as select * from _entries;
 create view strong as select * from _strong;
 """
 """`_entries` and `_strong` stay empty. `provide` hides their views behind temporary ones."""
 _AS_JSON = "case when json is null then json_quote(value) when json = '' then value else json end"
 _CONTENT = "(select {} from board.contents c where c.id = k.id)".format
 _WRITER = "coalesce((select name from temp._writers w where w.id = c.writer), writer)"
-_ENTRIES = f"""create temp view entries as select key, {_CONTENT("type")} as type,
+_ALL_ENTRIES = f"""create temp view _all_entries as select key, {_CONTENT("type")} as type,
     {_CONTENT("value")} as value, {_CONTENT(_WRITER)} as writer, {_CONTENT("updated")} as updated,
     cast(expires_ms / 1000.0 as real) as expires, {_CONTENT("conflicts")} as conflicts,
     {_CONTENT("has_embedding")} as has_embedding, {_CONTENT(_AS_JSON)} as json
     from board.keys k indexed by key_order"""  # noqa: S608  # our own text
 """Rows come in the order of their keys, and a value is only read if the statement uses it."""
+_ENTRIES = f"""create temp view entries as select * from temp._all_entries
+    where key not glob '{STORES_PREFIX}*' """  # noqa: S608
 _STRONG = f"create temp view strong as select key, value, version, {_AS_JSON} as json from _strong"  # noqa: S608
 _IN_MAIN = re.compile(
     r"'[^']*'|--[^\n]*|/\*.*?(?:\*/|\Z)"  # Texts and comments are passed over.
@@ -165,6 +168,7 @@ def provide(connection: sqlite3.Connection, sources: Sources) -> None:
     if sources.index is not None:
         connection.execute("select max(id) from board.keys").fetchall()  # This takes the snapshot.
         table("_writers", "id text primary key, name text", list(sources.names.items()))
+        connection.execute(_ALL_ENTRIES)
         connection.execute(_ENTRIES)
     else:
         connection.execute("create temp view entries as select * from _entries")

@@ -1,0 +1,16 @@
+"""The blackboard keys under which LangGraph's stores keep the entries that index their items."""
+
+import hashlib
+import json
+
+from mesh.limits import STORES_PREFIX
+
+ACTOR_KEY = "items"
+WRITING_HANDLERS = (".write_items", ".index_items")
+"""How the names of the skills end that write a store's entries. They begin with its name."""
+
+
+def store_root(space: str, name: str, key: str = ACTOR_KEY) -> str:
+    """Returns the prefix of the entries of a store's actor."""
+    digest = hashlib.blake2b(json.dumps([space, name, key]).encode(), digest_size=16)
+    return f"{STORES_PREFIX}{digest.hexdigest()[:12]}/"
