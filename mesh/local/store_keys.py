@@ -14,3 +14,8 @@ def store_root(space: str, name: str, key: str = ACTOR_KEY) -> str:
     """Returns the prefix of the entries of a store's actor."""
     digest = hashlib.blake2b(json.dumps([space, name, key]).encode(), digest_size=16)
     return f"{STORES_PREFIX}{digest.hexdigest()[:12]}/"
+
+
+def is_listed(key: str, *prefixes: str) -> bool:
+    """Returns whether a reader of some prefixes gets a key. Stores' entries must be asked for."""
+    return not key.startswith(STORES_PREFIX) or all(p.startswith(STORES_PREFIX) for p in prefixes)

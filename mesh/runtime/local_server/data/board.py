@@ -16,6 +16,7 @@ import msgspec
 
 from mesh.limits import CAUSE_BYTES
 from mesh.local.requests.embedding import packed
+from mesh.local.store_keys import is_listed
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.data.strong import StrongService
@@ -229,7 +230,7 @@ class BoardService:
                     return found[:at]
             for key, entry in islice(board.readings(prefix, self._wall_ms(), last), TURN_KEYS):
                 last, count = key, count + 1
-                if entry is not None:
+                if entry is not None and is_listed(key, prefix):
                     found.append(entry)
                     taken += entry.size
                     if len(found) >= limit or 0 < size <= taken:
@@ -241,7 +242,7 @@ class BoardService:
             if changed := {
                 key: board.read(key, self._wall_ms())
                 for key, _ in board.changed_after(position)
-                if after < key <= last and key.startswith(prefix)
+                if after < key <= last and key.startswith(prefix) and is_listed(key, prefix)
             }:
                 merged = {each.key: each for each in found} | changed
                 found = [entry for key in sorted(merged) if (entry := merged[key]) is not None]
@@ -317,7 +318,7 @@ class BoardService:
         return cursor
 
     async def _changes(
-        self, prefix: Prefix, cursor: bytes, limit: int
+        self, prefix: tuple[str, ...], cursor: bytes, limit: int
     ) -> tuple[bytes, list[Change], bytes, bool]:
         """Return a cursor for single changes, and what `Board.changes` returns, in turns."""
         begun, found, is_reset, size = b"", dict[str, Change](), False, 0
@@ -328,7 +329,7 @@ class BoardService:
             )
             if starts_afresh or not begun:
                 begun, found, is_reset, size = self._board.begun(before), {}, starts_afresh, 0
-            for change in more:
+            for change in (each for each in more if is_listed(each.key, *prefix)):
                 found.pop(change.key, None)
                 found[change.key] = change
                 size += change.entry.size if change.entry else 0

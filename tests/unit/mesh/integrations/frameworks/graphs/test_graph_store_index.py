@@ -10,6 +10,7 @@ from mesh import Agent, Context, Edits, Refused, Sensitive
 from mesh.integrations.langgraph import MeshStore, store_index, store_search
 from mesh.integrations.langgraph.threads.actor_memory import OwnMemory
 from mesh.local.api.async_board import AsyncBoard
+from mesh.local.store_keys import store_root
 from mesh.testing import LocalMesh
 
 agent = Agent("a")
@@ -116,7 +117,7 @@ def test_what_an_earlier_release_writes_is_found_and_then_indexed(mesh, read, mo
     monkeypatch.setattr(store_search, "PORTION_ITEMS", 8)
     monkeypatch.setattr(store_index, "KEYS_LIMIT", 5)
     as_released(mesh, put, items=docs(*range(20)))
-    assert not list(mesh.client.board.ls())
+    assert not list(mesh.client.board.ls(INDEX))
     assert keys(mesh, query="text 7", limit=1) == ["7"]
     as_released(mesh, put, items=[*docs(20), [["docs"], "7", None]])
     mesh.client.call(put, items=docs(21))
@@ -157,11 +158,21 @@ def test_a_blackboard_that_refuses_writes_stops_no_write_and_no_search(mesh, mon
 def test_the_blackboard_gets_no_text_and_nothing_of_a_sensitive_item(mesh):
     board = mesh.client.board
     mesh.client.call(confide, text="my diagnosis")
-    assert [(it.value, it.embedding) for it in board.export()] == [({"opaque": 1}, None)]
+    assert [(it.value, it.embedding) for it in board.export(INDEX)] == [({"opaque": 1}, None)]
     mesh.client.call(put, items=docs(1, 2))
     assert keys(mesh, query="my diagnosis", limit=1) == ["confided"]
-    assert "text" not in str(list(board.ls()))
+    assert "text" not in str(list(board.ls(INDEX)))
+
+
+def test_a_program_that_reads_the_whole_blackboard_gets_none_of_the_entries(mesh):
+    board = mesh.client.board
+    mesh.client.call(put, items=docs(1, 2))
+    assert len(list(board.ls(store_root("default", "store")))) == 2
+    board.put("own/1", 1)
     assert board.search(embed(["text 1"])[0]) == []
+    assert [each.key for each in (*board.ls(), *board.export())] == ["own/1"] * 2
+    assert next(board.watch("", since="")).key == "own/1"
+    assert board.sql("select key from entries").rows == [["own/1"]]
 
 
 def test_searches_beside_writes_and_a_crash_see_every_acknowledged_item(mesh):
