@@ -205,13 +205,16 @@ class Issuer:
         self._timers.drop(("demand", demand.key))
         self._open(demand, min(short, self._parameters.units_per_lot), now)
 
-    def _fell_short(self, demand: Demand, now: Now) -> None:
+    def _fell_short(self, demand: Demand, now: Now, *, is_contested: bool = False) -> None:
         """The next lot for this demand has to wait a little: 20 ms, doubling to 1 s."""
         parameters = self._parameters
         # Each lot from a shortlist has idle slots recalled, so those are repeated more often.
         doublings = demand.failures if demand.shortlist is None else demand.failures // 3
         pause = min(parameters.retry_first_ns << min(doublings, 32), parameters.retry_most_ns)
         demand.failures += 1
+        if is_contested and demand.urgent and not self.holdings.sum(demand.key):
+            # Bidders recall slots only for an issuer that asks, and this one has none to work with.
+            pause = min(pause, TENURE_NS)
         if demand.has_vacancy:
             demand.has_vacancy = False
             pause = min(pause, parameters.vacancy_pause_ns)
@@ -447,7 +450,7 @@ class Issuer:
         story = lot.story(now)
         self.history.put(story)
         self._outbox.emit(story)
-        self._fell_short(demand, now)
+        self._fell_short(demand, now, is_contested=reason == "no-capacity")
         self._failed(demand, lot.id, reason, now)
 
     def _close(self, lot: Lot, demand: Demand) -> None:

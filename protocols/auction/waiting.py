@@ -29,14 +29,19 @@ Ask = tuple[Holder, str, str]
 class Claim:
     """Slots of a skill that were called back for an issuer, which comes first until then."""
 
-    __slots__ = ("again_at", "issuer", "priority", "slots", "until")
+    __slots__ = ("again_at", "held", "issuer", "priority", "slots", "until")
 
-    def __init__(self, issuer: Holder, slots: int, priority: int, now: Instant) -> None:
+    def __init__(self, issuer: Holder, slots: int, invite: messages.Invite, now: Instant) -> None:
         self.issuer = issuer
-        self.priority = priority
+        self.held = invite.held
+        self.priority = invite.priority
         self.slots = slots
         self.until = now + WAITED_NS
         self.again_at = now + TENURE_NS
+
+    def delays(self, invite: messages.Invite, now: Instant) -> bool:
+        """Return whether another recall must wait. An issuer without any slot comes first."""
+        return now < self.again_at and not (self.held and invite.urgent and not invite.held)
 
 
 class Waiting:
@@ -143,7 +148,7 @@ class Waiting:
         self, groups: list[HostedSkill], issuer: Holder, invite: messages.Invite, now: Instant
     ) -> None:
         """Have whoever holds most in these groups give some back."""
-        if any(now < self._claims[each].again_at for each in groups if each in self._claims):
+        if any(self._claims[each].delays(invite, now) for each in groups if each in self._claims):
             return
         held = {issuer: 0}
         grants = self._wanted(groups, invite)
@@ -156,7 +161,7 @@ class Waiting:
             return
         count = min(invite.units, max(1, surplus // 2))
         hosted = next(grant.hosted for grant in grants if grant.holder == most)
-        self._claims[hosted] = Claim(issuer, count, invite.priority, now)
+        self._claims[hosted] = Claim(issuer, count, invite, now)
         for grant in reversed(grants):
             if grant.hosted is hosted and grant.holder == most and count > 0:
                 slots = min(count, grant.slots)

@@ -240,6 +240,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("operators", 269603403952),
     # The first price list of the cheapest host is lost.
     ("prices", 269603403959),
+    # Two leaders are left without a slot when a third one's urgent batch ends.
+    ("tenants", 458602796640),
     # A reaction to a pheromone is retried by a leader that has just restarted, with its own clock.
     ("reactions", 69),
 )
