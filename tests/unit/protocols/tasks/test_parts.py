@@ -1,6 +1,7 @@
 """A part that is registered is notified, and every part of the engine is registered."""
 
 from collections import Counter
+from inspect import isabstract
 
 from protocols.machine import Now
 from protocols.tasks.parameters import NEVER
@@ -24,7 +25,7 @@ class Listener(Part):
 
 def engine_classes_below(base):
     for kind in base.__subclasses__():
-        if kind.__module__.startswith("protocols.") and kind is not TimedPart:
+        if kind.__module__.startswith("protocols.") and not (kind is TimedPart or isabstract(kind)):
             yield kind
         yield from engine_classes_below(kind)
 
