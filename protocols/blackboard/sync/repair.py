@@ -47,7 +47,7 @@ from protocols.blackboard.messages import (
     Sketch,
 )
 from protocols.blackboard.parameters import COLLECTED_LIMIT, BoardParameters
-from protocols.blackboard.records import OpsDropped, SpanPassed
+from protocols.blackboard.records import GivenUp, OpsDropped, SpanPassed
 from protocols.blackboard.store import Store
 from protocols.blackboard.sync.anti_entropy import AntiEntropy, Turns, take_parts
 from protocols.blackboard.sync.garbage_collection import GarbageCollector
@@ -426,6 +426,11 @@ class Repair:
             return
         self._healer = comparison.peer
         self._dropping, comparison.only_mine = comparison, mine
+        if len(mine) > COLLECTED_LIMIT:
+            # A replay must apply what waited for these before a slice drops it.
+            self._store.give_up(list(comparison.left_out))
+            for chain, first, last in comparison.left_out:
+                self._outbox.persist(GivenUp(*chain, first, last))
         self._drop_some(comparison)
 
     def _drop_some(self, reset: Comparison) -> None:

@@ -19,7 +19,7 @@ from protocols.blackboard.messages import (
 )
 from protocols.blackboard.parameters import BoardParameters
 from protocols.blackboard.records import FrontierHeard
-from protocols.blackboard.sync import anti_entropy, garbage_collection
+from protocols.blackboard.sync import anti_entropy, garbage_collection, repair
 from protocols.blackboard.sync.garbage_collection import FRONTIER_DOMAIN
 from protocols.effects import Effect, Persist, Send
 from protocols.machine import SECOND_NS
@@ -228,7 +228,11 @@ def test_a_reset_that_was_interrupted_begins_again(by: str) -> None:
     assert len(told(late, PeerReset)) == 1
 
 
-def test_what_a_reset_dropped_stays_away_after_a_restart() -> None:
+@pytest.mark.parametrize("slice_ops", [1, 256])
+def test_what_a_reset_dropped_stays_away_after_a_restart(
+    monkeypatch: pytest.MonkeyPatch, slice_ops: int
+) -> None:
+    monkeypatch.setattr(repair, "COLLECTED_LIMIT", slice_ops)
     boards = Boards(2)
     one, late = boards.peers
     boards.put(one, "a", 1)
