@@ -211,9 +211,14 @@ def _outline(op: Op) -> Op:
     return replace(op, value=b"", embedding=b"")
 
 
+def _without_turns(op: Op) -> Op:
+    """A restored reaction may number its tasks below those that the blackboard has seen."""
+    return replace(op, turn=None, earlier=()) if isinstance(op, OrderedOp) else op
+
+
 def _signed(keyring: Keyring, generation: int, ops: Iterable[Op]) -> Iterator[SegmentKept]:
     encoded = (
-        encode(replace(op, writer=keyring.peer, sequence=number, context=()))
+        encode(replace(_without_turns(op), writer=keyring.peer, sequence=number, context=()))
         for number, op in enumerate(ops, 1)
     )
     previous, first = NO_HEADER, 1

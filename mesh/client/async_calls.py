@@ -1652,12 +1652,22 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls):
         return local.AsyncTokens(self._ask_board)
 
     async def _ask_board(self, asked: "BoardAsked") -> Any:
-        arguments = asked.arguments
-        if asked.verb == "board.write":
-            arguments = {**arguments, "turn": self._core.next_turn()}
-        ask = Ask(request=0, verb=asked.verb, arguments=encode_arguments(arguments))
-        answer = await self._request_patiently(ask, BUSY_S, is_repeatable=asked.is_repeatable)
-        return asked.read(answer)
+        if asked.verb != "board.write":
+            return asked.read(await self._send_asked(asked))
+        for _ in range(2 if asked.is_repeatable else 1):
+            answer = await self._send_asked(asked, turn=self._core.next_turn())
+            if not self._core.disowns_turn(answer.pop("overtaken_by", 0)):
+                return asked.read(answer)
+        raise Refused(
+            "OutcomeUnknown",
+            "a part of this write was skipped, because somebody else has written under this "
+            "client's name: read the values before you repeat it",
+        )
+
+    async def _send_asked(self, asked: "BoardAsked", **more: Any) -> Any:
+        arguments = encode_arguments({**asked.arguments, **more})
+        ask = Ask(request=0, verb=asked.verb, arguments=arguments)
+        return await self._request_patiently(ask, BUSY_S, is_repeatable=asked.is_repeatable)
 
     async def _request_patiently(
         self,

@@ -345,6 +345,7 @@ class ClientCore:
         self._requests = itertools.count(1)
         self._numbers = itertools.count()
         self._turns = itertools.count(1)
+        self._forgeries = 0
         self._live: dict[int, ClientTask] = {}
         self._by_id: dict[str, list[ClientTask]] = {}
         self._submitted: dict[int, list[ClientTask]] = {}
@@ -696,8 +697,16 @@ class ClientCore:
 
     def next_turn(self) -> tuple[bytes, int, bool]:
         """Numbers a blackboard write, so that a try that it abandons replaces no later write."""
-        source = blake2b(self._run.encode(), digest_size=SOURCE_BYTES).digest()
+        source = blake2b(
+            f"{self._run}/{self._forgeries}".encode(), digest_size=SOURCE_BYTES
+        ).digest()
         return source, next(self._turns), True
+
+    def disowns_turn(self, number: int) -> bool:
+        """Says whether this client never gave out a number, and if so becomes a new source."""
+        is_forged = number > 0 and number >= next(self._turns)
+        self._forgeries += is_forged
+        return is_forged
 
     def forked(self, run: str) -> None:
         """This is a copy in a new process. What its parent waits for is not submitted here."""

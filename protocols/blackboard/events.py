@@ -14,6 +14,8 @@ class BoardWritten(msgspec.Struct, frozen=True, tag="board.written"):
     count: int
     replicated: bool
     """Whether another peer has said that it stored them; without one alive, False."""
+    overtaken_by: int = 0
+    """The highest number of the request's source in the cells that were skipped (`turns`)."""
 
 
 class EntriesChanged(msgspec.Struct, frozen=True, tag="board.changed"):

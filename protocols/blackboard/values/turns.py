@@ -33,6 +33,12 @@ def overtakes(op: Op, turn: Turn) -> bool:
     return False
 
 
+def number_in(op: Op, source: bytes) -> int:
+    """Return the number that an op shows for a source, or 0."""
+    turns = (op.turn, *op.earlier) if isinstance(op, OrderedOp) else ()
+    return next((each.number for each in turns if each and each.source == source), 0)
+
+
 def has_turn(op: Op, turn: Turn) -> bool:
     """Return whether an op shows that a write with this turn has been applied."""
     return isinstance(op, OrderedOp) and turn in (op.turn, *op.earlier)
@@ -44,8 +50,12 @@ def without_late(cell: list[Op]) -> list[Op]:
 
 
 def _is_late(op: Op, cell: list[Op]) -> bool:
-    turn = op.turn if isinstance(op, OrderedOp) else None
-    return turn is not None and any(overtakes(other, turn) for other in cell)
+    """Two requests that were tried at two peers in opposite orders do not hide each other."""
+    return any(_is_after(other, op) and not _is_after(op, other) for other in cell)
+
+
+def _is_after(one: Op, other: Op) -> bool:
+    return isinstance(other, OrderedOp) and other.turn is not None and overtakes(one, other.turn)
 
 
 def inherited(superseded: Iterable[Op], own: Turn | None) -> tuple[Turn, ...]:

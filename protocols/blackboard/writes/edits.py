@@ -67,7 +67,7 @@ from protocols.blackboard.values.receipts import (
 )
 from protocols.blackboard.values.replica import Cell, Replica
 from protocols.blackboard.values.resets import RESET_SUFFIX, SUMS, furthest, is_reset
-from protocols.blackboard.values.turns import inherited, overtakes
+from protocols.blackboard.values.turns import inherited, number_in, overtakes
 from protocols.errors import Malformed, Refused
 from protocols.machine import MILLISECOND_NS
 from protocols.wire import encode
@@ -128,6 +128,8 @@ class OpBuilder:
         self._made: dict[str, list[Op]] = {}
         self._made_in: dict[tuple[str, str, bytes], list[Op]] = {}  # by key, type and field
         self.ops: list[EncodedOp] = []
+        self.later: list[Op] = []
+        """The ops because of which cells were skipped."""
 
     def make(self, edit: Edit) -> None:
         """Makes the op of one edit.
@@ -478,7 +480,8 @@ class OpBuilder:
         sources = self._to_supersede(key, type_, field)
         if (turn := self._turn) is not None and type_ not in SUMS:
             for op in sources:
-                if overtakes(op, turn) and self._is_shown(op):
+                if overtakes(op, turn) and self._is_shown(op) and self._is_credible(op, turn):
+                    self.later.append(op)
                     return
         is_few = len(sources) == 1 and len(sources[0].context) < NAMED_LIMIT
         if not is_few and len(context_of(sources)) > NAMED_LIMIT:
@@ -492,6 +495,11 @@ class OpBuilder:
             for group in others:
                 self._append(key, type_, field, DELETE, b"", group)
         self._append(key, type_, field, action, value, sources, edit)
+
+    def _is_credible(self, op: Op, turn: Turn) -> bool:
+        """A reaction's numbers follow the clock's microseconds. A client checks its own."""
+        furthest_us = max(turn.number, self._wall_ms * 1000) + FUTURE_MS * 1000
+        return turn.is_one_write or number_in(op, turn.source) <= furthest_us
 
     def _is_shown(self, op: Op) -> bool:
         is_shown = self._replica.mask(op.key, self._wall_ms)
@@ -681,8 +689,11 @@ def make_ops(
     cause: bytes = b"",
     has_resets: bool = False,
     turn: Turn | None = None,
+    later: list[Op] | None = None,
 ) -> list[EncodedOp]:
     """The ops of a local request, numbered from `first`. There are none if all of it is late.
+
+    The ops that have overtaken a part of it are added to `later`.
 
     Raises:
         Refused: nothing has changed.
@@ -701,4 +712,6 @@ def make_ops(
             added += [(index, edit, op) for op, _ in builder.ops[before:] if op.action == PUT]
     if once is not None:
         builder.add_receipts(once, added)
+    if later is not None:
+        later += builder.later
     return builder.ops

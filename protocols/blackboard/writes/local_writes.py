@@ -46,7 +46,7 @@ from protocols.blackboard.values.receipts import (
     is_receipt,
 )
 from protocols.blackboard.values.resets import RESETS, SUMS
-from protocols.blackboard.values.turns import TURNS, has_turn, overtakes
+from protocols.blackboard.values.turns import TURNS, has_turn, number_in
 from protocols.blackboard.writes.edits import OpBuilder, make_ops
 from protocols.blackboard.writes.quota import Quota
 from protocols.errors import Refused
@@ -66,7 +66,7 @@ TOMBSTONES_LIMIT = 256
 class UnreplicatedWrite:
     """A request of which no other peer has said yet that it stored the ops."""
 
-    __slots__ = ("began", "count", "first", "generation", "request")
+    __slots__ = ("began", "count", "first", "generation", "overtaken_by", "request")
 
     def __init__(
         self, request: int, generation: int, first: int, count: int, began: Instant
@@ -76,6 +76,7 @@ class UnreplicatedWrite:
         self.first = first
         self.count = count
         self.began = began
+        self.overtaken_by = 0
 
     @property
     def last(self) -> int:
@@ -235,14 +236,17 @@ class LocalWrites:
             self._confirm_again(command, deleted, now)
             return
         generation = self._generation_at(wall_ms)
+        later: list[Op] = []
         ops = make_ops(
             store.replica, command.edits, me, generation, self._next, wall_ms, self._policies, once,
             cause=command.cause if self._version.allows("causes") else b"",
             has_resets=self._version.allows(RESETS),
-            turn=command.turn if self._version.allows(TURNS) else None,
+            turn=command.turn if self._version.allows(TURNS) else None, later=later,
         )  # fmt: skip
+        turn = command.turn
+        overtaken_by = max(number_in(op, turn.source) for op in later) if later and turn else 0
         if not ops:
-            self._confirm_again(command, self._later_op(command), now)
+            self._confirm_again(command, later[0], now, overtaken_by)
             return
         size = sum(len(encoded) for _, encoded in ops)
         if size > SEGMENT_BYTES_LIMIT:
@@ -254,7 +258,7 @@ class LocalWrites:
             )
         self._quota.admit_local(ops)
         header, part = self._sign(generation, ops, sync=command.durability == "disk")
-        self._replicate(command.request, header, part, now)
+        self._replicate(command.request, header, part, now, overtaken_by)
 
     def _earlier_try(self, command: WriteBoard, once: Once, wall_ms: int) -> Op | None:
         """Returns one receipt of a write if all of them are here.
@@ -288,28 +292,21 @@ class LocalWrites:
                 return op
         return None
 
-    def _later_op(self, command: WriteBoard) -> Op:
-        """Returns an op that has overtaken a write of which nothing is left."""
-        state, turn = self._store.replica.state(full_key(command.edits[0].key)), command.turn
-        assert state is not None, "a write makes ops unless its key has later ones"
-        assert turn is not None, "only a write with a turn can be late"
-        return next(op for op, _ in state.live() if overtakes(op, turn))
-
-    def _confirm_again(self, command: WriteBoard, op: Op, now: Now) -> None:
+    def _confirm_again(self, command: WriteBoard, op: Op, now: Now, overtaken_by: int = 0) -> None:
         """Ends a request that was applied or overtaken, once that is as durable as a new write."""
         segment = next(self._store.chains.make(op.chain).kept.from_number(op.sequence))
         header = segment.header
         if command.durability == "disk":
             self._outbox.persist(records.HeadSeen(segment.signed), sync=True)
         if header.writer != self._keyring.peer:
-            self._outbox.emit(BoardWritten(command.request, *op.dot, 1, True))
+            self._outbox.emit(BoardWritten(command.request, *op.dot, 1, True, overtaken_by))
             return
         if (earlier := self._waiting.get((header.generation, header.last))) is not None:
             if not is_receipt(op):  # Somebody may still wait for the other request.
-                self._outbox.emit(BoardWritten(command.request, *op.dot, 1, False))
+                self._outbox.emit(BoardWritten(command.request, *op.dot, 1, False, overtaken_by))
                 return
             self._end_write(earlier, is_replicated=False)
-        self._replicate(command.request, header, segment.part(), now)
+        self._replicate(command.request, header, segment.part(), now, overtaken_by)
 
     def correct_surplus(self, now: Now) -> None:
         """Writes the ops that take over from the receipts of repeated writes.
@@ -379,11 +376,14 @@ class LocalWrites:
         self._store.keep(segment, ops, is_own=True)
         return segment.header, part
 
-    def _replicate(self, request: int, header: Header, part: SegmentPart, now: Now) -> None:
+    def _replicate(
+        self, request: int, header: Header, part: SegmentPart, now: Now, overtaken_by: int
+    ) -> None:
         """Pushes a segment to all members, and ends the request when one has stored it."""
         waiting = UnreplicatedWrite(
             request, header.generation, header.first, header.count, now.monotonic_ns
         )
+        waiting.overtaken_by = overtaken_by
         self._waiting[header.generation, header.last] = waiting
         if not self._members:
             self._end_write(waiting, is_replicated=False)
@@ -416,6 +416,7 @@ class LocalWrites:
                 waiting.first,
                 waiting.count,
                 is_replicated,
+                waiting.overtaken_by,
             )
         )
 

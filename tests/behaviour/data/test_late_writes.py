@@ -1,6 +1,7 @@
 """Clients and reactions number their writes, so a request that arrives late changes nothing."""
 
 import pytest
+from msgspec.structs import replace
 
 from mesh import Agent, Cancelled, Context
 from protocols.blackboard.commands import WriteBoard
@@ -37,6 +38,25 @@ def test_a_late_request_does_not_replace_a_newer_value(outputs, key):
         assert mesh.world.peers[2].submit(outputs[0]) is None
         mesh.run(2)
         assert len(outputs) == 3
+        assert mesh.client.board.get("out/a") == 2
+
+
+@pytest.mark.parametrize("key", ["out/a", "in/a"], ids=["client", "reaction"])
+def test_a_forged_number_does_not_mute_its_source(outputs, key):
+    agent = Agent("a")
+
+    @agent.on("in/")
+    async def copy(ctx: Context, value: int) -> None:
+        await ctx.board.put("out/a", value)
+
+    with TokenMesh(agents=agent) as mesh:
+        mesh.client.board.put(key, 1)
+        mesh.run(2)
+        forged = replace(outputs[0], turn=replace(outputs[0].turn, number=2**62))
+        assert mesh.world.peers[2].submit(forged) is None
+        mesh.run(2)
+        mesh.client.board.put(key, 2)
+        mesh.run(2)
         assert mesh.client.board.get("out/a") == 2
 
 

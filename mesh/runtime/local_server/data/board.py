@@ -140,6 +140,7 @@ class _Waiting:
     def __init__(self, done: Happening) -> None:
         self.done = done
         self.is_replicated = False
+        self.overtaken_by = 0
 
 
 class BoardService:
@@ -183,6 +184,7 @@ class BoardService:
             waiting = self._waiting.get(event.request)
             if waiting is not None:
                 waiting.is_replicated = event.replicated
+                waiting.overtaken_by = event.overtaken_by
                 waiting.done.set()
         elif isinstance(event, EntriesChanged):
             self._changed.set()
@@ -263,6 +265,8 @@ class BoardService:
             await waiting.done.wait()
         finally:
             del self._waiting[number]
+        if waiting.overtaken_by and wanted.turn is not None and wanted.turn.is_one_write:
+            return {"replicated": waiting.is_replicated, "overtaken_by": waiting.overtaken_by}
         return {"replicated": waiting.is_replicated}
 
     def _submit(self, command: WriteBoard) -> None:

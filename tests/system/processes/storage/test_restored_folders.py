@@ -22,7 +22,7 @@ from mesh.storage import authorities
 from mesh.storage.authority import create_mesh
 from mesh.testing import local_mesh
 from protocols.blackboard.commands import Edit, Once, WriteBoard
-from protocols.blackboard.log.ops import Turn
+from protocols.blackboard.log.ops import Turn, decode_op
 from protocols.blackboard.records import FloorKept, SegmentKept, WriterKnown
 from protocols.errors import ConfigurationError
 from protocols.identity import text_id
@@ -263,7 +263,11 @@ def test_a_late_put_is_not_restored_without_the_delete_that_hides_it(tmp_path, m
             assert mesh.world.peers[number].submit(write) is None
         back_up(mesh, tmp_path)
         assert mesh.world.peers[0].core.board.replica.state("a/b").puts == 1
-    assert OldBoard(open_backup(str(tmp_path))).count_keys() == 1
+    board = OldBoard(open_backup(str(tmp_path)))
+    assert board.count_keys() == 1
+    monkeypatch.setattr("mesh.backup.restore_board.sign_peer", lambda *_: b"")
+    *_, segment = board.records_for(None, bytes(32))
+    assert [decode_op(op).turn for op in segment.part.ops] == [None]
 
 
 def test_an_untrusted_peer_brings_only_tasks_of_its_own(saved, tmp_path):

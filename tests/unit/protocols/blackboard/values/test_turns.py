@@ -108,3 +108,17 @@ def test_an_abandoned_delete_leaves_what_was_added_since(action, wanted, is_cut_
     boards.loses = lambda *_: False
     boards.wait(20)
     assert [boards.value(peer, "k") for peer in boards.peers] == [wanted] * 2
+
+
+def test_writes_that_overtook_each_other_count_whatever_is_beside_them():
+    boards = Boards(3)
+    one, two, three = boards.peers
+    boards.loses = lambda *_: True
+    tries = [FIRST, Turn(b"other", 1, True)]
+    for peer, turns in (one, tries), (two, tries[::-1]):
+        for turn in turns:
+            boards.write(peer, NEW, turn=turn)
+    boards.write(three, DELETE, turn=Turn(b"third", 1, True))
+    boards.loses = lambda *_: False
+    boards.wait(20)
+    assert [boards.value(peer, "k") for peer in boards.peers] == ["new"] * 3
