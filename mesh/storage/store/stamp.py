@@ -6,11 +6,16 @@ the stamp file. An operator who has rolled back a whole file system deletes the 
 
 A new owner, mode or security label also moves the change time. The *seal* tells that from a backup
 that was copied over the files. It is a file that is created anew at every start and clean stop, and
-holds its own inode number and birth time, so an older seal's text does not fit it. After a crash,
-a backup from the same run would fit, so then the stamp's metadata must really have changed too.
+holds its own inode number and birth time, so an older seal's text does not fit it. A clean stop
+adds the store's count of syncs, which an older store does not fit.
+
+After a crash, a backup from the same run would fit. So then the stamp's metadata must really have
+changed, and the seal must still have the blocks that were reserved beyond its end. Copying over a
+file truncates it first, which frees those.
 """
 
 import contextlib
+import ctypes
 import os
 from hashlib import blake2b
 from pathlib import Path
@@ -21,6 +26,8 @@ from mesh.storage.store.birth_time import birth_ns
 STAMP_FILE = "journal.stamp"
 SEAL_FILE = "journal.seal"
 _STOPPED = "stopped"
+_RESERVED_BYTES = 128 * 1024
+_FALLOC_FL_KEEP_SIZE = 1
 
 
 class Stamp:
@@ -51,26 +58,36 @@ class Stamp:
         with self._file.open("rb") as file:
             sync_file(file.fileno())
 
-    def seal(self, noted: str, has_stopped: bool) -> None:
+    def seal(self, noted: str, final_syncs: int | None = None) -> None:
         """Create a new seal for the text that the database has noted, if the disk allows it."""
         with contextlib.suppress(OSError):
             self._seal.unlink(missing_ok=True)
             self._seal.touch(PRIVATE_FILE, exist_ok=False)
-            state = _STOPPED if has_stopped else self._metadata()
+            state = self._metadata() if final_syncs is None else f"{_STOPPED} {final_syncs}"
             with self._seal.open("wb", buffering=0) as file:
                 file.write(f"{noted}\n{self._identity()}\n{state}\n".encode())
+                if final_syncs is None:
+                    _reserve_blocks(file.fileno())
                 sync_file(file.fileno())
             sync_folder(self._seal.parent)
 
-    def is_only_relabelled(self, noted: str) -> bool:
+    def is_only_relabelled(self, noted: str, syncs: int) -> bool:
         """Return whether the seal shows that only metadata has changed since a text was noted."""
         try:
             text, identity, state, _ = self._seal.read_text("ascii").split("\n")
             is_original = bool(identity) and (text, identity) == (noted, self._identity())
             has_same_files = noted.rpartition(" ")[0] == self.read_inodes()
-            return is_original and has_same_files and state != self._metadata()
+            if state.startswith(_STOPPED):
+                is_latest = state == f"{_STOPPED} {syncs}"
+            else:
+                is_latest = self.has_reserved_blocks() and state != self._metadata()
+            return is_original and has_same_files and is_latest
         except (OSError, ValueError):
             return False
+
+    def has_reserved_blocks(self) -> bool:
+        """Return whether the seal has blocks beyond its end. Some file systems reserve none."""
+        return self._seal.stat().st_blocks * 512 >= _RESERVED_BYTES
 
     def _identity(self) -> str:
         """Inode numbers are used again, so the birth times have to be known as well."""
@@ -84,3 +101,11 @@ class Stamp:
             with contextlib.suppress(OSError):  # The file system may have no extended attributes.
                 found += [(name, os.getxattr(file, name)) for name in sorted(os.listxattr(file))]
         return blake2b(repr(found).encode(), digest_size=16).hexdigest()
+
+
+def _reserve_blocks(descriptor: int) -> None:
+    """Python's `posix_fallocate` would make the file longer, and a copy would then be as long."""
+    library = ctypes.CDLL(None)
+    if fallocate := getattr(library, "fallocate64", None) or getattr(library, "fallocate", None):
+        start, length = ctypes.c_int64(0), ctypes.c_int64(_RESERVED_BYTES)
+        fallocate(descriptor, _FALLOC_FL_KEEP_SIZE, start, length)

@@ -39,19 +39,19 @@ class SyncCount:
             opened.pop_all()
         noted = _count_in(int.from_bytes(data[:CRC_BYTES]), data[CRC_BYTES:]) or 0
         stored = None if row is None else _count_in(*row)
-        self._count = max(noted, stored or 0)
+        self.count = max(noted, stored or 0)
         self.has_lost_writes = stored is not None and stored < noted
-        self.is_stored = stored == self._count
+        self.is_stored = stored == self.count
 
     def next_row(self) -> list[object]:
         """Raise the count, and return the columns of its row."""
-        self._count += 1
-        value = self._count.to_bytes(COUNT_BYTES)
+        self.count += 1
+        value = self.count.to_bytes(COUNT_BYTES)
         return [bytearray(KEY), crc_of(KEY, value), bytearray(value)]
 
     def note_synced(self) -> None:
         """Copy the count to the file. Its row must have been synced."""
-        value = self._count.to_bytes(COUNT_BYTES)
+        value = self.count.to_bytes(COUNT_BYTES)
         # The write has succeeded, and a file that stays behind does no harm.
         with contextlib.suppress(OSError):
             os.pwrite(self._file, crc_of(KEY, value).to_bytes(CRC_BYTES) + value, 0)

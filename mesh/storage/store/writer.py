@@ -166,7 +166,7 @@ class StoreWriter:
         if stamp and meta.get("stamp") in (stamp, self._stamp.read_inodes()):
             return
         if "stamp" in meta:
-            if self._stamp.is_only_relabelled(str(meta["stamp"])):
+            if self._stamp.is_only_relabelled(str(meta["stamp"]), self._syncs.count):
                 return
             self.is_copy = True
             self._commit([(PUT_META, ("is_copy", 1))], sync=True)
@@ -185,11 +185,11 @@ class StoreWriter:
             self._stamp.renew()
             self._noted_stamp = self._stamp.read()
             self._commit([(PUT_META, ("stamp", self._noted_stamp))], sync=True)
-            self._stamp.seal(self._noted_stamp, has_stopped=False)
+            self._stamp.seal(self._noted_stamp)
 
     def note_stopped(self) -> None:
         """Seal the stamp of `renew_stamp`, after the peer's last write."""
-        self._stamp.seal(self._noted_stamp, has_stopped=True)
+        self._stamp.seal(self._noted_stamp, final_syncs=self._syncs.count)
 
     def sync_s(self) -> float | None:
         """Return the shortest of the latest syncs. The others may have waited for a processor."""

@@ -17,7 +17,7 @@ from mesh.storage.journal import Journal
 from mesh.storage.store.birth_time import birth_ns
 from mesh.storage.store.damaged_replicas import retire_damaged
 from mesh.storage.store.reader import StoreReader
-from mesh.storage.store.stamp import STAMP_FILE
+from mesh.storage.store.stamp import SEAL_FILE, STAMP_FILE, Stamp
 from mesh.storage.store.tables import prefix_of
 from mesh.storage.store.writer import SYNCS_TIMED, StoreWriter
 from protocols.partitions.storage.store import DropSpace, Write
@@ -113,6 +113,8 @@ def change_mode(path, mode):
 @pytest.mark.parametrize(("ends_cleanly", "mode"), [(True, 0o600), (True, 0o660), (False, 0o660)])
 def test_new_metadata_makes_no_copy_where_files_have_birth_times(path, ends_cleanly, mode):
     lives(path, ends_cleanly)
+    if not (ends_cleanly or Stamp(path).has_reserved_blocks()):
+        pytest.skip("this file system reserves no blocks beyond the end of a file")
     change_mode(path, mode)
     StoreWriter(path, MESH, PEER).close()
     assert lives(path) == (not birth_ns(path))
@@ -131,6 +133,19 @@ def test_a_backup_that_is_copied_over_the_files_is_noticed(path, tmp_path, is_li
         if ends_cleanly:
             writer.note_stopped()
     shutil.copytree(tmp_path / ("live" if is_live else "cold"), path.parent, dirs_exist_ok=True)
+    assert lives(path)
+
+
+@pytest.mark.parametrize(("ends_cleanly", "left_out"), [(False, ""), (True, SEAL_FILE)])
+def test_new_metadata_does_not_hide_a_restored_backup(path, tmp_path, ends_cleanly, left_out):
+    with closing(StoreWriter(path, MESH, PEER)) as writer:
+        writer.renew_stamp()
+        shutil.copytree(path.parent, tmp_path / "live", ignore=shutil.ignore_patterns(left_out))
+        writer.apply(Write(put(1, {b"vote": b"b"}).operations, sync=True))
+        if ends_cleanly:
+            writer.note_stopped()
+    shutil.copytree(tmp_path / "live", path.parent, dirs_exist_ok=True)
+    change_mode(path, 0o660)
     assert lives(path)
 
 
