@@ -90,7 +90,7 @@ class Leadership:
         if is_stopping:
             self.hand_over(now)
         elif self.route is not None:
-            if better := self.repair.better_leaders():
+            if better := self.repair.better_than(self._raft.id):
                 self.hand_over(now, among=better)
             elif now >= self._balance_at:
                 self._give_way(now, up_since=now - self._context.parameters.balance_ns)
@@ -166,6 +166,7 @@ class Leadership:
         preferred = self._preferred()
         if (
             preferred != raft.id
+            and not self.repair.better_than(preferred)
             and members.is_up_since(peer_of(preferred), up_since)
             and not members.is_evacuated(peer_of(preferred))
             and self.replacement.is_caught_up(preferred, now)

@@ -6,7 +6,8 @@ that is a crash, so a mistake here cannot lose a commit.
 A majority of equal checksums means little if one replica was copied from another. So before a
 leader sends a snapshot, it compares its rows with those of the followers that need none (its
 *witnesses*), and holds the snapshot back while they dispute them. It sends it unchecked if there is
-no witness, or if the partition cannot commit a comparison without the snapshot's receiver.
+no witness, or if the partition cannot commit a comparison without the snapshot's receiver. But a
+dispute outlasts a short absence of the witness, which would otherwise return to be outvoted.
 
 Invariants:
     repair-keeps-majority: a leader has a replica retired only while the voters with equal rows
@@ -59,7 +60,7 @@ class Repair:
         self.comparison = Comparison(partition, raft, context)
         self._check = Comparison(partition, raft, context, is_reported=False)
         """The comparison that the held snapshots wait for."""
-        self._checks = self._check_again_at = 0
+        self._checks = self._check_again_at = self._disputed_until = 0
         self._check_began = self._check_ends = NEVER
         self._disputers: list[bytes] = []
 
@@ -91,13 +92,13 @@ class Repair:
             return []
         return [replica for replica, _ in checksums if replica not in sound]
 
-    def better_leaders(self) -> list[bytes]:
-        """Return the sound replicas, if the last comparison found that this one is not."""
-        last, me = self.comparison.last, self._raft.id
-        if not _shows_fault(last) or not self._is_enabled or me not in dict(last.checksums):
+    def better_than(self, replica: bytes) -> list[bytes]:
+        """Return the sound replicas, if the last comparison found that the given one is not."""
+        last = self.comparison.last
+        if not _shows_fault(last) or not self._is_enabled or replica not in dict(last.checksums):
             return []
         sound = _sound(last)
-        return [] if me in sound else sound
+        return [] if replica in sound else sound
 
     def release_snapshots(self, now: Instant) -> None:
         """Begin the snapshots that are held, unless this replica's rows are still in doubt."""
@@ -132,7 +133,8 @@ class Repair:
         witnesses = [each for each in raft.followers if self._is_witness(each, now)]
         can_compare = witnesses and is_quorum(raft.configuration, {raft.id, *witnesses})
         if not (can_compare and self._is_enabled):
-            return False
+            return bool(self._disputers) and now < self._disputed_until
+        self._disputed_until = now + self._context.parameters.replace_ns
         if self._check_began != NEVER:
             if self._awaits_checksums(now):
                 return True

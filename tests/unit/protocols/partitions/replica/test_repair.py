@@ -129,3 +129,37 @@ def test_lost_checksums_do_not_hold_a_snapshot_back_for_good():
     cluster.submit(new, RetireReplicas())
     cluster.run(20)
     assert cluster[new].rows() == rows
+
+
+@pytest.mark.parametrize("comes_back", [True, False])
+def test_a_dispute_outlasts_a_restart_of_the_other_replica_but_not_its_loss(comes_back):
+    cluster, _ = filled(**SMALL)
+    leader, (late, other) = cluster.leader(), cluster.followers()
+    cluster.kill(late)
+    cluster.run(3)
+    rows = cluster.fill(60)
+    cluster.run(1)
+    falsify(cluster[leader if comes_back else other])
+    cluster.start(late)
+    cluster.run(10)
+    cluster.kill(other)
+    cluster.run(10)
+    if comes_back:
+        cluster.start(other)
+        cluster.run(10)
+        compare(cluster, 70)
+    else:
+        cluster.run(70)
+    assert cluster[other if comes_back else late].rows() == rows
+
+
+def test_a_leader_does_not_give_way_to_a_replica_that_it_knows_to_be_damaged():
+    cluster, _ = filled()
+    cluster.run(30)
+    preferred, (lost, sound) = cluster.leader(), cluster.followers()
+    cluster.kill(lost)
+    cluster.run(3)
+    damage(cluster[preferred])
+    compare(cluster, 3)
+    compare(cluster, 30)
+    assert cluster.leader() == sound
