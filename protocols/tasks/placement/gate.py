@@ -209,7 +209,7 @@ class Gate:
             self.take_back(task)
             self.sent_back[task] = self._dirty[task.pool] = None
             return False
-        if self.space.exhausted and not self.space.may_start(task):
+        if self.space.exhausted and not self.space.may_start(task, now):
             self.take_back(task)
             self._dirty[task.pool] = None
             return False

@@ -41,6 +41,7 @@ class _Line:
         self.waiting: dict[Task, None] = {}
         self.invited: dict[Task, None] = {}
         self.probe: Task | None = None
+        self.probed_at = NEVER
         self.input_bytes = 0
         self.latest: tuple[str, int] | None = None
         self.least_used: dict[bytes, int] = {}
@@ -95,7 +96,7 @@ class SpaceHold(TimedPart):
         self._held_in.add(task.partition)
         self.due = min(self.due, now.monotonic_ns + LOOK_NS)
 
-    def may_start(self, task: Task) -> bool:
+    def may_start(self, task: Task, now: Now) -> bool:
         """Return whether a task may take a slot now."""
         if self.cause(task) is None:
             return True
@@ -103,8 +104,10 @@ class SpaceHold(TimedPart):
             return False
         line = self.lines[task.envelope.skill]
         del line.invited[task]
-        if not self._may_probe(line):
+        # The tasks of a batch are all checked before the first of them is running.
+        if line.probed_at == now.monotonic_ns or not self._may_probe(line):
             return False
+        line.probed_at = now.monotonic_ns
         line.probe, line.input_bytes = task, len(task.input)
         line.latest = (task.id, task.partition)
         return True

@@ -274,3 +274,25 @@ def test_the_tasks_of_partitions_with_room_overtake_those_that_are_held():
     assert sum(map(made.starts, held)) <= 1
     fill(made, "d", 50)
     assert {made.result(task) for task in held} == {("done", 1)}
+
+
+def test_only_one_task_starts_at_the_limit_after_a_long_wait_for_slots():
+    made = founded(hanging)
+    made.auction_is_open = False
+    made.submit("b", *[spec(key=str(number)) for number in range(12)])
+    fill(made, "c", 100)
+    made.lead("b")
+    made.run(10 * SECOND_NS)
+    made.auction_is_open = True
+    made.run(5 * SECOND_NS)
+    assert len(made["w"].started) == 1
+
+
+@pytest.mark.parametrize("keys", ["xxxxxx", "uvwxyz"])
+def test_exclusive_tasks_go_on_at_the_limit(keys):
+    made = founded(echo(2 * SECOND_NS))
+    made.auction_is_open = False
+    tasks = made.submit("b", *[spec(key=str(n), exclusive=key) for n, key in enumerate(keys)])
+    fill(made, "c", 100)
+    made.auction_is_open = True
+    assert {made.result(task) for task in tasks} == {("done", 1)}
