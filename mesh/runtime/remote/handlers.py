@@ -76,7 +76,7 @@ class HandlerProcess:
         return not self._replays and self.session.can_move(now())
 
     def hand_over(self) -> None:
-        """Have its workflows suspended after their running steps, also those that come later."""
+        """Have its workflows suspended after their running steps, and start no further job."""
         self._hands_over = True
         self.unsent += pack(Return(jobs=list(self.session.attempts), hand_over=True))
 
@@ -88,10 +88,18 @@ class HandlerProcess:
         self._from_peer.clear()
         return b"".join([*self._offer.values(), *self._sizes.values()])
 
-    def give(self, data: bytes) -> None:
-        """Take bytes from the peer."""
+    def give(self, data: bytes, *, is_moving: bool = False) -> bytes:
+        """Take bytes from the peer, and return the ends of the jobs that go straight back."""
         self._from_peer += data
+        returned: list[JobEnd] = []
         for header, frame in _cut(self._from_peer):
+            jobs = [each.job for each in header.jobs if not isinstance(each, int)]
+            is_quote = header.type == "run" and all(job < 0 for job in jobs)
+            if is_moving and (is_quote or header.type == "replay"):
+                continue  # It could not be answered, and would keep the attempts from moving.
+            if self._hands_over and header.type == "run" and not (is_quote or is_moving):
+                returned += [JobEnd(job=job, status="returned") for job in jobs]
+                continue
             if header.type == "replay":
                 self._replays.add(header.request)
             elif header.type == "pong":
@@ -102,6 +110,7 @@ class HandlerProcess:
                 self.unsent += self.session.received(header, frame, now())
             if self._hands_over and header.type == "run":
                 self.hand_over()
+        return pack(Ended(ends=returned)) if returned else b""
 
     def flush(self) -> None:
         """Pass on as much as the process takes. If it has ended, `read` says so."""

@@ -128,7 +128,7 @@ class Handover:
         for link, handlers in list(self.links.items()):
             try:
                 for data in link.receive(ready):
-                    handlers.give(data)
+                    link.outgoing += handlers.give(data)
             except (LinkLost, ProtocolError) as lost:
                 self._drop(handlers, link, f"lost its link: {lost}")
             if handlers in self.processes and handlers.pong == WITHDRAWN and handlers.is_idle:

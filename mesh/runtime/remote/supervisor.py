@@ -327,7 +327,7 @@ class Supervisor:
     def _read(self, link: Link, ready: dict[Any, int]) -> None:
         for data in link.receive(ready):
             if link is self._active and self._handlers is not None:
-                self._handlers.give(data)
+                link.outgoing += self._handlers.give(data, is_moving=link.is_moving)
                 self._is_settled = self._is_settled and self._handlers.is_idle
 
     def _keep_time(self) -> None:

@@ -548,7 +548,8 @@ class Attempts:
         pool = task.pool
         self._dirty[pool] = None
         if outcome.status == LOST:
-            if outcome.error_kind != MOVING or not self._awaits_worker(task, RECONNECT_NS, now):
+            is_moving = outcome.error_kind == MOVING
+            if not (is_moving and self._awaits_worker(task, RECONNECT_NS, now, is_moving)):
                 self._outcomes.lost(task, outcome.error_message, now)
             return
         deferred = b"" if outcome.workflow is None else outcome.workflow.deferred
@@ -737,14 +738,15 @@ class Attempts:
 
     # Attempts that outlive their peer.
 
-    def _awaits_worker(self, task: Task, for_ns: int, now: Now) -> bool:
+    def _awaits_worker(self, task: Task, for_ns: int, now: Now, is_moving: bool = False) -> bool:
         """Set an attempt adrift if it can move, and return whether it is still waited for."""
         attempt = task.current
         assert attempt is not None, "one-attempt-out: nothing is out"
         if self._catalogue.is_revoked(attempt.peer):
             return False
         may_move = not (attempt.adrift_until or task.pool.to) and self._store.version.allows(MOVES)
-        if may_move and self._catalogue.remote.have_run(attempt.peer, task.pool.skill):
+        remote = self._catalogue.remote
+        if may_move and (is_moving or remote.may_run(attempt.peer, task.pool.skill)):
             attempt.adrift_until = now.monotonic_ns + for_ns
         return now.monotonic_ns < attempt.adrift_until
 
@@ -762,6 +764,8 @@ class Attempts:
             if attempt is None or attempt.number != key.attempt:
                 self._outbox.send_about(task, link, JobMoved(key, None))
                 continue
+            if task.lease is not None and not task.lease.ends_ms:
+                continue  # A new leader learns the end of a lease from its first renewal.
             fits = (asked.skill, asked.version) == (pool.skill, pool.version)
             is_free = attempt.adrift_until or (attempt.has_moved and attempt.peer == link)
             if fits and is_free and {*pool.requires} <= {*asked.labels} and not has_result(task):

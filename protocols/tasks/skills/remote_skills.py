@@ -19,6 +19,8 @@ class RemoteSkills:
 
     def __init__(self) -> None:
         self._offered: dict[bytes, list[Offer]] = {}
+        self._hosted: dict[bytes, tuple[str, ...]] = {}
+        """All skills in each peer's last adverts."""
         self._withdrawn: dict[tuple[bytes, Offer], int] = {}
         """Until when each is expected back. Beyond `SPECS_LIMIT`, the oldest is evicted."""
 
@@ -29,6 +31,8 @@ class RemoteSkills:
         for offer in sorted({*self._offered.pop(peer, ())}.difference(offers)):
             self._withdrawn.pop((peer, offer), None)
             self._withdrawn[peer, offer] = until
+        if adverts:
+            self._hosted[peer] = tuple([each.key[0] for each in adverts])
         if offers:
             self._offered[peer] = offers
         while len(self._withdrawn) > SPECS_LIMIT:
@@ -36,13 +40,18 @@ class RemoteSkills:
 
     def forget(self, peer: bytes) -> None:
         """Drop what is known about a peer."""
+        self._hosted.pop(peer, None)
         self._withdrawn = {key: end for key, end in self._withdrawn.items() if key[0] != peer}
 
-    def have_run(self, peer: bytes, skill: str) -> bool:
-        """Return whether workers run a skill at a peer, or have done so and may be draining."""
-        if any(offer[0] == skill for offer in self._offered.get(peer, ())):
-            return True
-        return any(at == peer and offer[0] == skill for at, offer in self._withdrawn)
+    def may_run(self, peer: bytes, skill: str) -> bool:
+        """Return whether workers run a skill at a peer, or may be draining there.
+
+        A draining worker has no advert, and this peer may have started too late to see it. So
+        workers elsewhere count too, unless that peer's own agents have the skill.
+        """
+        peers = {at for at, offers in self._offered.items() for it in offers if it[0] == skill}
+        peers.update([at for at, offer in self._withdrawn if offer[0] == skill])
+        return peer in peers or (bool(peers) and skill not in self._hosted.get(peer, ()))
 
     def are_expected(self, skill: str, version: str, requires: Labels, now: int) -> bool:
         """Return whether fitting workers may be reconnecting. "" stands for any version."""

@@ -1,7 +1,8 @@
 """An attempt runs once, at one peer, and only its peer's own run can end its task.
 
 Invariants:
-    one-peer-an-attempt: no two peers get the same attempt, unless its worker takes it along.
+    one-peer-an-attempt: no two peers get the same attempt, unless its worker takes it along
+        from a process that has stopped.
     one-run-an-attempt: a process hands an attempt to its agents once.
     earned-result: a task is done only by a peer whose own handler ended it well, or by people where
         it is put to them. A call of an actor may take its result from a turn that earned it.
@@ -58,15 +59,15 @@ class AttemptsRunOnce:
             if event.status == "returned" and before == where:
                 self._handed[attempt] = (peer.name, 0)
             return
-        if event.is_brought:
-            self._handed[attempt] = where
-            return
         sent = self._on_the_way.get(event.task, {})
         if sent.pop((event.custodian, peer.peer, event.attempt), False):
             return  # It belongs to the task that had the key before.
         if world.by_id[event.custodian].liar is not None or world.promises.may_repeat(event.task):
             return
-        if before is not None and before[0] != peer.name:
+        if event.is_brought:
+            if any((it.name, it.starts) == before and it.core is not None for it in world.peers):
+                raise Violation(f"one-peer-an-attempt: {event.task} is taken from {before}")
+        elif before is not None and before[0] != peer.name:
             raise Violation(f"one-peer-an-attempt: {event.task} at {before[0]} and {peer.name}")
         if before == where:
             raise Violation(f"one-run-an-attempt: {event.task}/{event.attempt} at {peer.name}")

@@ -4,7 +4,8 @@ Invariants:
     losses-seen: where links work, what a dead process ran is seen as lost within half a second.
         That process is a peer, or a remote worker whose connection has closed. The time starts
         again when a pause ends, and allows for three retransmissions if frames get lost.
-        What a remote worker ran for a dead peer has six seconds more, in which it may move instead.
+        What a remote worker ran for a dead peer is first waited for, if the mesh's version lets it
+        move: for five seconds, and then until the leader's next sweep.
     nobody-waits-in-vain: no job waits for a place at one peer while another that could run it has
         had nothing to do for a second.
 """
@@ -14,7 +15,7 @@ import msgspec
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 from protocols.partitions.events import LeadershipEnded
 from protocols.tasks.events import AttemptsFailed, AttemptsStarted, TasksSettled
-from protocols.tasks.messages import ANEW, AWAY, NOT_HELD, RETURNED, JobMoved, Rejected
+from protocols.tasks.messages import ANEW, AWAY, MOVES, NOT_HELD, RETURNED, JobMoved, Rejected
 from protocols.tasks.state.task import LOST, RUNNING
 from simulations.clients.fleet import SKILL as ON_WORKERS
 from simulations.world.observations import JobFinished, JobHanded, PeerStarted, PeerStopped, Sent
@@ -23,7 +24,7 @@ from simulations.world.world import Violation, World
 
 PROMPT_NS = 500 * MILLISECOND_NS
 RETRANSMITTED_NS = (1 + 2 + 4) * SECOND_NS
-MOVING_NS = 6 * SECOND_NS
+MOVING_NS, SWEEP_NS = 5 * SECOND_NS, SECOND_NS
 CAUGHT_UP_NS = 5 * SECOND_NS
 """The replicas of a peer that has started count towards a majority again after this long."""
 IN_VAIN_NS = SECOND_NS
@@ -64,8 +65,9 @@ class LossesAreSeenAtOnce:
                     self._out[key.task] = (peer, event.peer, key.attempt)
                     if event.skill == ON_WORKERS:
                         self._on_workers.add(key.task)
-            case Sent(_, JobMoved(key, job)) if job is not None:
-                self._lost.pop(key.task, None)
+            case Sent(_, JobMoved(key, job)) if job is not None and key.task in self._lost:
+                self._check_delay(world, key.task)
+                del self._lost[key.task]
             case JobHanded() if event.is_brought:
                 self._brought(world.by_id[event.custodian], peer, event)
             case AttemptsFailed():
@@ -110,7 +112,9 @@ class LossesAreSeenAtOnce:
     def _check_delay(self, world: World, task: str) -> None:
         leader, since, lost_with = self._lost[task]
         late = world.now - max(since, *(each.paused_until for each in world.peers))
-        late -= MOVING_NS * (lost_with == "peer" and task in self._on_workers)
+        allows_moves = leader.core is not None and leader.core.version.allows(MOVES)
+        if allows_moves and lost_with == "peer" and task in self._on_workers:
+            late -= MOVING_NS + SWEEP_NS
         if late > self._within_ns and not world.promises.may_repeat(task):
             raise Violation(f"losses-seen: {leader.name} has not found {task} lost in {late} ns")
 

@@ -5,6 +5,9 @@ import signal
 import psutil
 import pytest
 
+from mesh.local.ipc.codec import pack
+from mesh.local.messages import Ended, JobEnd
+from mesh.runtime.remote.handlers import HandlerProcess
 from tests.support.processes.fleet import first_line, invite, started
 from tests.support.processes.rig import AGENTS, PATIENCE_S, finish, local_mesh, until
 
@@ -17,6 +20,26 @@ def until_begun(folder, *names):
 
 def starts(folder, *names):
     return {len((folder / name).read_text().split()) for name in names}
+
+
+@pytest.fixture
+def handlers():
+    process = HandlerProcess([MOVERS], [], may_fork=False)
+    yield process
+    process.kill()
+
+
+def test_a_stopping_worker_starts_nothing_that_a_new_peer_sends_it(handlers):
+    handlers.hand_over()
+    answer = handlers.give(pack({"type": "run", "jobs": [{"job": 1}]}))
+    assert handlers.is_idle
+    assert answer == pack(Ended(ends=[JobEnd(job=1, status="returned")]))
+
+
+@pytest.mark.parametrize("late", [{"type": "run", "jobs": [{"job": -1}]}, {"type": "replay"}])
+def test_a_late_quote_or_replay_does_not_undo_a_move(handlers, late):
+    handlers.give(pack(late), is_moving=True)
+    assert handlers.can_move
 
 
 def test_a_stopping_worker_finishes_its_step_and_begins_no_other(tmp_path):

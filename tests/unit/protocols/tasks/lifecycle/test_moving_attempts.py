@@ -9,7 +9,7 @@ from protocols.tasks.commands import BringJobs, HostSkills
 from protocols.tasks.messages import MOVING, NIL, MoveJobs, MovingJob, Outcome
 from protocols.tasks.skill_specs import SlotGroup
 from protocols.tasks.skills.adverts import advertised
-from protocols.tasks.skills.remote_skills import RECONNECT_NS, SILENT_RECONNECT_NS
+from protocols.tasks.skills.remote_skills import RECONNECT_NS, SILENT_RECONNECT_NS, RemoteSkills
 from tests.support.protocols.members import up
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.mesh import hanging, raw, skill, spec
@@ -123,3 +123,28 @@ def test_callers_are_told_to_try_again_while_workers_may_be_reconnecting():
             made["a"].submit(spec())
         assert bool(refused.value.retry_after_ns) == is_expected
         made.run(SILENT_RECONNECT_NS)
+
+
+@pytest.mark.parametrize("how", ["stops", "crashes"])
+def test_a_leader_that_never_saw_the_advert_of_a_draining_worker_waits_for_it(how):
+    made, task = running()
+    made["a"].tasks._catalogue.remote = RemoteSkills()  # noqa: SLF001
+    if how == "stops":
+        end(made["v"], "lost", kind=MOVING)
+    else:
+        attach(made, "w")
+        made.crash("v")
+    made.run(SECOND_NS)
+    assert bring(made, task)
+
+
+def test_an_exclusive_attempt_moves_only_once_a_new_leader_knows_its_lease():
+    made, task = running(exclusive="key")
+    end(made["v"], "lost", kind=MOVING)
+    made.has_quorum = False
+    made.lead("b")
+    made.run(SECOND_NS // 2)
+    bring(made, task)
+    made.has_quorum = True
+    made.run(2 * SECOND_NS)
+    assert bring(made, task)
