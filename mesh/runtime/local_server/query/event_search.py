@@ -29,8 +29,10 @@ from protocols.event_search import (
 from protocols.identity import peer_of_text
 from protocols.versions import ActiveVersion
 
-SHARED = ("tasks.", "auction.lot-cleared", "agent.log", "agent.quote-failed", "access.changed")
+SHARED = ("tasks.", "auction.lot-cleared", "agent.log", "agent.quote-failed")
 """Only the events about tasks leave their host."""
+AUDIT = "access.changed"
+"""It is shared only if it records a change of a task."""
 LOOKED_LIMIT = 10_000
 """The lines that are read for one page."""
 WAITING_LIMIT = 16
@@ -47,6 +49,7 @@ class _Wanted(msgspec.Struct):
 
 class _Named(msgspec.Struct):
     event: str
+    about: Any = None
 
 
 class EventSearchService:
@@ -123,6 +126,9 @@ class EventSearchService:
 
 def _is_shared(line: bytes) -> bool:
     try:
-        return msgspec.json.decode(line, type=_Named).event.startswith(SHARED)
+        named = msgspec.json.decode(line, type=_Named)
     except UNDECODABLE:
         return False
+    if named.event == AUDIT and isinstance(named.about, dict):
+        return "task" in named.about or "redriven" in named.about
+    return named.event.startswith(SHARED)

@@ -91,3 +91,10 @@ def test_a_host_that_cannot_be_read_is_named_once(host, monkeypatch, version, co
     (warning,) = host.warnings
     assert "bert" in warning
     assert why in warning
+
+
+def test_only_audit_records_about_tasks_leave_their_host(host):
+    with host.file.open("w") as file:
+        for about in ({"keys": ["salaries/anna"]}, {"task": "a"}):
+            print(json.dumps({"time": 1, "event": "access.changed", "about": about}), file=file)
+    assert [each.event["about"] for each in host.events.search(EventQuery())] == [{"task": "a"}]
