@@ -12,6 +12,7 @@ from mesh.bootstrap.kubernetes_api import Api
 from mesh.bootstrap.store import NotYet
 
 CONTAINER = "peer"
+APPS = "apis/apps/v1"
 Object = dict[str, Any]
 
 
@@ -39,7 +40,7 @@ class _Pod(msgspec.Struct):
 
 
 class Rollout:
-    """Updates one StatefulSet with the strategy ``OnDelete``. A restart only lengthens a pause."""
+    """Updates one StatefulSet whose partition is above all pods. A restart lengthens a pause."""
 
     def __init__(self, api: Api, name: str) -> None:
         self._api = api
@@ -48,20 +49,12 @@ class Rollout:
         """When each ready period was first seen. The nodes' clocks are not relied on."""
 
     def step(self, now_s: float) -> str:
-        """Replace one pod and return its name, or return "" if none is outdated.
+        """Replace one pod and return its name, or return "" if all are up to date and ready.
 
         Raises:
             NotYet: No pod may be stopped now, or the API has failed.
         """
-        found = self._api.request("GET", f"statefulsets/{self._name}", Object, group="apis/apps/v1")
-        if found is None:
-            raise NotYet(f"there is no StatefulSet {self._name} in this pod's namespace")
-        spec, status = found["spec"], found["status"]
-        if spec["updateStrategy"]["type"] != "OnDelete":
-            raise NotYet(f"Kubernetes updates {self._name} itself: set its strategy to OnDelete")
-        is_observed = status.get("observedGeneration") == found["metadata"]["generation"]
-        if not is_observed or status["replicas"] > spec["replicas"]:
-            raise NotYet(f"Kubernetes is still applying the last change of {self._name}")
+        spec, status = self._prepare()
         names = [f"{self._name}-{number}" for number in reversed(range(spec["replicas"]))]
         pods = {it: pod for it in names if (pod := self._api.request("GET", f"pods/{it}", _Pod))}
         pause_s = spec.get("minReadySeconds", 0)
@@ -78,7 +71,30 @@ class Rollout:
                 return name
         if outdated:
             raise NotYet(f"{', '.join(sorted(unsteady))} must first be ready for {pause_s} s")
+        if unready := [it for it in names if it not in pods or not pods[it].ready_period]:
+            raise NotYet(f"{', '.join(sorted(unready))} must become ready")
         return ""
+
+    def _prepare(self) -> tuple[Object, Object]:
+        """Return the StatefulSet's spec and status, once it creates pods of the newest revision."""
+        path = f"statefulsets/{self._name}"
+        found = self._api.request("GET", path, Object, group=APPS)
+        if found is None:
+            raise NotYet(f"there is no StatefulSet {self._name} in this pod's namespace")
+        metadata, spec, status = found["metadata"], found["spec"], found["status"]
+        if spec["updateStrategy"].get("rollingUpdate", {}).get("partition", 0) < spec["replicas"]:
+            raise NotYet(f"{self._name} needs the chart's update strategy: run `helm upgrade`")
+        if status.get("observedGeneration") == metadata["generation"]:
+            if status["currentRevision"] != status["updateRevision"]:
+                # Pods below the partition are created from the current revision.
+                patch = {
+                    "metadata": {"resourceVersion": metadata["resourceVersion"]},
+                    "status": {"currentRevision": status["updateRevision"]},
+                }
+                self._api.request("PATCH", f"{path}/status", Object, patch, "Conflict", APPS)
+            elif status["replicas"] <= spec["replicas"]:
+                return spec, status
+        raise NotYet(f"Kubernetes is still applying the last change of {self._name}")
 
     def _ready_for(self, pods: dict[str, _Pod], pause_s: float, now_s: float) -> set[str]:
         periods = {pod.ready_period: name for name, pod in pods.items() if pod.ready_period}

@@ -1,5 +1,6 @@
 """The commands with which containers set up a mesh: bootstrap prepare, maintain and roll."""
 
+import itertools
 import math
 import time
 from collections.abc import Callable
@@ -163,6 +164,10 @@ def maintain(
 
 def roll(
     name: Annotated[str, typer.Argument(metavar="STATEFULSET", help="The peers' StatefulSet.")],
+    ready_file: Annotated[
+        Path | None,
+        typer.Option(metavar="FILE", help="Create this file once all pods are updated and ready."),
+    ] = None,
     as_json: JsonOption = False,
 ) -> None:
     """Replace outdated pods of peers on Kubernetes, each only while all the others are ready.
@@ -177,12 +182,17 @@ def roll(
 
     rollout = Rollout(Api(), name)
     signal.signal(signal.SIGTERM, _stop)
-    while True:
+    for look in itertools.count():
         pod = _retry(lambda: rollout.step(time.monotonic()), NotYet, None)
         if pod and as_json:
             print_json({"done": "stopped", "subject": pod})
         elif pod:
             print("stopped", pod, flush=True)
+        elif ready_file and look:  # Helm may change the StatefulSet just after the first look.
+            try:
+                ready_file.touch()
+            except OSError as error:
+                fail(f"cannot create {ready_file}: {error.strerror}; choose another --ready-file")
         time.sleep(LONGEST_PAUSE_S)
 
 

@@ -6,7 +6,6 @@ There is no kubelet, so pods are admitted and scheduled, but not started.
 import contextlib
 import json
 import os
-import shlex
 import shutil
 import subprocess
 import sys
@@ -26,15 +25,6 @@ import pathlib, sys
 from mesh.bootstrap.kubernetes import SecretStore
 from tests.system.deploy.secrets_api import check_store
 check_store(SecretStore("m", pathlib.Path(sys.argv[1])))
-"""
-ROLL = """
-import contextlib, pathlib, sys
-from mesh.bootstrap.rollout import Api, NotYet, Rollout
-rollout = Rollout(Api(pathlib.Path(sys.argv[1])), "m-peer")
-for now in (0, 29, 30):
-    with contextlib.suppress(NotYet):
-        print(now, rollout.step(now))
-        break
 """
 
 
@@ -184,35 +174,59 @@ def test_an_update_stops_no_peer_while_another_is_down(plane, engine):
         patch = "--subresource=status", "--type=merge", "-p", json.dumps({"status": status})
         eventually(lambda: plane.run("kubectl", "patch", "pod", name, *patch))
 
-    def roll():
-        return plane.run(sys.executable, "-c", ROLL, pod.volumes["account"]).strip()
+    def pods(prefix):
+        found = {it["metadata"]["name"]: it for it in plane.get("pods")["items"]}
+        return {name: it for name, it in found.items() if name.startswith(prefix)}
+
+    def updated(prefix="m-peer"):
+        images = {name: it["spec"]["containers"][0]["image"] for name, it in pods(prefix).items()}
+        return [name for name, image in images.items() if image == "mesh:next"]
+
+    def waits_for(text):
+        eventually(lambda: f"waiting: {text}" in roller.log.read_text().rstrip().split("\n")[-1])
 
     # Earlier releases of the chart left updates to Kubernetes.
     earlier = shutil.copytree(DEPLOY / "helm", engine.folder / "earlier")
     peers = earlier / "templates/peers.yaml"
     peers.write_text(peers.read_text().replace("updateStrategy:", "#"))
+    (earlier / "templates/rollout.yaml").unlink()
     # A pod without a node is deleted at once, although there is no kubelet.
-    nowhere = "--set=peers.nodeSelector.pool=none"
-    plane.run("helm", "install", "m", earlier, *RELEASE[2:], nowhere)
+    plane.run("kubectl", "delete", "nodes", "--all")
+    values = "--set=peers.minReadySeconds=1,gateways.enabled=false,workers.replicas=0"
+    plane.run("helm", "install", "m", earlier, *RELEASE[2:], values)
     for name in PEERS:
-        mark(name, ready=True)
-    upgrade = "helm", "upgrade", *RELEASE, nowhere, "--set=image.tag=next"
-    with pytest.raises(AssertionError, match="upgrade again: ") as refusal:
-        plane.run(*upgrade)
-    plane.run(*shlex.split(str(refusal.value).partition("again: ")[2].splitlines()[0]))
+        mark(name, ready=name != "m-peer-0")
+    upgrade = "helm", "upgrade", *RELEASE, values, "--set=image.tag=next"
     plane.run(*upgrade)
     plane.act_as(pod := Pod(engine, render(), "m-rollout-a"))
-    assert eventually(roll) == "30 m-peer-2"
-    mark("m-peer-2", ready=False)
-    mark("m-peer-0", ready=False)
-    assert not roll()
-    mark("m-peer-2", ready=True)
-    assert eventually(roll) == "30 m-peer-0"
-    mark("m-peer-0", ready=False)
-    assert not roll()
+    roller = pod.run(spec := pod.spec["containers"][0])
+    eventually(lambda: updated() == ["m-peer-0"])
+    waits_for("m-peer-0 must first")
+    assert updated() == ["m-peer-0"]
     mark("m-peer-1", ready=False, state="waiting")
-    assert roll() == "0 m-peer-1"
-    plane.run("helm", "rollback", "m")
+    eventually(lambda: updated() == PEERS[:2])
+    for name in PEERS[:2]:
+        mark(name, ready=True)
+    waits_for("m-peer-2 must become")
+    assert updated() == PEERS
+    assert not (pod.volumes["tmp"] / "updated").exists()
+    mark("m-peer-2", ready=True)
+    eventually((pod.volumes["tmp"] / "updated").exists)
+    roller.execute(*spec["readinessProbe"]["exec"]["command"])
+    roller.stop()
+
+    mark(ADMIN, ready=True)
+    eventually(lambda: updated(ADMIN))
+    for name in (ADMIN, *pods("m-rollout")):
+        mark(name, ready=True)
+    plane.run(*upgrade, "--wait")
+    plane.run("kubectl", "rollout", "status", "statefulset/m-peer")
+    with pytest.raises(AssertionError, match="m-rollout"):
+        plane.run(*upgrade, "--set=peers.podAnnotations.a=b", "--wait", "--timeout=5s")
+    with pytest.raises(AssertionError, match="m-rollout"):
+        plane.run("helm", "rollback", "m", "--wait", "--timeout=5s")
+    plane.run("helm", "rollback", "m", "1")
+    eventually(lambda: updated() == PEERS[:2])
 
 
 @pytest.mark.parametrize(

@@ -29,6 +29,7 @@ rules:
   {{- $pods = append $pods (printf "%s-peer-%d" $name .) }}
   {{- end }}
   - {apiGroups: [apps], resources: [statefulsets], resourceNames: [{{ $name }}-peer], verbs: [get]}
+  - {apiGroups: [apps], resources: [statefulsets/status], resourceNames: [{{ $name }}-peer], verbs: [patch]}
   - {apiGroups: [""], resources: [pods], resourceNames: {{ toJson $pods }}, verbs: [get, delete]}
   - {apiGroups: [""], resources: [pods/eviction], resourceNames: {{ toJson $pods }}, verbs: [create]}
   {{- else }}

@@ -6,9 +6,6 @@
 {{- if ne .metadata.name (printf "%s-peer" (include "mesh.name" $)) }}
 {{- fail (printf "under another name the pods would found a new, empty mesh: set fullnameOverride to %s" (trimSuffix "-peer" .metadata.name)) }}
 {{- end }}
-{{- if and .spec.updateStrategy.rollingUpdate (contains `"operation":"Apply"` (toJson .metadata.managedFields)) }}
-{{- fail (printf `server-side apply cannot change how the peers are updated. Run this once, which restarts nothing, and upgrade again: kubectl -n %s patch statefulset %s -p '{"spec":{"updateStrategy":{"type":"OnDelete","rollingUpdate":null}}}'` $.Release.Namespace .metadata.name) }}
-{{- end }}
 {{- if and $wanted (lt $wanted (sub .spec.replicas 1)) }}
 {{- fail (printf "going from %v peers to %d at once can leave the mesh without a majority: set peers.replicas to %v, or drain, revoke and remove one peer at a time" .spec.replicas $wanted .spec.replicas) }}
 {{- end }}

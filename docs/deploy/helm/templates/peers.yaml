@@ -30,8 +30,9 @@ spec:
   replicas: {{ $peers.replicas }}
   # No peer waits for the first one after an outage.
   podManagementPolicy: Parallel
-  # With that policy, a rolling update may stop a peer while another is down. See rollout.yaml.
-  updateStrategy: {type: OnDelete, rollingUpdate: null}
+  # With that policy, a rolling update may stop a peer while another is down. A partition above all
+  # pods leaves the update to rollout.yaml. Server-side apply could not switch to OnDelete.
+  updateStrategy: {type: RollingUpdate, rollingUpdate: {partition: 10000}}
   minReadySeconds: {{ $peers.minReadySeconds }}
   selector:
     matchLabels: {{- include "mesh.selector" $peer | nindent 6 }}
