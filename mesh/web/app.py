@@ -138,10 +138,10 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
 
     @page("/blackboard")
     async def blackboard(
-        prefix: str = "", text: str = "", where: str = "", like: str = "", exact: str = ""
+        prefix: str = "", text: str = "", where: str = "", like: str = "", ranked: str = ""
     ) -> None:
         viewer = Viewer(folder, "Blackboard")
-        wanted = Wanted(prefix, text, where, like, bool(exact))
+        wanted = Wanted(prefix, text, where, like, bool(ranked))
         await viewer.show(BlackboardView(viewer, wanted).read)
 
     ui.add_head_html(f"<style>{asset('page.css')}</style>", shared=True)

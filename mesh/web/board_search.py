@@ -28,14 +28,15 @@ class Wanted(NamedTuple):
     Attributes:
         where: A filter, as JSON.
         like: The key of an entry whose embedding is the query.
-        exact: Whether `text` is a piece of a key or a value, and not a list of words.
+        ranked: Whether `text` is a list of words, and not a piece of a key or a value. Beside
+            `where` or `like`, it always is.
     """
 
     prefix: str = ""
     text: str = ""
     where: str = ""
     like: str = ""
-    exact: bool = False
+    ranked: bool = False
 
 
 class Page(NamedTuple):
@@ -52,9 +53,7 @@ async def find(ask: Ask, wanted: Wanted, cursor: Any) -> Page:
     Raises:
         ValueError: The search cannot be made. The message is for the person.
     """
-    if wanted.exact and wanted.text:
-        if wanted.where or wanted.like:
-            raise ValueError("An exact text can only be combined with a prefix.")
+    if wanted.text and not (wanted.ranked or wanted.where or wanted.like):
         return await _exact(ask, wanted, cursor or "")
     if wanted.text or wanted.where or wanted.like:
         return await _ranked(ask, wanted, cursor or 0)

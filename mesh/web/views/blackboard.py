@@ -70,8 +70,8 @@ class BlackboardView:
                 self._like = search_field(
                     "Similar to key", wanted.like, self._changed, KEY_BYTES_LIMIT
                 )
-                self._exact = ui.checkbox(
-                    "Exact text, also in keys", value=wanted.exact, on_change=self._changed
+                self._ranked = ui.checkbox(
+                    "Rank by words", value=wanted.ranked, on_change=self._changed
                 ).props("dense")
             self._below = box("bar folders", "nav").props("aria-label=Folders")
             with box("card flush"):
@@ -81,7 +81,7 @@ class BlackboardView:
     def _wanted(self) -> Wanted:
         fields = self._prefix, self._text, self._where, self._like
         prefix, words, where, like = (each.value or "" for each in fields)
-        return Wanted(prefix.lstrip("/"), words, where, like, bool(self._exact.value))
+        return Wanted(prefix.lstrip("/"), words, where, like, bool(self._ranked.value))
 
     def _changed(self) -> None:
         remember("/blackboard", **self._wanted()._asdict())

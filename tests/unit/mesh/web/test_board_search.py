@@ -32,12 +32,12 @@ def pages(monkeypatch):
 
 
 def test_an_exact_text_is_looked_for_in_a_bounded_number_of_entries_at_a_time(pages):
-    assert pages(text="FUND", exact=True) == [[], [4]]
-    assert pages(text="ocs/", prefix="do", exact=True) == [[0, 1], [2, 3], [4, 5]]
+    assert pages(text="FUND") == [[], [4]]
+    assert pages(text="ocs/", prefix="do") == [[0, 1], [2, 3], [4, 5]]
 
 
 def test_words_fields_and_similar_entries_are_found_through_the_index(pages):
-    assert pages(text="refunds", prefix="do") == [[4]]
+    assert pages(text="refunds", prefix="do", ranked=True) == [[4]]
     assert pages(like="docs/5", where='{"is": "x"}') == [[5, 3], [2, 1]]
     with pytest.raises(ValueError, match="no embedding"):
         pages(like="docs/")
