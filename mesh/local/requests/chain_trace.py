@@ -4,7 +4,6 @@ from collections.abc import Iterable
 from typing import Any
 from unicodedata import normalize
 
-from mesh.local.requests.board_requests import full_prefix
 from mesh.local.requests.task_search import MeshList
 
 TASKS_LIMIT = 1000
@@ -51,6 +50,8 @@ def nodes_of(tasks: Iterable[Row], key: str = "") -> list[Row]:
 
 
 def _target(kind: str, name: str) -> Target:
+    from mesh.local.requests.board_requests import full_prefix  # Most clients never load it.
+
     return kind, normalize("NFC", full_prefix(name)) if kind == "entry" else name
 
 

@@ -104,5 +104,6 @@ def test_the_journal_arms_and_disarms(tmp_path: Path, alarm: Alarm) -> None:
     journal.append((StepRecord(1, b"a", False),))
     journal.append((StepRecord(2, b"b", False),))
     journal.close()
-    assert [bool(ticket) for ticket in tickets] == [True, False, True, False]
-    assert tickets[0] != tickets[2]
+    # Each append is watched twice: its commit, and the check of its files.
+    assert [bool(ticket) for ticket in tickets] == [True, False] * 4
+    assert len(set(tickets[::2])) == 4
