@@ -12,7 +12,7 @@ from typing import Any
 
 from prometheus_client.core import Metric
 
-from mesh.local.ipc.discovery import disk_fault
+from mesh.local.ipc.discovery import disk_fault, is_disk_full
 from mesh.storage.last_backup import last_backup_s
 from protocols.quorum import quorum
 
@@ -55,7 +55,8 @@ def families(samples: Iterable[tuple[str, Sample]]) -> Iterable[Metric]:
 
 def of_disk(folder: Path) -> Iterator[Sample]:
     """Measure the file system of a peer's folder."""
-    yield "mesh_disk_failed", {}, bool(disk_fault(folder))
+    fault = disk_fault(folder)
+    yield "mesh_disk_failed", {}, bool(fault) and not is_disk_full(fault)
     with contextlib.suppress(OSError):
         usage = shutil.disk_usage(folder)
         yield "mesh_disk_free_bytes", {}, usage.free

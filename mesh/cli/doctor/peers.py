@@ -14,7 +14,13 @@ from mesh.cli.doctor.folder import door
 from mesh.cli.observe.suspects import suspects
 from mesh.cli.terminal.hosting_limits import FORBIDDEN_REMEDY
 from mesh.local.errors import counted
-from mesh.local.ipc.discovery import DAMAGED_FILE, DISK_FAILED_FILE, REVOKED_FILE, read_note
+from mesh.local.ipc.discovery import (
+    DAMAGED_FILE,
+    DISK_FAILED_FILE,
+    REVOKED_FILE,
+    is_disk_full,
+    read_note,
+)
 from mesh.local.requests.partition_status import named
 from mesh.local.wording.drain_warnings import may_hold_replicas
 
@@ -152,6 +158,11 @@ def _state(peer: Seen, others_run: bool) -> Finding:
             "peer", peer.name, "problem", "stopped because its data is damaged", peer.damaged,
             "repair it as that message says, then run `mesh up`; this is reported until the peer "
             "runs again",
+        )  # fmt: skip
+    if is_disk_full(peer.disk_error):
+        return Finding(
+            "peer", peer.name, "problem", "stopped because its disk is full", peer.disk_error,
+            "free some space on its disk, or enlarge the disk, then run `mesh up`",
         )  # fmt: skip
     if peer.disk_error:
         return Finding(

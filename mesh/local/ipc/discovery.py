@@ -6,6 +6,7 @@ folder of the user's own, because a Unix socket's path has little room.
 """
 
 import contextlib
+import errno
 import fcntl
 import os
 import re
@@ -189,6 +190,12 @@ def refuse_revoked(folder: Path) -> None:
 def disk_fault(place: Path) -> str:
     """Return the damage or the error of the disk that ended a peer's last run, or ""."""
     return read_note(place / DAMAGED_FILE) or read_note(place / DISK_FAILED_FILE)
+
+
+def is_disk_full(error: str) -> bool:
+    """Return whether the error in a note is a lack of space, as SQLite or the system reports it."""
+    signs = ("database or disk is full", f"[Errno {errno.ENOSPC}]", f"[Errno {errno.EDQUOT}]")
+    return any(sign in error for sign in signs)
 
 
 def read_note(path: Path) -> str:
