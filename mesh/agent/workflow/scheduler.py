@@ -158,6 +158,7 @@ class Scheduler:
         is_behind: every end so far was dealt with before the handler was last suspended.
         starts_work: False where no new work may start.
         hands_over: its worker is stopping, so it is suspended as soon as no step runs.
+        has_slept: a sleep has ended since then, so any further one is taken for polling.
         running_units: how many steps of frameworks are at work. They have no wait meanwhile.
         is_replay: the handler only goes through its history.
         held: how many requests must be answered before new work starts.
@@ -181,7 +182,7 @@ class Scheduler:
         self.is_behind = seen > 0
         self.starts_work = True
         self.is_replay = False
-        self.hands_over = False
+        self.hands_over = self.has_slept = False
         self.running_units = 0
         self._held_back: list[Wait] = []
         self.held = 0

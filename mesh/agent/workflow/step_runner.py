@@ -516,8 +516,12 @@ class StepRunner:
             )
 
         async def work(wait: Wait) -> None:
-            self.scheduler.set_patience(wait, patience)
+            scheduler, is_sleep = self.scheduler, request.kind == SLEEP
+            # It is not held back, because it may be the time limit of a step that still runs.
+            polls = is_sleep and scheduler.has_slept and self._may_hand_over()
+            scheduler.set_patience(wait, "long" if polls else patience)
             await self.record(wait, request, body)
+            scheduler.has_slept |= is_sleep and scheduler.hands_over
 
         return await self._step(request, step, work)
 
@@ -564,11 +568,15 @@ class StepRunner:
 
         await self.scheduler.until_new_work(self.waiting_for(()), heed_pause)
 
-    async def _hand_over(self, wait: Wait, place: str) -> None:
-        """Hold a new step back, unless it belongs to something that a suspension would cut off."""
+    def _may_hand_over(self) -> bool:
+        """Return False inside something that a suspension would cut off."""
         is_inside = STEP.get() or self.scheduler.running_units or self.has_deadline()
+        return not is_inside and self.host.leave is not None and self._listener.may_leave()
+
+    async def _hand_over(self, wait: Wait, place: str) -> None:
+        """Hold a new step back, if the handler may be suspended here."""
         is_new = place not in self.history.steps and not self.scheduler.is_over
-        if is_new and not is_inside and self.host.leave and self._listener.may_leave():
+        if is_new and self._may_hand_over():
             await self.scheduler.hold_back(wait, place)
 
     async def _wait_while_paused(self, wait: Wait, place: str) -> None:
