@@ -27,6 +27,8 @@ BYTE_NS = 1_000
 """The time that is allowed for sending each byte of inputs in invitations."""
 QUOTED = "quote:"
 """How a `bidder_id` begins. An attempt that was won by a quote has that id in place of a lot."""
+PINNED = ":pinned"
+"""Follows that id in an assignment if the task has named its peer, so that it cannot move."""
 MARK = "\0"
 IDS_REMEMBERED = 1024
 

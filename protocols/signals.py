@@ -51,6 +51,8 @@ class QuoteTerms(msgspec.Struct, frozen=True, array_like=True):
 
     inputs: _InputNames | None
     timeout_ms: Annotated[int, msgspec.Meta(ge=1, le=QUOTE_TIMEOUT_LIMIT_MS)]
+    has_workers: bool = False
+    """In an advert: remote workers run the skill, and not only the peer's own agents."""
 
 
 class SkillAdvert(msgspec.Struct, frozen=True, array_like=True):

@@ -546,6 +546,7 @@ class Bring(LocalMessage, frozen=True, tag="bring"):
     skill: str
     version: str
     ran_ms: int
+    agent: str = ""
 
 
 class Brought(LocalMessage, frozen=True, tag="brought"):

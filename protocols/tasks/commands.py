@@ -236,6 +236,8 @@ class BringJobs(msgspec.Struct, frozen=True):
     """
 
     jobs: tuple[tuple[MovingJob, int], ...]
+    groups: tuple[tuple[str, ...], ...] = ()
+    """The group of slots that each job runs in. By default, that is its worker's labels."""
 
 
 class JobProgress(msgspec.Struct, frozen=True):

@@ -411,9 +411,9 @@ class Tasks:
         return NEVER if job is None else job.lease_until
 
     def may_move(self, task: str, attempt: int) -> bool:
-        """Return False if an attempt here has no lot, so that it may be bound to this peer."""
+        """Return False if an attempt here is being stopped, or may be bound to this peer."""
         job = self._worker.running(task, attempt)
-        return job is None or not (job.is_direct or job.is_stopped)
+        return job is None or (job.may_move and not job.is_stopped)
 
     # Commands and messages that concern several parts.
 

@@ -31,6 +31,7 @@ class _Job(msgspec.Struct):
     skill: str = ""
     version: str = ""
     fencing_token: int = 0
+    agent: str = ""
 
 
 class _Child(msgspec.Struct):
@@ -128,7 +129,9 @@ class Session:
         for each in self.attempts.values():
             job, ran_ms = each.job, int((now_s - each.began_s) * 1000)
             self.to_peer += pack(
-                local.Bring(job.job, job.task, job.attempt, job.skill, job.version, ran_ms)
+                local.Bring(
+                    job.job, job.task, job.attempt, job.skill, job.version, ran_ms, job.agent
+                )
             )
 
     def give_up(self) -> bytes:

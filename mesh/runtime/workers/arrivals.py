@@ -9,6 +9,8 @@ from mesh.local.messages import Bring, Brought
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.workers.attempts import Attempts, WorkerLink
 from mesh.runtime.workers.fleet import Fleet
+from protocols.quotes import labels_of
+from protocols.signals import Labels
 from protocols.tasks.commands import BringJobs, JobsEnded
 from protocols.tasks.events import JobBrought
 from protocols.tasks.messages import NIL, MovingJob, Outcome
@@ -23,6 +25,7 @@ class _Arrival(msgspec.Struct):
     worker: WorkerLink
     message: Bring
     job: MovingJob
+    group: Labels
     asks: int = 0
 
 
@@ -39,14 +42,15 @@ class Arrivals:
     def bring(self, worker: WorkerLink, message: Bring) -> None:
         """Take a worker's request, if it offers the attempt's skill."""
         key, skill = (message.task, message.attempt), (message.skill, message.version)
+        group = self._fleet.group_for(worker, skill, message.agent)
         try:
-            job = msgspec.convert((*key, *skill, self._fleet.labels_for(worker, skill)), MovingJob)
+            job = msgspec.convert((*key, *skill, labels_of(group, ())), MovingJob)
         except msgspec.ValidationError:
             job = None
-        if job is None or key in self._open or len(self._open) >= ARRIVALS_LIMIT:
+        if job is None or group is None or key in self._open or len(self._open) >= ARRIVALS_LIMIT:
             worker.connection.send(Brought(job=message.job))
         else:
-            self._open[key] = _Arrival(worker, message, job)
+            self._open[key] = _Arrival(worker, message, job, group)
             self._has_some.set()
 
     def forget(self, worker: WorkerLink, jobs: Container[int] | None = None) -> None:
@@ -68,7 +72,7 @@ class Arrivals:
             if run is not None and number not in self._attempts.running:
                 jobs.append(self._attempts.take(run, number))
                 self._attempts.running[number].link, worker.jobs[number] = worker, None
-                self._fleet.occupy(worker, (run.skill, run.version), number)
+                self._fleet.occupy(worker, (run.skill, run.version), number, arrival.message.agent)
             worker.connection.send(Brought(job=number, jobs=jobs))
         if run is not None and not jobs:
             lost = Outcome(run.task, run.attempt, LOST, NIL, 0, "", "its worker has given it up")
@@ -90,4 +94,5 @@ class Arrivals:
             if each.asks > ASKS_LIMIT:
                 self.decided(JobBrought(*key, None))
         jobs = [(each.job, each.message.ran_ms) for each in self._open.values()]
-        self._driver.submit(BringJobs(tuple(jobs)))
+        groups = [each.group for each in self._open.values()]
+        self._driver.submit(BringJobs(tuple(jobs), tuple(groups)))

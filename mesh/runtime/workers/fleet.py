@@ -303,14 +303,17 @@ class Fleet(Generic[L]):
                 heapq.heappush(heap, entry)
         return links
 
-    def labels_for(self, link: L, skill: Key) -> Labels | None:
-        """Return a worker's labels, or None unless it has registered this skill without quotes."""
+    def group_for(self, link: L, skill: Key, agent: str) -> Labels | None:
+        """Return a worker's group for a skill, if it has one. `agent` is "" unless that quotes."""
         worker = self._workers[link]
+        if agent:
+            group = remote_group(agent, worker.code, worker.labels)
+            return group if (*skill, agent) in worker.skills else None
         return worker.labels if skill in worker.skills else None
 
-    def occupy(self, link: L, skill: Key, job: int) -> None:
+    def occupy(self, link: L, skill: Key, job: int, agent: str = "") -> None:
         """Count a job that a worker has brought from another peer."""
-        slots = self._jobs[job] = self._workers[link].skills[skill]
+        slots = self._jobs[job] = self._workers[link].skills[(*skill, agent) if agent else skill]
         slots.busy.add(job)
 
     def set_parked(self, job: int, is_parked: bool) -> None:

@@ -17,7 +17,7 @@ import msgspec
 from mesh.limits import WRITTEN_LIMIT
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
-from protocols.quotes import QUOTED
+from protocols.quotes import PINNED, QUOTED
 from protocols.signals import CompletionObserved
 from protocols.tasks.awards import AWARDS_LIMIT
 from protocols.tasks.commands import LeaseTold
@@ -197,7 +197,7 @@ class Attempts:
         outbox, partition = self._outbox, tasks[0].partition
         mark = outbox.mark()
         peer, lot = slots.peer, slots.lot
-        shown = "" if pool.has_no_lots and not lot.startswith(QUOTED) else lot
+        shown = _assigned_lot(pool, lot)
         running = slots.running
         if len(running) < slots.count:
             slots.heard_at = now.monotonic_ns
@@ -784,6 +784,8 @@ class Attempts:
         self._store.take_off(peer, task)
         attempt.peer, attempt.slots, attempt.seen, attempt.adrift_until = peer, None, now, 0
         attempt.has_moved = attempt.is_heard = True
+        if attempt.lot.startswith(QUOTED):
+            self._gate.touch(task)
         self._dirty[task.pool] = None
         self._outbox.touch(task)
 
@@ -874,7 +876,7 @@ class Attempts:
                     )
                     self._outcomes.failed(task, "timeout", "Timeout", message, now)
         for (pool, lot), jobs in again.items():
-            shown = "" if pool.has_no_lots and not lot.startswith(QUOTED) else lot
+            shown = _assigned_lot(pool, lot)
             for job in jobs:
                 assign = Assign(shown, pool.skill, pool.version, (job,), pool.requires)
                 self._outbox.send_about(self._store.tasks[job.task], peer, assign)
@@ -897,6 +899,13 @@ class Attempts:
         """Return when to sweep next, or `NEVER` if no attempt is in flight or lingers."""
         is_needed = self._store.flights or self._lingering.attempts
         return now + min(self._parameters.beat_ns, SECOND_NS) if is_needed else NEVER
+
+
+def _assigned_lot(pool: Pool, lot: str) -> str:
+    """Return how an assignment names its lot."""
+    if lot.startswith(QUOTED):
+        return lot + PINNED if pool.to else lot
+    return "" if pool.has_no_lots else lot
 
 
 def _delays_undo_steps(task: Task, attempt: Attempt) -> bool:

@@ -448,20 +448,27 @@ class QuotedTasks(TimedPart):
 
     def _follow_attempt(self, task: Task) -> None:
         attempt, bidder, quote = self._started[task]
+        if attempt.peer != bidder.peer:  # It has moved with its worker.
+            self._vacate(bidder, task)
+            bidder = self._bidders.at(task, attempt.peer, quote)
+            self._started[task] = (attempt, bidder, quote)
         if task.current is attempt and not attempt.is_parked:
             bidder.running[task] = None
             return
-        bidder.running.pop(task, None)
-        bidder.load = replace(bidder.load, full_us=0)
-        if (first := bidder.line.first()) is not None:
-            self._ready[bidder] = None
-            self._pools.touch(first.pool)
+        self._vacate(bidder, task)
         if task.current is not attempt:
             del self._started[task], self._gate.followed[task]
         if attempt.status == OK:
             task.pool.paces.setdefault(bidder.peer, Pace()).observe(1, task.elapsed_us)
             if quote.duration_us:
                 bidder.observe(quote.duration_us, task.elapsed_us)
+
+    def _vacate(self, bidder: Bidder, task: Task) -> None:
+        bidder.running.pop(task, None)
+        bidder.load = replace(bidder.load, full_us=0)
+        if (first := bidder.line.first()) is not None:
+            self._ready[bidder] = None
+            self._pools.touch(first.pool)
 
     def hosts_changed(self, now: Now) -> None:
         """Have new hosts quote for the waiting tasks, and requeue those that nobody quotes for."""

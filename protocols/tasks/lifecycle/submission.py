@@ -610,7 +610,7 @@ class Checks:
     def _for_now(self, refused: Refused, spec: TaskSpec, now: Now) -> Refused:
         """Have the caller try again if workers for its task may be moving to another peer."""
         wanted = (spec.skill, spec.version, spec.requires)
-        if not spec.to and self._catalogue.remote.are_expected(*wanted, now.monotonic_ns):
+        if not spec.to and self._catalogue.remote.expected_from(*wanted, now.monotonic_ns):
             refused.retry_after_ns = RETRY_NS
         return refused
 

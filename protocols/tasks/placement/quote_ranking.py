@@ -95,11 +95,16 @@ class Bidders:
             self.known = {key: it for key, it in self.known.items() if it.running or len(it.line)}
         has_news = False
         for quote in quotes:
-            if (bidder := self.of(task, peer, quote)) is None:
-                bidder = self.known[*task.pool.key[:2], peer, quote.bidder] = Bidder(peer)
+            bidder = self.at(task, peer, quote)
             has_news |= bool(quote.load.slots) and not bidder.load.slots
             bidder.load = quote.load
         return has_news
+
+    def at(self, task: Task, peer: bytes, quote: Quote) -> Bidder:
+        """Return a quote's agent at a peer, and add it if it is new there."""
+        if (bidder := self.of(task, peer, quote)) is None:
+            bidder = self.known[*task.pool.key[:2], peer, quote.bidder] = Bidder(peer)
+        return bidder
 
     def of(self, task: Task, peer: bytes, quote: Quote) -> Bidder | None:
         """Return the agent that has made a quote, unless it is forgotten."""
@@ -165,7 +170,11 @@ class Bidders:
     def absent_for(self, task: Task, now: int) -> list[bytes]:
         """Return the peers that may soon have further agents for a task."""
         absent = self._absent.of(task.pool.key[:2], task.pool.requires, now)
-        return [peer for peer in absent if task.pool.to in (b"", peer)]
+        if not task.pool.to:
+            absent += self._catalogue.remote.expected_from(
+                *task.pool.key[:2], task.pool.requires, now
+            )
+        return [peer for peer in dict.fromkeys(absent) if task.pool.to in (b"", peer)]
 
     def _scored(
         self, task: Task, bidder: Bidder, quote: Quote, usual_us: int, now: int

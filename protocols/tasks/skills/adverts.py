@@ -3,7 +3,7 @@
 from msgspec.structs import replace
 
 from mesh.limits import QUOTE_INPUTS_LIMIT
-from protocols.quotes import labels_of
+from protocols.quotes import is_own, labels_of
 from protocols.signals import QuoteTerms, SkillAdvert
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.skill_specs import SlotGroup, has_scoped_limits
@@ -23,6 +23,8 @@ def advertised(command: HostSkills) -> tuple[SkillAdvert, ...]:
             labels |= {command.labels} if own_slots else set()
             is_sick = (is_sick or not own_slots) and not any(group.slots for group in groups)
         quote = _merged([group.quote for group in groups if group.quote is not None])
+        if quote is not None and not all(is_own(group.labels) for group in groups):
+            quote = replace(quote, has_workers=True)
         adverts.append(SkillAdvert(*key, spec.digest(), is_sick, tuple(sorted(labels)), quote))
     return tuple(adverts)
 

@@ -27,7 +27,8 @@ class RemoteSkills:
     def see(self, peer: bytes, adverts: Sequence[SkillAdvert], until: int) -> None:
         """Note what a peer advertises now. What it has withdrawn may be back by `until`."""
         # A peer's own agents have label sets too if they quote.
-        offers = [(*it.key, labels) for it in adverts if not it.quote for labels in it.label_sets]
+        remote = [it for it in adverts if it.quote is None or it.quote.has_workers]
+        offers = [(*it.key, labels) for it in remote for labels in it.label_sets]
         for offer in sorted({*self._offered.pop(peer, ())}.difference(offers)):
             self._withdrawn.pop((peer, offer), None)
             self._withdrawn[peer, offer] = until
@@ -53,9 +54,11 @@ class RemoteSkills:
         peers.update([at for at, offer in self._withdrawn if offer[0] == skill])
         return peer in peers or (bool(peers) and skill not in self._hosted.get(peer, ()))
 
-    def are_expected(self, skill: str, version: str, requires: Labels, now: int) -> bool:
-        """Return whether fitting workers may be reconnecting. "" stands for any version."""
-        return any(
-            now < until and name == skill and version in ("", number) and {*requires} <= {*labels}
-            for (_, (name, number, labels)), until in self._withdrawn.items()
-        )
+    def expected_from(self, skill: str, version: str, requires: Labels, now: int) -> list[bytes]:
+        """Return the peers whose fitting workers may be reconnecting. "" stands for any version."""
+        return [
+            peer
+            for (peer, (name, number, labels)), until in self._withdrawn.items()
+            if now < until and name == skill and version in ("", number)
+            if {*requires} <= {*labels}
+        ]

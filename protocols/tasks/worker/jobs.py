@@ -68,6 +68,7 @@ class HeldJob:
         "key",
         "lease_until",
         "lot",
+        "may_move",
         "origin",
         "progress",
         "seller",
@@ -100,6 +101,8 @@ class HeldJob:
         self.lot = lot
         """The lot whose slot the job holds, or "" if it came without one or the lot has ended."""
         self.is_direct = not lot
+        self.may_move = True
+        """False if its task may have named this peer."""
         self.seller = ""
         self.size = len(job.input)
         self.deadline = now + job.deadline_ms * MILLISECOND_NS if job.deadline_ms else NEVER

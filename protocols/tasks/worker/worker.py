@@ -18,7 +18,7 @@ import msgspec
 
 from mesh.limits import NotAValue, check_value
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
-from protocols.quotes import QUOTED, agent_of, bidder_id, labels_of
+from protocols.quotes import PINNED, QUOTED, agent_of, bidder_id, labels_of
 from protocols.signals import (
     AwaitVector,
     BoardCopy,
@@ -60,7 +60,6 @@ from protocols.tasks.messages import (
     JobKey,
     JobMoved,
     MoveJobs,
-    MovingJob,
     Outcome,
     Parked,
     Progress,
@@ -145,7 +144,7 @@ class Worker(Part):
         """The terms in which attempts were recently adopted. No earlier leader may start them."""
         self._given_back: OrderedDict[tuple[bytes, str, int], None] = OrderedDict()
         """The attempts that were given back last. A late copy of their `Assign` starts nothing."""
-        self._brought: dict[tuple[str, int], tuple[MovingJob, int]] = {}
+        self._brought: dict[tuple[str, int], tuple[HostedKey, int]] = {}
         """The attempts of the last `BringJobs` that no leader has answered for."""
         self.is_draining = False
 
@@ -304,10 +303,12 @@ class Worker(Part):
         """Accept jobs from a leader. A job that is already held or has ended is not run again."""
         grant = self._grants.get((message.lot, link)) if message.lot else None
         version = message.version or (grant.version if grant is not None else "")
+        may_move = bool(message.lot) and not message.lot.endswith(PINNED)
         if grant is None:
             groups = self.fitting(message.skill, version, message.requires)
             if message.lot.startswith(QUOTED):
-                groups = [each for each in groups if bidder_id(each.group) == message.lot]
+                bidder = message.lot.removesuffix(PINNED)
+                groups = [each for each in groups if bidder_id(each.group) == bidder]
                 message = msgspec.structs.replace(message, lot="")
             hosted = min(groups, key=_busyness, default=None)
         else:
@@ -347,6 +348,7 @@ class Worker(Part):
                 refused.setdefault(RETURNED, []).append(JobKey(job.task, job.attempt))
             else:
                 held = HeldJob(link, key, job, hosted, message.lot, now)
+                held.may_move = may_move
                 jobs[key] = held
                 if grant is not None:
                     held.seller = grant.seller
@@ -444,8 +446,12 @@ class Worker(Part):
 
     def bring(self, command: commands.BringJobs, members: Iterable[bytes]) -> None:
         """Ask for the attempts that workers have brought. An id does not say who leads its task."""
-        self._brought = {(job.task, job.attempt): (job, ran_ms) for job, ran_ms in command.jobs}
         jobs = tuple([job for job, _ in command.jobs])
+        groups = command.groups or tuple([job.labels for job in jobs])
+        self._brought = {
+            (job.task, job.attempt): ((job.skill, job.version, group), ran_ms)
+            for (job, ran_ms), group in zip(command.jobs, groups, strict=True)
+        }
         for peer in members:
             for at in range(0, len(jobs), BATCH_LIMIT):
                 self._outbox.send(peer, MoveJobs(jobs[at : at + BATCH_LIMIT]), prompt=True)
@@ -458,7 +464,7 @@ class Worker(Part):
         if job and ((job.task, job.attempt) != key or job.term < self._fences.get(key, 0)):
             return
         asked, ran_ms = self._brought.pop(key)
-        hosted = self._hosted.get((asked.skill, asked.version, asked.labels))
+        hosted = self._hosted.get(asked)
         run = None
         if job and hosted and len(self._jobs.get(link, ())) < JOBS_PER_CUSTODIAN_LIMIT:
             held = self._jobs.setdefault(link, {})[key] = HeldJob(link, key, job, hosted, "", now)

@@ -5,7 +5,7 @@ import os
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-from mesh import Agent, Context
+from mesh import Agent, Bid, Context
 
 agent = Agent("movers")
 
@@ -30,6 +30,16 @@ async def draw() -> str:
 @agent.skill(slots=4)
 async def hold(folder: str, name: str) -> int:
     return await gate(folder, name)
+
+
+@agent.skill(slots=2)
+async def advise(folder: str, name: str) -> int:
+    return await gate(folder, name)
+
+
+@agent.quote(advise, timeout=5)
+async def quote() -> Bid:
+    return Bid(cost=1)
 
 
 @agent.skill

@@ -60,7 +60,7 @@ def test_a_stopping_worker_finishes_its_step_and_begins_no_other(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_a_workers_attempts_outlive_its_peer(tmp_path, number):
-    folder, names = str(tmp_path), ("child", "first", "words", "exclusive")
+    folder, names = str(tmp_path), ("child", "first", "words", "exclusive", "quoted")
     (tmp_path / "later").mkdir()
     with local_mesh(tmp_path, 4) as mesh, started(invite(mesh), agents=MOVERS) as worker:
         home = first_line(worker)["peer"]
@@ -68,6 +68,7 @@ def test_a_workers_attempts_outlive_its_peer(tmp_path, number):
             until(lambda: "pay" in str(client.peers()), "the skills")
             parent, run = (client.submit(name, folder=folder) for name in ("parent", "pay"))
             alone = client.options(exclusive="key").submit("hold", folder=folder, name="exclusive")
+            quoted = client.submit("advise", folder=folder, name="quoted")
             words = iter(client.stream("words", folder=folder))
             assert next(words) == "before"
             until_begun(tmp_path, *names)
@@ -78,6 +79,7 @@ def test_a_workers_attempts_outlive_its_peer(tmp_path, number):
             assert next(words) == "after"
             assert parent.result(PATIENCE_S) == [1, 2]
             assert set(run.result(PATIENCE_S)) == {alone.result(PATIENCE_S)}
+            assert quoted.result(PATIENCE_S) == client.call("advise", folder=folder, name="next")
             assert starts(tmp_path, *names) == {1}
 
 
