@@ -737,7 +737,10 @@ class Issuer:
         holding.owed += slots
         shared.slots += slots
         shared.given_at = now.monotonic_ns
-        self._outbox.emit(SlotsRecalled(message.lot, *key[:2], link, slots))
+        # An issuer without any slot does not wait for the tasks that were sent ahead.
+        demand = self._demands.get(key)
+        is_urgent = not message.held and demand is not None and bool(demand.urgent)
+        self._outbox.emit(SlotsRecalled(message.lot, *key[:2], link, slots, is_urgent=is_urgent))
 
     def _share(self, key: Key) -> Shared:
         shared = self._shared.get(key)

@@ -29,10 +29,13 @@ Ask = tuple[Holder, str, str]
 class Claim:
     """Slots of a skill that were called back for an issuer, which comes first until then."""
 
-    __slots__ = ("again_at", "held", "issuer", "priority", "slots", "until")
+    __slots__ = ("again_at", "asked", "held", "issuer", "priority", "slots", "until")
 
-    def __init__(self, issuer: Holder, slots: int, invite: messages.Invite, now: Instant) -> None:
+    def __init__(
+        self, issuer: Holder, asked: Holder, slots: int, invite: messages.Invite, now: Instant
+    ) -> None:
         self.issuer = issuer
+        self.asked = asked
         self.held = invite.held
         self.priority = invite.priority
         self.slots = slots
@@ -155,13 +158,15 @@ class Waiting:
         grants = [g for g in grants if g.priority == invite.priority or g.holder == issuer]
         for grant in grants:
             held[grant.holder] = held.get(grant.holder, 0) + grant.slots
-        most = max(held, key=lambda holder: held[holder])
+        # Among equals another one is asked each time, because the last may have none to spare.
+        asked = {self._claims[each].asked for each in groups if each in self._claims}
+        most = max(held, key=lambda holder: (held[holder], holder == issuer, holder not in asked))
         surplus = held[most] - held[issuer]
         if surplus <= 0:
             return
         count = min(invite.units, max(1, surplus // 2))
         hosted = next(grant.hosted for grant in grants if grant.holder == most)
-        self._claims[hosted] = Claim(issuer, count, invite, now)
+        self._claims[hosted] = Claim(issuer, most, count, invite, now)
         for grant in reversed(grants):
             if grant.hosted is hosted and grant.holder == most and count > 0:
                 slots = min(count, grant.slots)

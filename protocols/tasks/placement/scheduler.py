@@ -475,7 +475,7 @@ class Pool:
                 yield slots, tasks
 
     def in_the_way(self) -> Iterator[tuple[Slots, list[Task]]]:
-        """Yield the long tasks that were sent ahead to slots which more urgent work awaits."""
+        """Yield the long tasks that were sent ahead to slots which were recalled urgently."""
         for slots, is_urgent in self.owing.items():
             if is_urgent and not slots.has_let_go and slots.expected_us(0) >= self.target_us:
                 ahead = islice(slots.running, slots.count, None)

@@ -242,6 +242,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("prices", 269603403959),
     # Two leaders are left without a slot when a third one's urgent batch ends.
     ("tenants", 458602796640),
+    # A new leader needs its first slot from holders that have sent tasks ahead.
+    ("tenants", 44487651537),
     # A reaction to a pheromone is retried by a leader that has just restarted, with its own clock.
     ("reactions", 69),
 )
