@@ -857,7 +857,7 @@ class Scheduler:
             self.dispatch()
 
     async def hold_back(self, wait: Wait, place: str) -> None:
-        """Leave a step to the next attempt. It has no record, so the leader queues that at once."""
+        """Leave a step to the next attempt. Nothing is open at `place`, so that begins at once."""
         wait.awaited = lambda: (place,)
         self._held_back.append(wait)
         self.set_patience(wait, "long")

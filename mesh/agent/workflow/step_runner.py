@@ -568,9 +568,10 @@ class StepRunner:
 
         await self.scheduler.until_new_work(self.waiting_for(()), heed_pause)
 
-    def _may_hand_over(self) -> bool:
+    def _may_hand_over(self, *, is_between_tries: bool = False) -> bool:
         """Return False inside something that a suspension would cut off."""
-        is_inside = STEP.get() or self.scheduler.running_units or self.has_deadline()
+        is_in_step = STEP.get() and not is_between_tries
+        is_inside = is_in_step or self.scheduler.running_units or self.has_deadline()
         return not is_inside and self.host.leave is not None and self._listener.may_leave()
 
     async def _hand_over(self, wait: Wait, place: str) -> None:
@@ -750,12 +751,24 @@ class StepRunner:
 
     async def pause(self, wait: Wait, tries: int, seconds: float, stays: bool) -> None:
         """Wait between two tries of a function. A pause on record goes on where it was."""
-        assert wait.withdraws is not None, "it is a step's"
         place = f"{wait.places[0]}#r{tries}"
-        if self.has_ended(place):
-            return
+        has_thread = stays and wait.runs == "thread"
+
+        def hands_over() -> bool:
+            is_wanted = self.scheduler.hands_over and not (has_thread or self.scheduler.is_over)
+            return is_wanted and self._may_hand_over(is_between_tries=True)
+
+        if not self.has_ended(place):
+            is_short = (stays or 0 < seconds <= SHORT_SLEEP_S) and not hands_over()
+            await self._sleep_between_tries(wait, place, seconds, is_short)
+        if hands_over():
+            await self.scheduler.hold_back(wait, place)
+
+    async def _sleep_between_tries(
+        self, wait: Wait, place: str, seconds: float, is_short: bool
+    ) -> None:
+        assert wait.withdraws is not None, "it is a step's"
         wait.extra, wait.awaited, wait.runs = (place,), lambda: (place,), ""
-        is_short = stays or 0 < seconds <= SHORT_SLEEP_S
         self.scheduler.set_patience(wait, "here" if is_short else "long")
         request = Request(place, SLEEP, f"retry of {wait.withdraws[1]}")
         if (await self.record(wait, request, encode_value(milliseconds(seconds)))).is_withdrawn:
