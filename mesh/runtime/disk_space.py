@@ -23,6 +23,9 @@ RESERVE_BYTES = 512 * 1024 * 1024
 """This much of the file system is left for running work, and for the peer's other files."""
 RESERVE_SHARE = 10
 """A small file system has a reserve of one part in this many."""
+WRITING_BYTES = 64 * 1024 * 1024
+"""Freed pages are written through SQLite's log, so they count as room only while this much of the
+file system is free, or half of a smaller reserve."""
 IDLE_S, BUSY_S = 1.0, 0.05
 """The time between two measurements, and that time while the store is being written."""
 STEPS = 200
@@ -35,7 +38,9 @@ def measure(
     """Return the use and the limit of a store. A quota of 0 means that none is set."""
     if not disk.f_blocks:  # Some file systems do not report their size.
         return SpaceMeasured(used_bytes, quota_bytes or 2**62, bool(quota_bytes))
-    room = max(0, file_bytes + disk.f_bavail * disk.f_frsize - _reserve(disk))
+    free, reserve = disk.f_bavail * disk.f_frsize, _reserve(disk)
+    usable = file_bytes if free >= min(WRITING_BYTES, reserve // 2) else used_bytes
+    room = max(0, usable + free - reserve)
     is_quota = 0 < quota_bytes <= room
     return SpaceMeasured(used_bytes, quota_bytes if is_quota else room, is_quota)
 

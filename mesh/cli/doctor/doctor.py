@@ -81,6 +81,7 @@ def examine(at: Path | None, compare: bool = False) -> Iterator["Finding"]:
     folder = MeshFolder.open(path)
     peers = peer_checks.ask_all(folder)
     yield from machine_checks.look(path, _size_of(peers), not peer_checks.elsewhere(peers))
+    yield from machine_checks.other_disks(path, [folder.peer_folder(it.name).path for it in peers])
     yield from folder_checks.look(folder)
     yield from peer_checks.look(folder, peers)
     yield from space_checks.look(peers)

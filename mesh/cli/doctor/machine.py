@@ -152,15 +152,26 @@ def _synchronised(is_alone: bool) -> Finding | None:
 
 def _disk(folder: Path) -> Iterator[Finding]:
     place = folder if folder.exists() else folder.parent
+    yield _free(place, "free")
+    yield _fsync(place)
+    yield _file_system(place)
+
+
+def other_disks(folder: Path, peer_folders: list[Path]) -> Iterator[Finding]:
+    """Report the free space of the peers whose folders are not on the mesh folder's disk."""
+    for place in peer_folders:
+        if os.path.exists(place) and place.stat().st_dev != folder.stat().st_dev:
+            yield _free(place, f"free for {place.name}")
+
+
+def _free(place: Path, subject: str) -> Finding:
     free = shutil.disk_usage(place).free
     level: Level = "problem" if free < FREE_LEAST else "warning" if free < FREE_LITTLE else "ok"
-    yield Finding(
-        "disk", "free", level, size(free),
+    return Finding(
+        "disk", subject, level, size(free),
         "" if level == "ok" else "a peer that cannot write its journal stops",
         "" if level == "ok" else "make room, or move the mesh folder",
     )  # fmt: skip
-    yield _fsync(place)
-    yield _file_system(place)
 
 
 def _fsync(place: Path) -> Finding:

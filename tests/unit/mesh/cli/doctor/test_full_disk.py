@@ -3,10 +3,12 @@
 import contextlib
 import errno
 import os
+import shutil
 import sqlite3
 
 import pytest
 
+from mesh.cli.doctor.machine import other_disks
 from mesh.cli.doctor.peers import Seen, _state
 from mesh.local.ipc.discovery import disk_fault
 from mesh.runtime.process.peer import noting_damage
@@ -31,3 +33,14 @@ def test_only_a_fault_counts_as_a_failed_disk(tmp_path, code):
     finding = _state(Seen("anna", "", "", None, disk_error=disk_fault(tmp_path)), False)
     assert f"because its disk {'failed' if has_failed else 'is full'}" in str(finding)
     assert ("mesh_disk_failed", {}, has_failed) in of_disk(tmp_path)
+
+
+def test_a_peer_folder_on_another_file_system_has_its_own_free_space(tmp_path, monkeypatch):
+    places = beside, mounted, _ = [tmp_path / name for name in ("anna", "bert", "missing")]
+    beside.mkdir()
+    mounted.symlink_to("/dev")
+    monkeypatch.setattr(
+        shutil, "disk_usage", {mounted: shutil.disk_usage(beside)._replace(free=0)}.get
+    )
+    [finding] = other_disks(tmp_path, places)
+    assert (finding.level, "free for bert" in str(finding)) == ("problem", True)
