@@ -259,6 +259,8 @@ class Ask(LocalMessage, frozen=True, tag="ask"):
     request: int
     verb: str
     arguments: msgspec.Raw = NIL
+    job: int = 0
+    """The job whose handler asks, if that is known. Only a worker's supervisor reads it."""
 
 
 class Answer(LocalMessage, frozen=True, tag="answer"):
@@ -547,6 +549,8 @@ class Bring(LocalMessage, frozen=True, tag="bring"):
     version: str
     ran_ms: int
     agent: str = ""
+    seen: bytes = b""
+    """A version vector that this peer's blackboard must include before the job goes on."""
 
 
 class Brought(LocalMessage, frozen=True, tag="brought"):

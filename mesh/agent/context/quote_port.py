@@ -73,10 +73,10 @@ class _Requests(Children):
         self._port = port
         self._holds: dict[int, list[int]] = {}
 
-    async def ask(self, asked: BoardAsked, ends_with: Child | None = None) -> Any:
+    async def ask(self, asked: BoardAsked, ends_with: Child | None = None, *, job: int = 0) -> Any:
         if asked.verb not in QUOTE_VERBS:
             raise _not_in_quote(f"use {asked.verb}")
-        return await self._port.children.ask(asked)
+        return await self._port.children.ask(asked, job=job)
 
     async def recall(self, job: LocalJob, after: int | None = None) -> list[KeptStep]:
         return []

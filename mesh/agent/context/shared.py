@@ -79,7 +79,7 @@ class Shared:
             return await self._ask_peer(asked)
         # Its voters run skills, perhaps in the very slot that this handler has.
         async with self._port.parking(self._job.job).waiting():
-            return await self._port.children.ask(asked)
+            return await self._port.children.ask(asked, job=self._job.job)
 
     def _ask_on_loop(self, asked: BoardAsked) -> Any:
         # Nothing interrupts a thread, so it could outlast the tombstone of a later task's delete.
@@ -92,9 +92,11 @@ class Shared:
         if (turn := self._turn_for(asked)) is not None:
             asked = msgspec.structs.replace(asked, arguments={**asked.arguments, "turn": turn})
         if not self._job.cause or asked.verb not in ("board.write", "publish"):
-            return await self._port.children.ask(asked)
+            return await self._port.children.ask(asked, job=self._job.job)
         arguments = {**asked.arguments, "cause": self._job.cause}
-        answer = await self._port.children.ask(msgspec.structs.replace(asked, arguments=arguments))
+        answer = await self._port.children.ask(
+            msgspec.structs.replace(asked, arguments=arguments), job=self._job.job
+        )
         self._note_written(asked)
         return answer
 

@@ -326,7 +326,9 @@ class Steps(Shared):
         async def deliver() -> None:
             key = self._options.key or self._key_of(STEP.get())
             arguments = {**message, "value": value, "key": key}
-            await self._port.children.ask(BoardAsked("send", arguments, _as_it_is))
+            await self._port.children.ask(
+                BoardAsked("send", arguments, _as_it_is), job=self._job.job
+            )
 
         retry = transient_errors.OF_MESSAGES
         await self._recorded("send", [task, name, value], deliver, retry, f"{task}, {name}")

@@ -224,7 +224,7 @@ class Children:
                 raise Refused(answer.kind, which + answer.message, index)
             await self.sleep(answer.retry_after_ms / 1000)
 
-    async def ask(self, asked: BoardAsked, ends_with: Child | None = None) -> Any:
+    async def ask(self, asked: BoardAsked, ends_with: Child | None = None, *, job: int = 0) -> Any:
         """Asks the peer, again while it says when to; None where the child `ends_with` ends first.
 
         Raises:
@@ -238,7 +238,7 @@ class Children:
             if ends_with is not None:
                 ends_with.arrived = request.answered.set
             try:
-                self._send(Ask(request=number, verb=asked.verb, arguments=arguments))
+                self._send(Ask(request=number, verb=asked.verb, arguments=arguments, job=job))
                 await request.answered.wait()
             except BaseException:
                 self._number += 1

@@ -69,7 +69,7 @@ class _Records(Children):
     async def recall(self, job: LocalJob, after: int | None = None) -> list[KeptStep]:
         return self._steps if after is None else []
 
-    async def ask(self, asked: BoardAsked, ends_with: Child | None = None) -> Any:
+    async def ask(self, asked: BoardAsked, ends_with: Child | None = None, *, job: int = 0) -> Any:
         if asked.verb not in BLOB_VERBS:
             raise _not_in_replay(asked.verb)
         return await self._read_blob(asked)

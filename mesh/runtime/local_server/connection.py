@@ -242,6 +242,10 @@ class LocalConnection:
         trio.lowlevel.notify_closing(self._sock)
         self._sock.close()
 
+    def close_because(self, reason: str, *, may_move: bool = False) -> None:
+        """Close it. A remote worker is told why, and whether its attempts may go on elsewhere."""
+        self.close()
+
     async def serve(self, received: Callable[[bytes], Awaitable[None]]) -> None:
         """Reads until the other side closes, handing over whatever each read gives."""
         async with trio.open_nursery() as nursery:

@@ -117,6 +117,7 @@ class Guard(Protocol):
         """The connection is closed."""
 
 
+PEER_STOPS = "the peer is stopping"
 READING = frozenset({"board.sql", "board.search", "board.events", "board.changes", "outcome"})
 """Verbs that change nothing, and may take long."""
 TURN_S = 0.015
@@ -221,7 +222,7 @@ class LocalServer:
         finally:
             for connection in list(self._connections):
                 connection.flush()
-                connection.close()
+                connection.close_because(PEER_STOPS, may_move=True)
             # It is gone already where somebody cleaned up the runtime folder.
             with contextlib.suppress(FileNotFoundError):
                 os.unlink(self._listener.getsockname())
@@ -328,6 +329,9 @@ class LocalServer:
 
         try:
             await connection.serve(received)
+        except trio.Cancelled:
+            connection.close_because(PEER_STOPS, may_move=True)
+            raise
         finally:
             connection.close()
             self._connections.pop(connection, None)

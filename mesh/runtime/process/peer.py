@@ -445,6 +445,7 @@ class PeerProcess:
             name=self._name,
             secrets=self._entry.secrets,
             version=self._core.version,
+            board=self._core.board.catch_up,
             has_lease=lambda *attempt: self._core.tasks.lease_until(*attempt) > time.monotonic_ns(),
         )
         self._membership.watch_hosting_limit(self._workers.limit_to)
@@ -521,15 +522,15 @@ class PeerProcess:
             self._driver, self._core.version, self._place.events
         )
         self._server = self._make_server(boot)
-        remote = WorkerService(
+        self._remote = WorkerService(
             Host(
                 self._transport.door, self._server, self._tokens, self._me,
                 lambda: self._membership.credential, self._doors, self._is_leaving,
                 self._core.trust, self._core.tasks.lease_until, self._core.tasks.may_move,
-                lambda: self._core.version.allows(MOVES),
+                lambda: self._core.version.allows(MOVES), self._core.board.catch_up.seen,
             )
         )  # fmt: skip
-        self._transport.door.accept_workers(remote, self._material.root)
+        self._transport.door.accept_workers(self._remote, self._material.root)
         self._disk = DiskHealth(
             self._driver, self._core.partitions, self._store.sync_s, self._damaged
         )
@@ -683,6 +684,8 @@ class PeerProcess:
             await self._drain_workers()
             if self._waits_for_others:
                 await trio.sleep_forever()
+        if not self._draining.drained.is_set():
+            await self._remote.dismiss()
         await self._leaderships.hand_over()
         self._draining.leave()
         note_restart(self._place.path, may_restart)

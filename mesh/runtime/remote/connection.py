@@ -20,7 +20,7 @@ from protocols.errors import Refused
 
 FINAL = ("Forbidden", "SkillConflict")
 """The refusals of a whole connection that trying again does not fix."""
-DROPPED = "the peer closed the link, as it does when a cancelled or timed-out attempt does not stop"
+DROPPED = "the peer closed the link"
 
 
 class RemoteConnection(LocalConnection):
@@ -107,6 +107,11 @@ class RemoteConnection(LocalConnection):
             self.closed = True
             self._has_news.set()
             self._end(wire.Closed(DROPPED))
+
+    def close_because(self, reason: str, *, may_move: bool = False) -> None:
+        """End the link, and tell the worker why."""
+        self._end(wire.Closed(reason, is_moving=may_move))
+        self.close()
 
     async def serve(self, received: Callable[[bytes], Awaitable[None]]) -> None:
         """Hand over the worker's bytes until the link ends."""

@@ -71,20 +71,20 @@ class HandlerProcess:
         return not (self.session.attempts or self._replays)
 
     @property
-    def can_move(self) -> bool:
-        """Whether all that it runs could go on at another peer."""
-        return not self._replays and self.session.can_move(now())
+    def obstacle(self) -> str:
+        """What keeps the whole process from moving to another peer, if anything does."""
+        return "a run is being replayed" if self._replays else self.session.obstacle
 
     def hand_over(self) -> None:
         """Have its workflows suspended after their running steps, and start no further job."""
         self._hands_over = True
         self.unsent += pack(Return(jobs=list(self.session.attempts), hand_over=True))
 
-    def introduce(self) -> bytes:
+    def introduce(self, seen: bytes | None = None) -> bytes:
         """Start over with a new peer, and return the messages that offer it the agents."""
         if self.is_idle:
             self._sizes.clear()
-        self.session.begin(now())
+        self.unsent += self.session.begin(now(), seen)
         self._from_peer.clear()
         return b"".join([*self._offer.values(), *self._sizes.values()])
 

@@ -1,5 +1,6 @@
 """A worker's end of its link to one peer. A link is used by one thread at a time."""
 
+import math
 import os
 import time
 from collections.abc import Container, Iterator
@@ -54,6 +55,9 @@ class Link:
         is_moving: It is closing, and the attempts go on at another peer.
         takes_attempts: The peer takes over those of other peers.
         move_by_s: Until when the peer's request to move holds.
+        last_call_s: Since when the peer no longer waits for the attempts that cannot move.
+        seen: What the peer had of the blackboard when it let the worker go, if it has said so.
+        obstacles: The reasons for not moving that have been reported.
         ends_s: When the link counts as lost, unless a heartbeat is answered before.
     """
 
@@ -73,6 +77,9 @@ class Link:
         self.outgoing = bytearray()
         self.closing = ""
         self.is_moving = self.takes_attempts = False
+        self.last_call_s = math.inf
+        self.seen: bytes | None = None
+        self.obstacles: set[str] = set()
         self.move_by_s = 0.0
         self._has_said_so = False
         self.ends_s = now() + ATTACH_S
@@ -190,6 +197,8 @@ class Link:
                     self.load = self.load if message.load is None else message.load
                 case wire.Move():
                     self.move_by_s = now() + (wire.BEAT_S if message.is_urgent else AT_ONCE_S)
+                    if message.is_last:
+                        self.last_call_s = min(self.last_call_s, now())
                 case wire.Identity():
                     self._verify(message)
                 case wire.Statements():
@@ -197,6 +206,7 @@ class Link:
                 case wire.Peers():
                     self.doors = message.doors
                 case wire.Closed():
+                    self.seen = message.seen
                     kind = PeerGone if message.is_moving else LinkLost
                     raise kind(message.reason, message.is_final)
 

@@ -11,6 +11,7 @@ from functools import partial
 from typing import NamedTuple
 
 import trio
+from msgspec.structs import replace
 
 from mesh.core.peer import PeerCore
 from mesh.runtime.access.token_text import text_of
@@ -42,7 +43,10 @@ EXCLUSIVE_GRACE_S = 1.0
 by which that end comes before the key passes on."""
 SPREAD_BEATS = 60
 """For how long after another peer has appeared this one sends surplus workers away."""
+LAST_CALL_S = 2.0
+"""How long a stopping peer waits for its workers to move, once its time to drain is over."""
 LEAVING = "the peer is stopping or draining"
+NO_STANDBY = "it has no link to another peer that would take over"
 
 
 class Host(NamedTuple):
@@ -61,6 +65,8 @@ class Host(NamedTuple):
     may_move: Callable[[str, int], bool]
     """Whether an attempt could go on at another peer."""
     allows_moves: Callable[[], bool]
+    seen: Callable[[], bytes]
+    """The version vector of its blackboard."""
 
 
 def doors_of(core: PeerCore, me: Seed) -> wire.Doors:
@@ -89,6 +95,8 @@ class _Link:
         """The worker's time in its last heartbeat, and this peer's time when that arrived."""
         self.silent_beats = self.unsent_bytes = 0
         self.standby_load: int | None = None
+        self.obstacle = ""
+        """The last reason that was logged for not asking it to move."""
         self.unsent: deque[bytes] = deque()
         self.life = trio.CancelScope()
 
@@ -268,14 +276,34 @@ class WorkerService:
         """Ask all workers to move, or else a few whose standby peers have fewer than this one."""
         asked = 0
         for link in list(self._links.values()) if self._host.allows_moves() else ():
-            if link.connection is None or link.standby_load is None:
+            if link.connection is None:
+                continue
+            bound = [it[0] for it in link.connection.guard.attempts if not self._host.may_move(*it)]
+            if bound or link.standby_load is None:
+                why = f"task {bound[0]} is stopping or bound to this peer" if bound else NO_STANDBY
+                if is_leaving and why != link.obstacle:
+                    link.obstacle = why
+                    self._log.info("worker-cannot-move", worker=link.name, reason=why)
                 continue
             # Other peers send theirs too, and loads are a second old, so send only a share.
             is_surplus = self._load - link.standby_load > 1 + 8 * asked
-            attempts = link.connection.guard.attempts
-            if (is_leaving or is_surplus) and all(self._host.may_move(*it) for it in attempts):
+            if is_leaving or is_surplus:
                 asked += 1
                 self._transmit(link, wire.Move(is_leaving))
+
+    async def dismiss(self) -> None:
+        """Have the workers that are still here move, without the attempts that cannot."""
+        with trio.move_on_after(LAST_CALL_S):
+            while self._host.allows_moves() and (
+                links := [
+                    link
+                    for link in self._links.values()
+                    if link.connection and link.standby_load is not None
+                ]
+            ):
+                for link in links:
+                    self._transmit(link, wire.Move(is_urgent=True, is_last=True))
+                await trio.sleep(wire.BEAT_S / 10)
 
     def _transmit(self, link: _Link, message: wire.Message) -> None:
         if self._links.get(link.key) is not link:
@@ -302,8 +330,11 @@ class WorkerService:
         del self._links[link.key]
         link.unsent.clear()
         link.life.cancel()
+        if link.connection is not None and link.connection.is_moving:
+            closed = replace(closed, seen=self._host.seen())
         self._host.door.send_to_worker(link.route, wire.encode(closed))
         if link.connection is not None:
             self._log.info("worker-detached", worker=link.name, reason=closed.reason)
             self._load -= 1
+            link.connection.is_moving |= closed.is_moving and self._host.allows_moves()
             link.connection.close()

@@ -69,8 +69,11 @@ class _Attempt(msgspec.Struct):
     requests: set[int] = set()
     parts: list[bytes] = []
     parking: bytes = b""
-    is_bound: bool = False
-    """It cannot move."""
+    bond: str = ""
+    """Why it cannot move, if it cannot."""
+    needs_vector: bool = False
+    """It may have written under its lease, and the key's next holder has to see those writes."""
+    blob_until: float = 0.0
 
 
 class _Request(msgspec.Struct):
@@ -95,13 +98,13 @@ class Session:
         self._by_key: dict[tuple[str, int], _Attempt] = {}
         self._requests: dict[int, _Request] = {}
         self._callers: dict[str, set[int]] = {}
-        self._writes: set[int] = set()
-        """The unanswered requests that must not be carried out twice."""
+        self._writes: dict[int, tuple[int, str]] = {}
+        """The unanswered requests that must not be carried out twice, with their jobs and verbs."""
         self._asked_for: set[int] = set()
         self._repeated: set[int] = set()
         """The repeated requests whose answers the handlers have had already."""
         self._bytes = 0
-        self._blob_until = 0.0
+        self._has_given_up = False
         self.to_peer = bytearray()
 
     @property
@@ -114,28 +117,63 @@ class Session:
         """Whether an attempt runs under a lease."""
         return any(each.job.fencing_token for each in self.attempts.values())
 
-    def can_move(self, now_s: float) -> bool:
-        """Return whether another peer could take over at this moment."""
-        is_bound = any(each.is_bound for each in self.attempts.values())
-        return not (is_bound or self._writes or self.stopping or now_s < self._blob_until)
+    @property
+    def obstacle(self) -> str:
+        """What keeps the whole process from moving at this moment, if anything does."""
+        for job, verb in self._writes.values():
+            if job not in self.attempts:
+                return f"the request {verb} has not been answered"
+        return "a cancelled attempt has not stopped yet" if self.stopping else ""
 
-    def begin(self, now_s: float) -> None:
-        """Start over with a new peer, and ask it for the attempts."""
-        self._asked_for, self._repeated, self._writes = set(self.attempts), set(), set()
+    @property
+    def is_writing(self) -> bool:
+        """Whether a request that cannot be repeated is unanswered."""
+        return bool(self._writes)
+
+    def bound(self, now_s: float, *, has_vector: bool = True) -> dict[int, str]:
+        """Return the jobs that a move would leave behind, each with the reason."""
+        verbs, bound = dict(self._writes.values()), dict[int, str]()
+        for number, each in self.attempts.items():
+            if each.bond:
+                why = each.bond
+            elif number in verbs:
+                why = f"awaits the answer to {verbs[number]}"
+            elif now_s < each.blob_until:
+                why = "is transferring a blob"
+            elif each.needs_vector and not has_vector:
+                why = "is exclusive, and other peers may lack its writes to the blackboard"
+            else:
+                continue
+            bound[number] = f"task {each.job.task} {why}"
+        return bound
+
+    def begin(self, now_s: float, seen: bytes | None = None) -> bytes:
+        """Ask a new peer for the attempts that can move, and return what stops the others.
+
+        `seen` is the version vector of the last peer's blackboard, if that peer has sent it.
+        """
+        stop = self._stop(set(self.bound(now_s, has_vector=seen is not None)))
+        self._asked_for = self.attempts.keys() - self.stopping
+        self._repeated, self._writes, self._has_given_up = set(), {}, False
         self.to_peer.clear()
         if not self.attempts:
             self._requests.clear()
             self._bytes = 0
-        for each in self.attempts.values():
+        for each in [self.attempts[number] for number in sorted(self._asked_for)]:
             job, ran_ms = each.job, int((now_s - each.began_s) * 1000)
+            needs = seen if seen and each.needs_vector else b""
             self.to_peer += pack(
                 local.Bring(
-                    job.job, job.task, job.attempt, job.skill, job.version, ran_ms, job.agent
+                    job.job, job.task, job.attempt, job.skill, job.version, ran_ms, job.agent, needs
                 )
             )
+        return stop
 
     def give_up(self) -> bytes:
         """Stop waiting for the new peer. Return what stops the attempts that it has not taken."""
+        if self._has_given_up:
+            return b""  # The requests of the other attempts may only just have been repeated.
+        self._has_given_up = True
         owners = [self._requests[number].attempt for number in self._repeated]
         stop = self._stop(self._asked_for | {each.job.job for each in owners if each})
         if self._asked_for:
@@ -175,12 +213,13 @@ class Session:
                 self._requests[header.request] = _Request(frame, None)
                 self._bytes += len(frame)
             case "ask" | "cancel" if header.verb != WITHDRAW:
-                self._writes.add(header.request)
-                if header.verb.startswith("blob."):
-                    self._blob_until = now_s + BLOB_S
-                # Only this peer can tell the next holder of a key which writes to wait for.
-                for attempt in self.attempts.values() if header.verb == "board.write" else ():
-                    attempt.is_bound |= attempt.job.fencing_token > 0
+                self._writes[header.request] = (header.job, header.verb or header.type)
+                owner = self.attempts.get(header.job)
+                for attempt in [owner] if owner else list(self.attempts.values()):
+                    if header.verb.startswith("blob."):
+                        attempt.blob_until = now_s + BLOB_S
+                    elif header.verb == "board.write":
+                        attempt.needs_vector |= attempt.job.fencing_token > 0
 
     def _keep(self, attempt: _Attempt, header: Header, frame: bytes) -> None:
         if header.type == "part":
@@ -188,7 +227,7 @@ class Session:
                 attempt.parts.append(frame)
                 self._bytes += len(frame)
         elif self._bytes + len(frame) > KEPT_BYTES or len(attempt.requests) >= KEPT_LIMIT:
-            attempt.is_bound = True
+            attempt.bond = "has more requests than can be repeated"
         else:
             # From a whole history, the peer learns which calls the attempt may cancel.
             has_place = header.place or (header.places and all(header.places))
@@ -243,9 +282,10 @@ class Session:
         return frame
 
     def _take(self, job: _Job, now_s: float) -> None:
-        attempt = self.attempts[job.job] = _Attempt(job, now_s, is_bound=job.job < 0)
+        bond = "is being quoted" if job.job < 0 else ""
+        attempt = self.attempts[job.job] = _Attempt(job, now_s, bond=bond)
         if (twin := self._by_key.setdefault((job.task, job.attempt), attempt)) is not attempt:
-            twin.is_bound = attempt.is_bound = True  # Their requests cannot be told apart.
+            twin.bond = attempt.bond = "runs twice"  # Their requests cannot be told apart.
 
     def _brought(self, header: Header) -> bytes:
         if header.job not in self._asked_for:
@@ -258,7 +298,7 @@ class Session:
 
     def _answered(self, header: Header, frame: bytes) -> bytes:
         number = header.request
-        self._writes.discard(number)
+        self._writes.pop(number, None)
         if (request := self._requests.get(number)) is None:
             return frame
         request.alias = header.custodian

@@ -37,8 +37,13 @@ RESTART_S = (0.1, 10.0)
 """The first and the longest pause before handlers that keep failing to start are tried again."""
 MOVE_S = 4.0
 """The least time for attempts without a lease to move. It ends before a peer gives a worker up."""
+ANSWER_S = 1.0
+"""How long after a peer's last call the worker still waits for the answers to writes."""
+OBSTACLES_LIMIT = 64
+"""How many different reasons for not moving are reported for one link."""
 STOP_S = 1.0
 """How long an attempt that no peer holds may take to stop, before its process is killed."""
+KILLED, NO_STANDBY = "was killed to stop its attempts", "no other peer is ready to take over"
 _IN, _OUT = int(zmq.POLLIN), int(zmq.POLLOUT)
 
 
@@ -199,11 +204,17 @@ class Supervisor:
             if handlers is not None and not handlers.is_idle:
                 least_s = 0.0 if handlers.session.has_exclusive else now() + MOVE_S
                 self._moved_by = min(self._moved_by, max(link.ends_s, least_s))
-                is_possible = handlers.can_move and now() + STOP_S < self._moved_by
-                if standby is not None and isinstance(why, PeerGone) and is_possible:
-                    self._activate(standby, handlers)
+                is_late = now() + STOP_S >= self._moved_by
+                obstacle = "a lease is about to end" if is_late else handlers.obstacle
+                if not isinstance(why, PeerGone):
+                    self._end_handlers(KILLED)
+                elif standby is None or obstacle:
+                    self._end_handlers(f"{KILLED}, which cannot move: {obstacle or NO_STANDBY}")
                 else:
-                    self._end_handlers("was killed to stop its attempts")
+                    bound = handlers.session.bound(now(), has_vector=link.seen is not None)
+                    for bond in bound.values():
+                        self._reporter.warn(f"stopping an attempt that cannot move: {bond}")
+                    self._activate(standby, handlers, link.seen)
             self._reporter.warn(f"left {link.peer}: {why}")
         link.close()  # This comes last, because it makes the peer run the attempts elsewhere.
 
@@ -228,8 +239,8 @@ class Supervisor:
             self._moved_by = math.inf
             return
         if self._moved_by == math.inf:
-            if now() < link.move_by_s and handlers.can_move and self._standby():
-                link.closing, link.is_moving = "the worker moves to another peer", True
+            if now() < link.move_by_s and not link.is_moving:
+                self._leave(link, handlers)
             return
         session = handlers.session
         if now() >= self._moved_by - STOP_S:
@@ -240,6 +251,18 @@ class Supervisor:
             self._moved_by = min(self._moved_by, now() + STOP_S) if session.stopping else math.inf
         if now() >= self._moved_by:
             self._lose(link, LinkLost("an attempt that could not move there did not stop"))
+
+    def _leave(self, link: Link, handlers: HandlerProcess) -> None:
+        """Begin a move. Attempts that cannot move may finish first, while the peer waits."""
+        session = handlers.session
+        may_wait = now() < link.last_call_s + (ANSWER_S if session.is_writing else 0.0)
+        bond = next(iter(session.bound(now()).values()), "") if may_wait else ""
+        obstacle = (bond or handlers.obstacle) if self._standby() else NO_STANDBY
+        if not obstacle:
+            link.closing, link.is_moving = "the worker moves to another peer", True
+        elif obstacle not in link.obstacles and len(link.obstacles) < OBSTACLES_LIMIT:
+            link.obstacles.add(obstacle)
+            self._reporter.warn(f"cannot move from {link.peer} yet: {obstacle}")
 
     # Handlers.
 
@@ -252,9 +275,9 @@ class Supervisor:
         if now() >= self._choose_at or not self._lacks_link():
             self._activate(min(usable, key=lambda link: link.load), handlers)
 
-    def _activate(self, link: Link, handlers: HandlerProcess) -> None:
+    def _activate(self, link: Link, handlers: HandlerProcess, seen: bytes | None = None) -> None:
         self._active = link
-        link.outgoing += handlers.introduce()
+        link.outgoing += handlers.introduce(seen)
         self._ping(link)
 
     def _hand_over(self) -> None:

@@ -94,6 +94,8 @@ class Move(Message, frozen=True, tag="move"):
     """The worker should take its attempts to its standby: now, or as soon as it can if urgent."""
 
     is_urgent: bool
+    is_last: bool = False
+    """The peer waits no longer, so the worker should give up the attempts that cannot move."""
 
 
 class Closed(Message, frozen=True, tag="closed"):
@@ -103,6 +105,8 @@ class Closed(Message, frozen=True, tag="closed"):
     is_final: bool = False
     is_moving: bool = False
     """The worker goes on with its attempts at another peer."""
+    seen: bytes | None = None
+    """In the answer to a worker that moves: the version vector of the peer's blackboard."""
 
 
 FROM_WORKER = msgspec.msgpack.Decoder(Attach | Data | Taken | Beat | Closed)

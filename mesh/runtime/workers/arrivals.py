@@ -10,7 +10,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.workers.attempts import Attempts, WorkerLink
 from mesh.runtime.workers.fleet import Fleet
 from protocols.quotes import labels_of
-from protocols.signals import Labels
+from protocols.signals import VECTOR_BYTES_LIMIT, AwaitVector, BoardCopy, Labels
 from protocols.tasks.commands import BringJobs, JobsEnded
 from protocols.tasks.events import JobBrought
 from protocols.tasks.messages import NIL, MovingJob, Outcome
@@ -18,6 +18,8 @@ from protocols.tasks.state.task import LOST
 
 ASK_S, ASKS_LIMIT = 0.2, 50
 """The pause between two requests for an attempt, and how many are made."""
+BEHIND_LIMIT = 8
+"""For how many of those pauses an attempt waits for its writes to the blackboard to arrive."""
 ARRIVALS_LIMIT = 8192
 
 
@@ -32,7 +34,14 @@ class _Arrival(msgspec.Struct):
 class Arrivals:
     """Asks the leaders for attempts, and tells the workers what they have decided."""
 
-    def __init__(self, driver: CommandSink, attempts: Attempts, fleet: Fleet[WorkerLink]) -> None:
+    def __init__(
+        self,
+        driver: CommandSink,
+        attempts: Attempts,
+        fleet: Fleet[WorkerLink],
+        board: BoardCopy | None,
+    ) -> None:
+        self._board = board
         self._driver = driver
         self._attempts = attempts
         self._fleet = fleet
@@ -47,7 +56,8 @@ class Arrivals:
             job = msgspec.convert((*key, *skill, labels_of(group, ())), MovingJob)
         except msgspec.ValidationError:
             job = None
-        if job is None or group is None or key in self._open or len(self._open) >= ARRIVALS_LIMIT:
+        is_too_much = len(self._open) >= ARRIVALS_LIMIT or len(message.seen) > VECTOR_BYTES_LIMIT
+        if job is None or group is None or key in self._open or is_too_much:
             worker.connection.send(Brought(job=message.job))
         else:
             self._open[key] = _Arrival(worker, message, job, group)
@@ -89,10 +99,16 @@ class Arrivals:
             self._ask()
 
     def _ask(self) -> None:
+        ready: list[_Arrival] = []
         for key, each in list(self._open.items()):
             each.asks += 1
-            if each.asks > ASKS_LIMIT:
+            is_behind = self._board is not None and not self._board.includes(each.message.seen)
+            if each.asks > (BEHIND_LIMIT if is_behind else ASKS_LIMIT):
                 self.decided(JobBrought(*key, None))
-        jobs = [(each.job, each.message.ran_ms) for each in self._open.values()]
-        groups = [each.group for each in self._open.values()]
+            elif is_behind:
+                self._driver.submit(AwaitVector(each.message.seen))
+            else:
+                ready.append(each)
+        jobs = [(each.job, each.message.ran_ms) for each in ready]
+        groups = [each.group for each in ready]
         self._driver.submit(BringJobs(tuple(jobs), tuple(groups)))

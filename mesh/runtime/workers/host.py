@@ -56,7 +56,7 @@ from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols import errors
 from protocols.hosting import HostingLimit
 from protocols.quotes import QUOTES_FORMAT, agent_of, is_own
-from protocols.signals import Group
+from protocols.signals import BoardCopy, Group
 from protocols.tasks.bounds import REACTIONS_FORMAT, SCOPED_LIMITS
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.events import (
@@ -94,6 +94,7 @@ class WorkerHost:
         name: the peer's, for inline handlers.
         version: the mesh version, by default the newest.
         has_lease: whether an exclusive attempt, given by task and number, may still run.
+        board: how far the peer's copy of the blackboard is.
     """
 
     def __init__(
@@ -111,6 +112,7 @@ class WorkerHost:
         name: str = "",
         version: ActiveVersion | None = None,
         has_lease: Callable[[str, int], bool] = lambda task, attempt: False,
+        board: BoardCopy | None = None,
     ) -> None:
         name_sources(secrets)
         self._driver = driver
@@ -137,7 +139,7 @@ class WorkerHost:
         self._inline = InlineHost(self._ended_inline, self._port)
         self._attempts = Attempts(driver, show, self._forget)
         self._version = version or ActiveVersion(NEWEST_VERSION)
-        self._arrivals = Arrivals(driver, self._attempts, self.fleet)
+        self._arrivals = Arrivals(driver, self._attempts, self.fleet, board)
         self._quotes = QuoteJobs(driver, show)
         self._reports = AgentReports(driver, self._skills, show, self._declare)
         self._replacements = Replacements(self, self._skills, self._reports, show)

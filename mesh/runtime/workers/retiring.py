@@ -166,4 +166,4 @@ class Retirements:
         worker.is_killed = True
         if worker.process is not None:
             worker.process.kill()
-        worker.connection.close()
+        worker.connection.close_because(f"an attempt does not stop: {why}")

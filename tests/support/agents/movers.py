@@ -61,3 +61,10 @@ async def words(folder: str) -> AsyncIterator[str]:
 async def pay(ctx: Context, folder: str) -> list[int]:
     once = ctx.options(repeatable=False)
     return [await once.step(gate, folder, name) for name in ("first", "second")]
+
+
+@agent.skill
+async def write(ctx: Context, folder: str) -> int:
+    await ctx.board.put("movers/written", 1)
+    await gate(folder, "writer")
+    return await ctx.board.get("movers/written")

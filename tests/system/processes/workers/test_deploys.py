@@ -39,7 +39,7 @@ def test_a_stopping_worker_starts_nothing_that_a_new_peer_sends_it(handlers):
 @pytest.mark.parametrize("late", [{"type": "run", "jobs": [{"job": -1}]}, {"type": "replay"}])
 def test_a_late_quote_or_replay_does_not_undo_a_move(handlers, late):
     handlers.give(pack(late), is_moving=True)
-    assert handlers.can_move
+    assert handlers.is_idle
 
 
 def test_a_stopping_worker_finishes_its_step_and_begins_no_other(tmp_path):
@@ -99,3 +99,41 @@ def test_a_stopping_peer_hands_its_own_workflows_over(tmp_path):
             until(lambda: client.task(run)["state"] == "done", "the run")
         assert (tmp_path / "first").read_text() != (tmp_path / "second").read_text()
         assert starts(tmp_path, "first", "second") == {1}
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
+def test_attempts_that_cannot_move_take_no_others_with_them(tmp_path, number):
+    folder = str(tmp_path)
+    with local_mesh(tmp_path, 4) as mesh, started(invite(mesh), agents=MOVERS) as worker:
+        home = first_line(worker)["peer"]
+        with mesh.client("peer-2" if home == "peer-1" else "peer-1") as client:
+            until(lambda: "pay" in str(client.peers()), "the skills")
+            run = client.submit("pay", folder=folder)
+            writer = client.options(exclusive="key").submit("write", folder=folder)
+            client.options(to=home).submit("hold", folder=folder, name="pinned")
+            until_begun(tmp_path, "first", "writer", "pinned")
+            mesh.signal(home, number)
+            said = worker.stderr.readline()
+            client.call("draw")
+            (tmp_path / "go").touch()
+            assert len(set(run.result(PATIENCE_S))) == 1
+            if number == signal.SIGTERM:
+                assert (writer.result(PATIENCE_S), starts(tmp_path, "writer")) == (1, {1})
+            else:
+                assert f"cannot move: task {writer.id} is exclusive" in said
+
+
+@pytest.mark.slow
+def test_the_logs_say_why_a_worker_could_not_move(tmp_path):
+    with local_mesh(tmp_path, 1) as mesh, started(invite(mesh), agents=MOVERS) as worker:
+        first_line(worker)
+        with mesh.client("peer-1") as client:
+            client.submit("pay", folder=str(tmp_path))
+        until_begun(tmp_path, "first")
+        mesh.signal("peer-1", signal.SIGTERM)
+        assert "no other peer is ready" in worker.stderr.readline()
+        [log] = tmp_path.rglob("peer.log")
+        until(lambda: "worker-detached" in log.read_text(), "the end of the link")
+        assert "worker-cannot-move" in log.read_text()
+        assert "the peer is stopping" in log.read_text()

@@ -65,12 +65,13 @@ def test_an_attempt_that_the_new_peer_does_not_get_is_stopped(is_answered):
 
 
 @pytest.mark.parametrize("token", [0, 5])
-def test_a_write_prevents_a_move_until_it_is_answered_or_for_good_under_a_lease(token):
+def test_a_write_of_an_unknown_job_counts_for_all(token):
     session = running(msgspec.structs.replace(JOB, fencing_token=token))
     tell(session.sent, local.Ask(1, "board.write"))
-    assert not session.can_move(0.0)
+    assert "board.write" in session.obstacle
     tell(session.received, local.Answer(request=1, value=local.NIL))
-    assert session.can_move(0.0) == (not token)
+    assert (session.obstacle, session.bound(0.0)) == ("", {})
+    assert bool(session.bound(0.0, has_vector=False)) == bool(token)
 
 
 @pytest.mark.parametrize("limit", ["KEPT_BYTES", "KEPT_LIMIT"])
@@ -78,6 +79,42 @@ def test_an_attempt_whose_requests_were_not_all_kept_does_not_move(monkeypatch, 
     monkeypatch.setattr(module, limit, 0)
     session = running()
     tell(session.sent, step(1))
-    assert not session.can_move(0.0)
+    assert list(session.bound(0.0)) == [7]
     tell(session.sent, local.Ended([local.JobEnd(job=7, status="ok")]))
-    assert session.can_move(0.0)
+    assert not session.bound(0.0)
+
+
+def beside_a_bystander():
+    session = running(msgspec.structs.replace(JOB, fencing_token=5))
+    other = msgspec.structs.replace(JOB, job=8, task="u", fencing_token=6)
+    tell(session.received, local.Run(jobs=[other]))
+    return session, pack(local.Bring(8, "u", 1, "s", "1", 0))
+
+
+@pytest.mark.parametrize(
+    ("verb", "is_answered"), [("strong", False), ("blob.put", True), ("board.write", True)]
+)
+def test_an_attempt_that_cannot_move_is_stopped_alone(verb, is_answered):
+    session, bystander = beside_a_bystander()
+    tell(session.sent, local.Ask(1, verb, job=7))
+    if is_answered:
+        tell(session.received, local.Answer(request=1, value=local.NIL))
+    assert not session.obstacle
+    assert (session.begin(0.0), session.to_peer) == (STOP, bystander)
+
+
+def test_an_exclusive_writer_moves_with_its_last_peers_vector():
+    session, bystander = beside_a_bystander()
+    tell(session.sent, local.Ask(1, "board.write", job=7))
+    tell(session.received, local.Answer(request=1, value=local.NIL))
+    assert session.begin(0.0, b"vector") == b""
+    assert session.to_peer == pack(local.Bring(7, "t", 1, "s", "1", 0, seen=b"vector")) + bystander
+
+
+def test_an_attempt_that_gets_no_answer_leaves_the_others_time_for_theirs():
+    session, _ = beside_a_bystander()
+    tell(session.sent, local.Submit(1, "s", [local.NIL], parent="u", attempt=1))
+    tell(session.received, local.Accepted(1, ["c"], "old"))
+    session.begin(0.0)
+    tell(session.received, local.Brought(8, [JOB]))
+    assert (session.give_up(), session.give_up()) == (STOP, b"")

@@ -46,7 +46,7 @@ class Peer:
             self, self, self, lambda: me, lambda: self.credential, lambda: self.doors,
             lambda: self.is_leaving,
             self.trust, lambda task, attempt: self.leases[task],
-            lambda task, attempt: task != "bound", lambda: self.allows_moves,
+            lambda task, attempt: task != "bound", lambda: self.allows_moves, lambda: b"vector",
         )  # fmt: skip
         self.service = service.WorkerService(host)
 
@@ -154,6 +154,16 @@ async def test_a_draining_peer_sends_attempts_away_if_they_can_move(autojump_clo
         peer.is_leaving, peer.allows_moves = True, allowed
         await trio.sleep(1)
         assert (wire.Move(True) in peer.sent) == (task == "t" and allowed)
+        await peer.service.dismiss()
+        assert (wire.Move(True, is_last=True) in peer.sent) == allowed
+
+
+async def test_a_worker_is_told_why_its_link_is_closed(autojump_clock):
+    async with attached() as peer:
+        peer.hear(wire.Data(pack(Ping(request=1))))
+        await trio.sleep(0.01)
+        peer.connections[0].close_because("the peer is stopping", may_move=True)
+        assert peer.sent[-1] == wire.Closed("the peer is stopping", is_moving=True)
 
 
 @pytest.mark.parametrize(("standby_load", "moves"), [(0, 1), (1, 0)])

@@ -1,0 +1,33 @@
+"""An exclusive attempt goes on at a new peer only once its writes have arrived there."""
+
+from unittest.mock import Mock
+
+import pytest
+import trio
+
+from mesh.local.messages import Bring, Brought
+from mesh.runtime.workers.arrivals import Arrivals
+from protocols.signals import AwaitVector
+
+
+@pytest.mark.parametrize("arrives", [True, False])
+async def test_only_the_writer_waits_for_its_vector(autojump_clock, arrives):
+    commands, answers, included = [], [], {b""}
+    fleet, board = Mock(group_for=lambda *_: ()), Mock(includes=included.__contains__)
+    arrivals = Arrivals(Mock(submit=commands.append), Mock(), fleet, board)
+    worker = Mock(connection=Mock(send=answers.append))
+
+    async def asked_after(seconds):
+        with trio.move_on_after(seconds):
+            await arrivals.run()
+        return [job.task for job, _ in commands[-1].jobs]
+
+    writer, other = "w" * 20, "o" * 20
+    arrivals.bring(worker, Bring(1, writer, 1, "s", "1", 0, seen=b"vector"))
+    arrivals.bring(worker, Bring(2, other, 1, "s", "1", 0))
+    assert await asked_after(0.5) == [other]
+    assert AwaitVector(b"vector") in commands
+    if arrives:
+        included.add(b"vector")
+    assert await asked_after(2) == [writer] * arrives + [other]
+    assert answers == ([] if arrives else [Brought(job=1)])
