@@ -106,6 +106,8 @@ class Kept:
         """How attempts ended that brought no result."""
         self.state = ""
         self.ended_at: Instant = 0
+        self.has_shown_end = False
+        """Whether it had ended when a peer last showed it, although nobody was told."""
         self.is_shared = False
         self.is_raced = False
         self.is_resumed = False
@@ -457,7 +459,9 @@ class ChildrenFollow:
             return
         stopped_at = max(each.ended_at for each in self._above(task))
         if max(stopped_at, since) + FOLLOWED_NS < world.now:
-            if world.shows_end(task) or task in world.promises.erasable:
+            was_deleted = kept.has_shown_end and not any(world.views(task))
+            kept.has_shown_end = was_deleted or world.shows_end(task)
+            if kept.has_shown_end or task in world.promises.erasable:
                 return  # its leader failed before it could tell
             if self._serves_undo(world, task):
                 return

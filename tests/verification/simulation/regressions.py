@@ -244,6 +244,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("tenants", 458602796640),
     # A new leader needs its first slot from holders that have sent tasks ahead.
     ("tenants", 44487651537),
+    # A child's leader fails before it tells of the end, and the child is later deleted early.
+    ("disk-space", 452684762233),
     # A reaction to a pheromone is retried by a leader that has just restarted, with its own clock.
     ("reactions", 69),
 )
