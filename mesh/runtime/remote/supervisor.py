@@ -148,6 +148,8 @@ class Supervisor:
         if self._dialling is not None and self._dialling.done():
             dialled, self._dialling = self._dialling, None
             self._take(dialled)
+        if len(self._links) > LINKS:
+            self._drop_busiest_spare()
         if self._links and self._dialler.doors != self._links[0].doors:
             if len(self._links[0].doors) > len(self._dialler.doors) >= LINKS:
                 self._wanted_links = LINKS + 1  # A peer that has just appeared has no workers.
@@ -180,9 +182,14 @@ class Supervisor:
             return
         self._choose_at = now() + CHOICE_S if link.load and not self._links else 0.0
         self._links.append(link)
+
+    def _drop_busiest_spare(self) -> None:
+        """Never drop the only standby. A new link is none until its first heartbeat is answered."""
         spare = [each for each in self._links if each is not self._active and not each.closing]
-        if len(self._links) > LINKS and len(spare) > 1:
-            busiest = max(reversed(spare), key=lambda each: each.load)
+        if len(spare) <= 1:
+            return
+        busiest = max(reversed(spare), key=lambda each: each.load)
+        if self._standby(besides=busiest) or not self._standby():
             self._links.remove(busiest)
             busiest.close()
 
@@ -220,9 +227,9 @@ class Supervisor:
 
     # Moving to another peer.
 
-    def _standby(self) -> Link | None:
+    def _standby(self, besides: Link | None = None) -> Link | None:
         """Return a link whose peer answers, and would take over the attempts."""
-        others = [link for link in self._links if link is not self._active and not link.closing]
+        others = [it for it in self._links if it not in (self._active, besides) and not it.closing]
         fresh_s = now() + LEASE_S / 2
         return next((it for it in others if it.takes_attempts and it.ends_s > fresh_s), None)
 
