@@ -4,6 +4,7 @@ Nothing here waits for the other side. What it does not read piles up to a
 limit, and then it is disconnected: a slow client costs the peer a buffer.
 """
 
+import contextlib
 import itertools
 import socket
 from collections.abc import Awaitable, Callable
@@ -146,7 +147,7 @@ class LocalConnection:
         self._outgoing = bytearray()
         self._marked = False
         self._blocked = trio.Event()
-        self.closed = self._is_receiving = self._is_broken = False
+        self.closed = self._is_broken = False
         self._number = next(_numbers)
         self.user = user
         """The system user on the other side."""
@@ -215,11 +216,12 @@ class LocalConnection:
         except BlockingIOError:
             sent = 0
         except OSError:
-            # What the other side said before it went away is still handled, as far as it was read.
+            # The reader closes it, because a worker's last results may still be in the socket.
             self._outgoing.clear()
             self._is_broken = True
-            if not self._is_receiving:
-                self.close()
+            self._told.set()
+            with contextlib.suppress(OSError):
+                self._sock.shutdown(socket.SHUT_RDWR)
             return
         del self._outgoing[:sent]
         if self._outgoing:
@@ -267,15 +269,11 @@ class LocalConnection:
                 return
             if not data:
                 return
-            self._is_receiving = True
             await received(data)
-            self._is_receiving = False
-            if self._is_broken:
-                self.close()
 
     async def _tell_the_rest(self) -> None:
         """Goes on until all that was asked is answered, and all tasks have ended."""
-        while not self.closed and (self._asked or self.tasks):
+        while not (self.closed or self._is_broken) and (self._asked or self.tasks):
             self._told = trio.Event()
             await self._told.wait()
 

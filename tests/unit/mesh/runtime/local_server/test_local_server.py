@@ -494,3 +494,26 @@ def test_the_probe_declares_what_it_hosts_before_its_worker_runs(peer: FakePeer)
     host = peer.driver.host
     assert host is not None
     assert [process.state for process in host.processes] == ["asleep"]
+
+
+@pytest.mark.parametrize("role", ["worker", "client"])
+async def test_a_failed_write_does_not_discard_the_last_words_of_the_other_side(
+    autojump_clock: trio.testing.MockClock, role: str
+) -> None:
+    ours, theirs = socket.socketpair()
+    connection, heard = LocalConnection(ours, Flusher()), bytearray()
+    connection.role, connection.waits_at_end = role, role == "client"
+    connection.asked(3)
+
+    async def received(data: bytes) -> None:
+        heard.extend(data)
+
+    with theirs:
+        connection.send(Pong(request=1))
+        connection.flush()
+        theirs.sendall(b"its last result")
+    connection.send(Pong(request=2))
+    connection.flush()
+    with trio.fail_after(5):
+        await connection.serve(received)
+    assert (heard, connection.closed) == (b"its last result", True)
