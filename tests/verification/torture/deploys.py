@@ -19,7 +19,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from mesh import Client, TaskFailed
+from mesh import Client, Restart, TaskFailed
 from tests.support.namespaces.network import ip
 from tests.support.releases.release import THIRD
 from tests.verification.torture import deploy_agents
@@ -155,6 +155,11 @@ class DeployLoad:
         try:
             if skill == "ticker":
                 parts = list(client.stream(skill, operation=name, seconds=seconds))
+                while Restart() in parts:
+                    count = parts.index(Restart())
+                    detail = f"{via}: the stream began again after {count} parts"
+                    self._cluster.note("no service", detail=detail, operation=name)
+                    del parts[: count + 1]
                 is_whole = [each["part"] for each in parts] == list(range(seconds))
                 result = parts[-1] if is_whole else parts
             else:
