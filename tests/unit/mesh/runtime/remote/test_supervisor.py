@@ -1,4 +1,5 @@
 """Which links a worker keeps."""
+# ruff: noqa: SLF001 - real links cannot be held in the moment before their first heartbeat
 
 from concurrent.futures import Future
 from unittest.mock import Mock
