@@ -18,6 +18,7 @@ from protocols.tasks.events import (
     ChildrenAccepted,
     ChildrenSettled,
     Settled,
+    StepsRecalled,
     TasksAccepted,
     TasksAttached,
     TasksRedriven,
@@ -42,7 +43,7 @@ class AcceptedTasksEnd:
 
     hears = (
         TasksAccepted, ChildrenAccepted, TasksSettled, ChildrenSettled, TasksAttached,
-        CancelAnswered, RedriveAsked, TasksRedriven, TasksResumed,
+        CancelAnswered, RedriveAsked, TasksRedriven, TasksResumed, StepsRecalled,
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -51,6 +52,8 @@ class AcceptedTasksEnd:
         self.told = 0
         self._ends: dict[str, list[tuple[str, bytes]]] = {}
         """The different ends of each task. A peer may tell an earlier one late."""
+        self._replayed: set[str] = set()
+        """The children whose results a parent has read in its history."""
         self._redrivable: set[str] = set()
         self._redrives: Counter[str] = Counter()
         self._resumptions: Counter[str] = Counter()
@@ -64,7 +67,8 @@ class AcceptedTasksEnd:
 
     def _may_be_gone(self, world: World, task: str) -> bool:
         """A task that has ended counts as open again when it is asked to be redriven."""
-        if task in self._ends and world.deletions.may_be_gone(world, task):
+        has_ended = task in self._ends or task in self._replayed
+        if has_ended and world.deletions.may_be_gone(world, task):
             return True
         return world.promises.may_be_lost(task) or task in world.promises.erasable
 
@@ -81,6 +85,8 @@ class AcceptedTasksEnd:
                 for settled in event.settled:
                     if settled.error_kind != LEFT:  # It goes on, and is only awaited no more.
                         self._told(peer, settled)
+            case StepsRecalled():
+                self._replayed.update(step.task for step in event.steps if step.state == DONE)
             case RedriveAsked():
                 self._redrives[event.task] += 1
                 if event.task in self._redrivable:
