@@ -5,6 +5,7 @@ import msgspec
 from mesh.core.admission import PLAIN_KINDS
 from protocols.blobs.messages import CopyReply, DropCopy, TakeCopy
 from protocols.partitions.messages import KINDS as PARTITION_KINDS
+from protocols.tasks.messages import RedriveWanted
 from protocols.wire import encode_frame, tag_of
 from simulations.world.adversary import Adversary
 from simulations.world.peer import SimulatedPeer
@@ -13,6 +14,12 @@ from simulations.world.world import World
 LEFT_OUT = (*PARTITION_KINDS, TakeCopy, DropCopy, CopyReply)
 """Nobody would take these: scenarios with liars have no partitions and no lasting copies."""
 TAGS = tuple(sorted(tag_of(kind) for kind in PLAIN_KINDS if kind not in LEFT_OUT))
+
+
+def _garbled(tag: str, fields: list[object]) -> bytes:
+    if (tag, fields) == (tag_of(RedriveWanted), [0]):
+        fields = [-1]  # That would be a valid request, which any member may make: redrive all.
+    return msgspec.msgpack.encode([tag, *fields])
 
 
 class Garbler(Adversary):
@@ -40,7 +47,7 @@ class Garbler(Adversary):
             rng.randbytes(rng.randint(0, 64)),
             b"\x93\x01\x01\xdd\xff\xff\xff\xff",
             encode_frame(epoch, 1, [rng.randbytes(40)]),
-            encode_frame(epoch, 2, [pack([rng.choice(TAGS), *nonsense * rng.randint(0, 6)])]),
+            encode_frame(epoch, 2, [_garbled(rng.choice(TAGS), nonsense * rng.randint(0, 6))]),
             encode_frame(epoch, 3, [pack(["tomorrow.kind", 1])]),
             encode_frame(epoch, 4, [b"\x91" * 3000]),
         ]
