@@ -548,6 +548,7 @@ class Tasks:
 
     def _on_member_forgotten(self, command: MemberForgotten, now: Now) -> None:
         self._parts.forget_peer(command.peer)
+        self._catalogue.remote.forget(command.peer)
         if not command.may_return or command.peer not in self._leaders.away():
             self._catalogue.forget(command.peer)
 

@@ -192,7 +192,6 @@ class Catalogue(Part):
         """Stop counting a peer as away, because it will not come back with any task."""
         self._names.pop(peer, None)
         self._remembered.pop(peer, None)
-        self.remote.forget(peer)
         self._departed.discard(peer)
 
     def loaded(self, command: LoadChanged) -> None:
