@@ -15,6 +15,7 @@ import msgspec
 from protocols.machine import MILLISECOND_NS, SECOND_NS
 from protocols.scores import MILLION
 from protocols.tasks.bounds import UNBOUND
+from protocols.tasks.reactions.reactions import LOST_NS
 from protocols.tasks.state.task import DEAD
 from simulations.checkers.blackboard.board import lasting, latest_ms, readings
 from simulations.clients.posters import Posters
@@ -98,6 +99,10 @@ class ReactionsFollowTheBoard:
         self._rest = (_board(world, earliest_ms - REST_NS // MILLISECOND_NS), world.now)
         self._posters.audit(world)
         self._wait(world)
+        if any(write.is_at_risk for _, write in self._writes):
+            # What a leader does when it gives up a lost version is judged too.
+            world.run(LOST_NS)
+            self._wait(world)
 
     def _wait(self, world: World) -> None:
         world.run_until(partial(self._is_handled, world), PATIENCE_NS, SECOND_NS // 2)
