@@ -3,7 +3,7 @@
 A limit is a tuple of entries, and the empty tuple means that there is no limit. An entry is a
 skill's name, ``actor=TYPE`` or ``subscription=TOPIC:NAME``, and each name may end in ``*``. The
 entries are stored in roles that start with ``hosts:``, so credentials and invitations keep their
-formats, and every renewal keeps the limit. See docs/protocols/hosting-limits.md.
+formats, and every renewal keeps the limit. See docs/internals/hosting-limits.md.
 """
 
 import re

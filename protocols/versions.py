@@ -2,7 +2,7 @@
 
 A release reads every format up to `NEWEST_VERSION`, but writes only those of the *active* version.
 That stays where it is while hosts are upgraded, and rises when an operator finalises the upgrade.
-`docs/protocols/upgrades.md` has the rules, and says how to add a format.
+`docs/internals/upgrades.md` has the rules, and says how to add a format.
 """
 
 from typing import Annotated

@@ -1,4 +1,4 @@
-# Three peers, their admin, two workers and a gateway on one host. See docs/how-to/kubernetes.md.
+# Three peers, their admin, two workers and a gateway on one host. See docs/operate/kubernetes.md.
 #
 #   docker build -f docs/deploy/Containerfile -t mesh .
 #   AGENTS=$PWD/agents docker compose -f docs/deploy/compose.yaml up --detach --wait

@@ -1,4 +1,4 @@
-"""A fourth agent for the running mesh of specialists.py; see docs/how-to/bid-for-tasks.md."""
+"""A fourth agent for the running mesh of specialists.py; see docs/build/bid-for-tasks.md."""
 
 from specialists import specialist
 

@@ -1,4 +1,4 @@
-"""A support desk with one conversation for each customer; see docs/how-to/support-desk.md."""
+"""A support desk with one conversation for each customer; see docs/build/support-desk.md."""
 
 import os
 from collections import Counter

@@ -1,1 +1,1 @@
-"""Setting up peers without an operator, for Kubernetes and Compose (docs/how-to/kubernetes.md)."""
+"""Setting up peers without an operator, for Kubernetes and Compose (docs/operate/kubernetes.md)."""

@@ -1,6 +1,6 @@
 """Carries all messages for a member through a third one while the direct link is cut.
 
-See docs/protocols/relay.md. The machines know nothing of it: `Relay.divert` rewrites what leaves
+See docs/internals/relay.md. The machines know nothing of it: `Relay.divert` rewrites what leaves
 the core, and what arrives in an envelope is admitted as if its origin had sent it directly.
 
 A *detour* to a member begins when the link to it breaks or does not open, when gossip reaches it

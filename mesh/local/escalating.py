@@ -11,7 +11,7 @@ from mesh.local.errors import Refused
 from mesh.local.options import timeout_ms
 
 PEOPLE = "mesh.people"
-"""The skill of tasks that only people answer; see docs/protocols/runs.md."""
+"""The skill of tasks that only people answer; see docs/internals/runs.md."""
 ANSWERED = "answered"
 """The status of a decision that people made in the end."""
 NO_END = ("NoDecision", "NoQuorum")

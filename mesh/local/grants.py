@@ -1,4 +1,4 @@
-"""What the holder of an access token may do; see docs/protocols/tokens.md."""
+"""What the holder of an access token may do; see docs/internals/tokens.md."""
 
 import re
 import unicodedata

@@ -414,7 +414,7 @@ class WorkflowProgress(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class WorkflowReport(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What an attempt at a workflow reports with its end; see docs/protocols/runs.md."""
+    """What an attempt at a workflow reports with its end; see docs/internals/runs.md."""
 
     warnings: list[str] = []
     causes: list[str] = []
@@ -630,7 +630,7 @@ class Log(LocalMessage, frozen=True, tag="log"):
 
 
 class Keep(LocalMessage, frozen=True, tag="keep"):
-    """An attempt has a step kept: `kind` and `body` are those of docs/protocols/runs.md.
+    """An attempt has a step kept: `kind` and `body` are those of docs/internals/runs.md.
 
     Answered by `Kept` when the step has ended; a ``begin`` when it is on disk.
     """

@@ -2,7 +2,7 @@
 
 States of a bid: COMMITTED, REVEALED, SETTLED (`BidPhase`), then forgotten.
 Invariant: granted + reserved slots of a skill never exceed its capacity.
-What the rules are, and why: docs/protocols/auction.md, "A bid".
+What the rules are, and why: docs/internals/auction.md, "A bid".
 """
 
 import enum

@@ -3,7 +3,7 @@
 States of a lot: COMMITTING, REVEALING, AWARDED (`sealed_bids.Phase`), then forgotten. The
 methods stand in the order in which a lot passes them.
 Invariants: at most one open lot per demand; held slots add up; tables are bounded.
-What the rules are, and why: docs/protocols/auction.md, "Phases of a lot".
+What the rules are, and why: docs/internals/auction.md, "Phases of a lot".
 """
 
 from collections.abc import Callable

@@ -1,4 +1,4 @@
-"""Lots for single tasks, in which the bids are quotes. See docs/protocols/quotes.md.
+"""Lots for single tasks, in which the bids are quotes. See docs/internals/quotes.md.
 
 They are committed and revealed like lots for slots. But a quote reserves nothing, so such a lot
 ends with its reveals, and the attempt that the leader then sends is its award.

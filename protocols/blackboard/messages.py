@@ -1,4 +1,4 @@
-"""What blackboards say to each other. See docs/protocols/blackboard.md, part 2."""
+"""What blackboards say to each other. See docs/internals/blackboard.md, part 2."""
 
 from typing import Annotated
 

@@ -1,4 +1,4 @@
-"""The limits on a task, and what it has used: the data types of docs/protocols/bounds.md."""
+"""The limits on a task, and what it has used: the data types of docs/internals/bounds.md."""
 
 import hashlib
 from collections.abc import Iterable

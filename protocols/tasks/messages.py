@@ -34,7 +34,7 @@ NIL = msgspec.Raw(b"\xc0")
 TaskId = Annotated[str, msgspec.Meta(min_length=1, max_length=64)]
 VersionField = Annotated[str, msgspec.Meta(max_length=32)]
 PlaceField = Annotated[str, msgspec.Meta(max_length=128)]
-"""The position of a step in its handler; see docs/protocols/runs.md."""
+"""The position of a step in its handler; see docs/internals/runs.md."""
 DigestField = Annotated[bytes, msgspec.Meta(min_length=16, max_length=16)]
 SpansField = Annotated[bytes, msgspec.Meta(max_length=SPANS_BYTES)]
 KeyField = Annotated[str, msgspec.Meta(max_length=256)]
@@ -443,17 +443,17 @@ class CancelTask(Message, frozen=True, array_like=True, tag="tasks.cancel-task")
     """Its caller only stops waiting, so a turn goes on for the calls that it has read."""
 
 
-# The steps that an attempt asks its leader to record: docs/protocols/runs.md.
+# The steps that an attempt asks its leader to record: docs/internals/runs.md.
 
 CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE = "call", "note", "begin", "sleep", "ask", "receive"
 MEMORY, RELEASE, ACQUIRE, STEER = "memory", "release", "acquire", "steer"
 TURN_KINDS = (MEMORY, RELEASE, ACQUIRE, STEER)
-"""The steps that only the turns of actors have: docs/protocols/actors.md."""
+"""The steps that only the turns of actors have: docs/internals/actors.md."""
 CLOSE = "close"
 """The step that closes a workflow's mailbox, and takes the messages that are left."""
 STEP_KINDS = (CALL, NOTE, BEGIN, SLEEP, ASK, RECEIVE, CLOSE, *TURN_KINDS)
 SPEND, LIMIT = "spend", "limit"
-"""Requested like steps, one at a time, but not part of the history: docs/protocols/bounds.md."""
+"""Requested like steps, one at a time, but not part of the history: docs/internals/bounds.md."""
 WITHDRAW, AWAIT = "withdraw", "await"
 """Requests about steps that are on record: give them up, or wait for the end of a `BEGIN`."""
 OPEN, DONE = "open", "done"
@@ -492,7 +492,7 @@ class Step(msgspec.Struct, frozen=True, array_like=True):
 
 
 class MemoryOperation(msgspec.Struct, frozen=True, array_like=True):
-    """One read or change of an actor's memory; see docs/protocols/actors.md."""
+    """One read or change of an actor's memory; see docs/internals/actors.md."""
 
     verb: Annotated[str, msgspec.Meta(max_length=16)]
     name: TextField = ""

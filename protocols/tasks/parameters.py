@@ -87,7 +87,7 @@ died. They run together until they have been lost this often at one step, and th
 
 
 class TaskParameters(msgspec.Struct, frozen=True, kw_only=True):
-    """The parameters of the tasks protocol. See the table in docs/protocols/tasks.md."""
+    """The parameters of the tasks protocol. See the table in docs/internals/tasks.md."""
 
     pending_tasks: int = 100_000
     pending_bytes: int = 256 * 1024 * 1024

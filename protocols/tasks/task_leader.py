@@ -1,7 +1,7 @@
 """Builds and connects the parts of the leader's side of tasks, from acceptance to their end.
 
 Each part receives the parts that it uses, and none receives the `TaskLeader`. `phases.py` has the
-order in which they work, and docs/architecture.md describes their folders.
+order in which they work, and docs/internals/architecture.md describes their folders.
 """
 
 import random

@@ -14,7 +14,7 @@ ballot; both happen within one step.
 What is said to one peer about one ballot in answer to something of its own (what is this? here is
 the certificate) is said at most once in `RETRY_NS`, so that no exchange grows by itself.
 
-The protocol is on docs/protocols/voting.md.
+The protocol is on docs/internals/voting.md.
 
 Invariants:
     one-answer: this elector signs one answer a ballot, and none in a ballot that is over.

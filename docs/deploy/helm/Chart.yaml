@@ -1,6 +1,6 @@
 apiVersion: v2
 name: stigmesh
-description: A mesh of agents with durable workflows. See docs/how-to/kubernetes.md.
+description: A mesh of agents with durable workflows. See docs/operate/kubernetes.md.
 type: application
 version: 0.2.0
 appVersion: "0.2.0"

@@ -1,4 +1,4 @@
-"""The kinds of steps, and how one that ended here is kept: as docs/protocols/runs.md has them."""
+"""The kinds of steps, and how one that ended here is kept: as docs/internals/runs.md has them."""
 
 import msgspec
 

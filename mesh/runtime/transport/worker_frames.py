@@ -1,4 +1,4 @@
-"""How workers share the handshake port with peers; see docs/protocols/workers.md."""
+"""How workers share the handshake port with peers; see docs/internals/workers.md."""
 
 import hashlib
 from typing import Protocol

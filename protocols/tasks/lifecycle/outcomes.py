@@ -10,7 +10,7 @@ steps and callers.
 A task that crashes the processes that run it is stopped. A *suspicion* is one attempt that may have
 crashed its host, and two at different peers make a task poison. A crash that could as well have had
 another cause raises no suspicion, or does not convict. The rule and its limits are in
-docs/protocols/tasks.md, "Poison".
+docs/internals/tasks.md, "Poison".
 """
 
 import random

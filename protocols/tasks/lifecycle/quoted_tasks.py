@@ -1,4 +1,4 @@
-"""Places the tasks of skills that have quotes, one lot for each. See docs/protocols/quotes.md.
+"""Places the tasks of skills that have quotes, one lot for each. See docs/internals/quotes.md.
 
 Tasks leave the head of their pool's queue for its *window*, where they wait until they start:
 

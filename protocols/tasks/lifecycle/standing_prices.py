@@ -2,7 +2,7 @@
 
 The pool is given a `Ranking` for the task at the head of its queue. It fills only the slots of that
 ranking's shortlist, and the auction buys no others. So a changed price applies to the very next
-task, also in slots that are already held. docs/protocols/auction.md has the rules.
+task, also in slots that are already held. docs/internals/auction.md has the rules.
 """
 
 from dataclasses import dataclass

@@ -4,7 +4,7 @@ A run lives in one partition, so its budget is an account that is stored with it
 principal's budget is a register, and is drawn from before a reservation is recorded
 (`principals.py`). A reservation that does not fit waits as long as others may still settle for less
 than they reserved. After that it is refused, or people are asked to raise the budget. See
-docs/protocols/bounds.md. A chain's budget (`causes.py`) works as a principal's does, so a task may
+docs/internals/bounds.md. A chain's budget (`causes.py`) works as a principal's does, so a task may
 draw from several registers, one after the other.
 
 Undo steps may go beyond each budget by its *allowance* (`Budget.allowance`). All undo steps under

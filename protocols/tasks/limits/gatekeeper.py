@@ -1,4 +1,4 @@
-"""Admits tasks through the gate. See docs/protocols/bounds.md.
+"""Admits tasks through the gate. See docs/internals/bounds.md.
 
 The checks run in this order: the task's start time has come, it holds its actor's key, it is not
 part of a loop, no equal task has or is computing its result, it has a permit under its concurrency

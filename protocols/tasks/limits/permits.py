@@ -1,4 +1,4 @@
-r"""Concurrency limits across the mesh. See docs/protocols/bounds.md.
+r"""Concurrency limits across the mesh. See docs/internals/bounds.md.
 
 A task's permit is stored in its own partition, in its account and as the row `P/SCOPE\0ID`. So it
 fails over with the task, and needs no renewal while the task is suspended or paged out. The limit's

@@ -1,4 +1,4 @@
-"""Pauses and resumes work for an operator. See docs/protocols/pauses.md.
+"""Pauses and resumes work for an operator. See docs/internals/pauses.md.
 
 1. The leader of partition `HOME` changes the table, if it still has the revision that the request
    expects. So a repeated or late request changes nothing.

@@ -1,6 +1,6 @@
 """Tasks that only wait, or have ended, leave their leader's memory and stay on disk as rows.
 
-See docs/protocols/paging.md. `stored/` reads such tasks without loading them.
+See docs/internals/paging.md. `stored/` reads such tasks without loading them.
 
     pager.py        pages tasks out when memory is full, and in when they are wanted
     families.py     which tasks leave together, and whether they may leave now

@@ -1,1 +1,1 @@
-"""The registry of access tokens; see docs/protocols/tokens.md."""
+"""The registry of access tokens; see docs/internals/tokens.md."""

@@ -2,7 +2,7 @@
 
 An attempt requests steps by place. They are recorded all or none, and the answer leaves once they
 are stored durably. A request for a place that already has a step joins that step. See
-docs/protocols/runs.md.
+docs/internals/runs.md.
 
 Invariants:
     few-wait: at most `WANTED_LIMIT` requests wait for the spec of a skill.

@@ -40,7 +40,7 @@ def test_text_is_found_by_its_meaning_with_a_model_from_the_hub() -> None:
             pass
     except OSError as error:
         pytest.skip(f"the model cannot be had from here, so no text is searched: {error}")
-    printed = run(ROOT / "docs" / "how-to" / "search.md", downloads=True)
+    printed = run(ROOT / "docs" / "build" / "search.md", downloads=True)
     assert "\nthe tide turns at six\n" in printed, "by the script"
     assert "meant/crew  the crew is ashore" in printed, "in the shell"
 

@@ -29,6 +29,6 @@ def test_each_expert_of_the_readme_wins_its_own_incidents(tmp_path):
 
 
 def test_the_test_of_the_tutorial_passes(tmp_path):
-    save("docs/tutorial/first-swarm.md", tmp_path)
+    save("docs/start/first-swarm.md", tmp_path)
     code = "import test_oncall as t; t.test_the_swarm_survives_a_crash_and_a_liar(0)"
     subprocess.run([sys.executable, "-c", code], cwd=tmp_path, check=True)

@@ -28,7 +28,7 @@ from tests.support.processes.rig import (
 )
 
 DONE, FAILED, USAGE, NO_PEER = range(4)
-PAGE = ROOT / "docs" / "how-to" / "many-hosts.md"
+PAGE = ROOT / "docs" / "operate" / "many-hosts.md"
 FENCE = re.compile(r"^```sh\n(.*?)^```", re.MULTILINE | re.DOTALL)
 
 

@@ -210,4 +210,4 @@ def test_a_real_model_still_reads_after_its_conversion():
 @pytest.mark.slow
 @pytest.mark.downloads
 def test_the_page_on_models_works_with_the_default_model():
-    assert "Paris" in run(ROOT / "docs" / "how-to" / "use-models.md", downloads=True)
+    assert "Paris" in run(ROOT / "docs" / "build" / "use-models.md", downloads=True)
