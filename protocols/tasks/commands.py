@@ -238,6 +238,8 @@ class BringJobs(msgspec.Struct, frozen=True):
     jobs: tuple[tuple[MovingJob, int], ...]
     groups: tuple[tuple[str, ...], ...] = ()
     """The group of slots that each job runs in. By default, that is its worker's labels."""
+    specs: tuple[SkillSpec, ...] = ()
+    """The jobs' skills, which this peer does not host if their workers are draining."""
 
 
 class JobProgress(msgspec.Struct, frozen=True):

@@ -42,6 +42,7 @@ class Draining:
     """One peer's way out.
 
     Attributes:
+        ordered: the peer has been told to leave the mesh.
         has_begun: the peer takes no new work.
         drained: nothing runs here any more, and no member waits for a result.
     """
@@ -57,7 +58,7 @@ class Draining:
         self._departures = departures
         self._blobs = blobs
         self._moving_blobs = trio.CancelScope()
-        self._ordered = trio.Event()
+        self.ordered = trio.Event()
         self._evacuated: trio.Event | None = None
         self._has_left = False
         self._left_as_last = False
@@ -86,10 +87,10 @@ class Draining:
             Refused: Leaving would cost a partition its majority. The peer goes on serving.
         """
         wanted = checked(arguments, _Order)
-        if not self._ordered.is_set():
+        if not self.ordered.is_set():
             if not self._is_last and (why := self._departures.why_blocked(self._core.peer)):
                 raise Refused("NoMajority", f"cannot drain this peer: {why}")
-            self._ordered.set()
+            self.ordered.set()
             self.begin()
             self._evacuate()
             self._steps.flush()  # where nothing runs, that is told at once
@@ -108,7 +109,7 @@ class Draining:
 
     def told(self) -> dict[str, Any]:
         """How far it is: whether anything runs here, its undecided tasks, and if it `keeps` any."""
-        state = "left" if self._has_left else "draining" if self._ordered.is_set() else "serving"
+        state = "left" if self._has_left else "draining" if self.ordered.is_set() else "serving"
         tasks = self._core.tasks
         return {
             "state": state,
@@ -119,11 +120,11 @@ class Draining:
 
     def shown(self, status: dict[str, Any]) -> dict[str, Any]:
         """A peer's status, which is not just ``alive`` from the order on."""
-        return status if not self._ordered.is_set() else {**status, "state": self.told()["state"]}
+        return status if not self.ordered.is_set() else {**status, "state": self.told()["state"]}
 
     async def run(self) -> None:
         """Leaves once it was ordered, and nothing is left to do."""
-        await self._ordered.wait()
+        await self.ordered.wait()
         await self._until_nothing_is_left()
         if not self._is_last:
             # No call can begin here any more, so the ended ones have to be moved only once.

@@ -658,6 +658,8 @@ class PeerProcess:
 
     async def _leave(self) -> None:
         """Leaves the mesh once that was ordered, and goes on without its clients."""
+        await self._draining.ordered.wait()
+        self._remote.begin_leaving()
         await self._draining.run()
         self._server.leave()
 
@@ -678,6 +680,7 @@ class PeerProcess:
         if may_restart:
             self._server.expect_restart()
         self._draining.begin()
+        self._remote.begin_leaving()
         self._queries.end()
         patience.deadline = trio.current_time() + self._serving.drain_s
         with patience:

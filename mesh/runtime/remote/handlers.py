@@ -23,6 +23,7 @@ from mesh.runtime.remote.session import Header, Session
 from mesh.runtime.workers.forked_worker import command, fork_connected
 from mesh.runtime.workers.lifeline import lifeline
 
+STOPPING = pack(Goodbye(reason="the worker is stopping"))
 _decoder = msgspec.msgpack.Decoder(Header)
 
 
@@ -80,13 +81,19 @@ class HandlerProcess:
         self._hands_over = True
         self.unsent += pack(Return(jobs=list(self.session.attempts), hand_over=True))
 
-    def introduce(self, seen: bytes | None = None) -> bytes:
-        """Start over with a new peer, and return the messages that offer it the agents."""
+    def start_over(self, seen: bytes | None = None) -> None:
+        """Forget the last peer, and stop the attempts that cannot move to the next."""
         if self.is_idle:
             self._sizes.clear()
         self.unsent += self.session.begin(now(), seen)
         self._from_peer.clear()
-        return b"".join([*self._offer.values(), *self._sizes.values()])
+
+    def offer(self) -> bytes:
+        """Return the messages that tell a new peer of the agents."""
+        frames = [*self._offer.values(), *self._sizes.values()]
+        if self._hands_over:
+            frames.insert(1, STOPPING)  # It follows the hello, so that no slot is ever offered.
+        return b"".join(frames)
 
     def give(self, data: bytes, *, is_moving: bool = False) -> bytes:
         """Take bytes from the peer, and return the ends of the jobs that go straight back."""

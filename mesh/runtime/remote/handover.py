@@ -87,7 +87,7 @@ class Handover:
                 self._end(new, f"got no link: {lost}")
             else:
                 self._dialling, self.links[link] = None, new
-                link.outgoing += new.introduce() + pack(Ping(request=OFFERED))
+                link.outgoing += new.offer() + pack(Ping(request=OFFERED))
 
     def call_off(self) -> None:
         """Give up the successor, if there is one."""

@@ -54,6 +54,7 @@ class Link:
         closing: Why the peer should end the link once it has those bytes, if it should.
         is_moving: It is closing, and the attempts go on at another peer.
         takes_attempts: The peer takes over those of other peers.
+        allows_moves: It has done so at some time, so the mesh version allows it.
         move_by_s: Until when the peer's request to move holds.
         last_call_s: Since when the peer no longer waits for the attempts that cannot move.
         seen: What the peer had of the blackboard when it let the worker go, if it has said so.
@@ -76,7 +77,7 @@ class Link:
         self.doors: wire.Doors = ()
         self.outgoing = bytearray()
         self.closing = ""
-        self.is_moving = self.takes_attempts = False
+        self.is_moving = self.takes_attempts = self.allows_moves = False
         self.last_call_s = math.inf
         self.seen: bytes | None = None
         self.obstacles: set[str] = set()
@@ -194,6 +195,7 @@ class Link:
                 case wire.Beat():
                     self.ends_s = message.sent_s + min(wire.LEASE_S, message.lease_s)
                     self.takes_attempts = message.load is not None
+                    self.allows_moves |= self.takes_attempts
                     self.load = self.load if message.load is None else message.load
                 case wire.Move():
                     self.move_by_s = now() + (wire.BEAT_S if message.is_urgent else AT_ONCE_S)

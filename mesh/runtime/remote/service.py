@@ -100,6 +100,10 @@ class _Link:
         self.unsent: deque[bytes] = deque()
         self.life = trio.CancelScope()
 
+    @property
+    def is_idle(self) -> bool:
+        return self.connection is None or self.connection.guard.is_idle
+
 
 class WorkerService:
     """The remote workers of one peer. While there are none, it does nothing."""
@@ -257,7 +261,7 @@ class WorkerService:
                 link.silent_beats += 1
                 if link.silent_beats > wire.SILENT_BEATS:
                     self._end(link, wire.Closed("the worker's heartbeats did not arrive"))
-                elif why and (link.connection is None or link.connection.guard.is_idle):
+                elif why and link.is_idle:
                     self._end(link, wire.Closed(why, is_moving=True))
                 elif link.limit is not None:
                     self._identify(link)
@@ -290,6 +294,12 @@ class WorkerService:
             if is_leaving or is_surplus:
                 asked += 1
                 self._transmit(link, wire.Move(is_leaving))
+
+    def begin_leaving(self) -> None:
+        """End the idle links at once, or attempts could arrive after this peer has drained."""
+        for link in list(self._links.values()):
+            if link.is_idle:
+                self._end(link, wire.Closed(LEAVING, is_moving=True))
 
     async def dismiss(self) -> None:
         """Have the workers that are still here move, without the attempts that cannot."""

@@ -123,7 +123,8 @@ class Session:
         for job, verb in self._writes.values():
             if job not in self.attempts:
                 return f"the request {verb} has not been answered"
-        return "a cancelled attempt has not stopped yet" if self.stopping else ""
+        is_stuck = self.stopping and not self.is_arriving  # During a move, no ends are read.
+        return "a cancelled attempt has not stopped yet" if is_stuck else ""
 
     @property
     def is_writing(self) -> bool:

@@ -4,6 +4,9 @@ No handler runs here, so a busy one delays no heartbeat, and a stuck one can be 
 are offered over the *active* link. When its peer stops or is lost, the *standby* link takes its
 place, and the running attempts move there (`session`). Those that cannot are stopped or killed, so
 they do not run beside new ones. `handover` replaces a process in which a handler does not stop.
+
+A worker with attempts and without a standby is *searching*: it dials other peers for as long as the
+lease of its last link would have lasted.
 """
 
 import math
@@ -18,10 +21,10 @@ from typing import Any, Protocol
 import zmq
 
 from mesh.local.ipc.codec import ProtocolError, pack
-from mesh.local.messages import Goodbye, Ping
+from mesh.local.messages import Ping
 from mesh.local.workers.worker_command import EXIT_BAD_AGENT
 from mesh.runtime.remote.dialling import Dialler
-from mesh.runtime.remote.handlers import HandlerProcess
+from mesh.runtime.remote.handlers import STOPPING, HandlerProcess
 from mesh.runtime.remote.handover import Handover, close_dialled, dial_in_thread
 from mesh.runtime.remote.link import Link, LinkLost, PeerGone, now
 from mesh.runtime.remote.wire import BEAT_S, LEASE_S, WINDOW_BYTES
@@ -30,7 +33,7 @@ from protocols.errors import ConfigurationError
 LINKS = 2
 CHOICE_S = 0.5
 """How long the first link waits for a second one, whose peer may have fewer workers."""
-REDIAL_S, STANDBY_REDIAL_S = 1.0, 5.0
+SEARCH_REDIAL_S, REDIAL_S, STANDBY_REDIAL_S = 0.1, 1.0, 5.0
 ALONE_REDIAL_S = 30.0
 """A worker keeps looking although its peer knows no other, because that may have been revoked."""
 RESTART_S = (0.1, 10.0)
@@ -78,6 +81,8 @@ class Supervisor:
         self._dialling: Future[Link] | None = None
         self._dial_at = self._choose_at = self._beat_at = self._restart_at = self._pause_s = 0.0
         self._stop_at = self._moved_by = math.inf
+        self._seen: bytes | None = None
+        """The version vector of the last peer through which the handlers could write."""
         self._wanted_links = LINKS
         self._told_goodbye: Link | None = None
         self._pings = self._signals = 0
@@ -98,7 +103,7 @@ class Supervisor:
             signal.signal(number, self._signalled)
         try:
             while not (self._signals and self._has_drained()):
-                if not self._is_draining or self._active is not None:
+                if not self._is_draining or self._active is not None or self._is_searching:
                     self._keep_links()
                 if not self._is_draining:
                     self._keep_handlers()
@@ -127,12 +132,12 @@ class Supervisor:
             for each in filter(None, (handlers, *self._handover.processes)):
                 each.hand_over()
         if link is None or handlers is None:
-            return not self._handover.links
+            return not (self._is_searching or self._handover.links)
+        if link is not self._told_goodbye and not link.is_moving:
+            self._told_goodbye, self._is_settled = link, False
+            link.outgoing += STOPPING
         if self._is_between_peers:
             return False
-        if link is not self._told_goodbye:
-            self._told_goodbye, self._is_settled = link, False
-            link.outgoing += pack(Goodbye(reason="the worker is stopping"))
         if handlers.is_idle and not self._is_settled:
             self._ping(link)  # Its answer shows that all results have arrived, and no job follows.
         self._is_settled = handlers.is_idle
@@ -173,6 +178,7 @@ class Supervisor:
         except LinkLost as lost:
             if not self._links:
                 _give_up_if_final(lost)
+            if not (self._links or self._is_searching):
                 self._reporter.warn(
                     f"no peer accepts this worker yet, so it keeps trying ({lost}). If the peers "
                     "have moved, name one with --connect HOST:PORT"
@@ -194,38 +200,58 @@ class Supervisor:
             busiest.close()
 
     def _redial_after(self, pause_s: float) -> None:
+        pause_s = SEARCH_REDIAL_S if self._is_searching else pause_s
         self._dial_at = now() + pause_s * random.uniform(0.5, 1.5)
 
     def _lose(self, link: Link, why: Exception) -> None:
         _give_up_if_final(why)
         self._links.remove(link)
-        was_refused = link is self._active and not (self._peer or self._signals)
-        self._redial_after(STANDBY_REDIAL_S if was_refused else REDIAL_S / 10)
+        is_gone = isinstance(why, PeerGone)
+        was_refused = link is self._active and not (is_gone or self._peer or self._signals)
+        self._redial_after(STANDBY_REDIAL_S if was_refused else SEARCH_REDIAL_S)
         if not self._links and self._dialling is not None:
             # The search for a standby leaves out this peer, which may be the only reachable one.
             self._dialling.add_done_callback(close_dialled)
             self._dialling = None
         if link is self._active:
             self._active = None
-            handlers, standby = self._handlers, self._standby()
-            if handlers is not None and not handlers.is_idle:
-                least_s = 0.0 if handlers.session.has_exclusive else now() + MOVE_S
-                self._moved_by = min(self._moved_by, max(link.ends_s, least_s))
-                is_late = now() + STOP_S >= self._moved_by
-                obstacle = "a lease is about to end" if is_late else handlers.obstacle
-                if not isinstance(why, PeerGone):
-                    self._end_handlers(KILLED)
-                elif standby is None or obstacle:
-                    self._end_handlers(f"{KILLED}, which cannot move: {obstacle or NO_STANDBY}")
+            if self._handlers is not None and not self._handlers.is_idle:
+                if is_gone:
+                    self._take_attempts_from(link, self._handlers)
                 else:
-                    bound = handlers.session.bound(now(), has_vector=link.seen is not None)
-                    for bond in bound.values():
-                        self._reporter.warn(f"stopping an attempt that cannot move: {bond}")
-                    self._activate(standby, handlers, link.seen)
+                    self._end_handlers(KILLED)
             self._reporter.warn(f"left {link.peer}: {why}")
         link.close()  # This comes last, because it makes the peer run the attempts elsewhere.
 
     # Moving to another peer.
+
+    def _take_attempts_from(self, link: Link, handlers: HandlerProcess) -> None:
+        session, standby = handlers.session, self._standby()
+        least_s = 0.0 if session.has_exclusive or standby is None else now() + MOVE_S
+        self._moved_by = min(self._moved_by, max(link.ends_s, least_s))
+        is_late = now() + STOP_S >= self._moved_by
+        obstacle = "a lease is about to end" if is_late else handlers.obstacle
+        if standby is None and (is_late or not link.allows_moves):
+            obstacle = NO_STANDBY
+        if obstacle:
+            self._end_handlers(f"{KILLED}, which cannot move: {obstacle}")
+            return
+        if not session.is_arriving:
+            self._seen = link.seen
+        for bond in session.bound(now(), has_vector=self._seen is not None).values():
+            self._reporter.warn(f"stopping an attempt that cannot move: {bond}")
+        handlers.start_over(self._seen)
+        self._search(handlers)
+
+    def _search(self, handlers: HandlerProcess) -> None:
+        if now() >= self._moved_by - STOP_S:
+            self._end_handlers(f"{KILLED}, which cannot move: {NO_STANDBY}")
+        elif standby := self._standby():
+            self._activate(standby, handlers)
+
+    @property
+    def _is_searching(self) -> bool:
+        return self._active is None and self._handlers is not None and not self._handlers.is_idle
 
     def _standby(self, besides: Link | None = None) -> Link | None:
         """Return a link whose peer answers, and would take over the attempts."""
@@ -237,13 +263,17 @@ class Supervisor:
     def _is_between_peers(self) -> bool:
         """Whether the handlers' messages have to wait."""
         link, handlers = self._active, self._handlers
-        return bool(link and handlers and (link.is_moving or handlers.session.is_arriving))
+        if link is None or handlers is None:
+            return self._is_searching
+        return link.is_moving or handlers.session.is_arriving
 
     def _move(self) -> None:
         """Leave a peer that has asked for it, or take the next step of a move."""
+        if self._handlers is not None and self._is_searching:
+            self._search(self._handlers)
         link, handlers = self._active, self._handlers
         if link is None or handlers is None:
-            self._moved_by = math.inf
+            self._moved_by = self._moved_by if self._is_searching else math.inf
             return
         if self._moved_by == math.inf:
             if now() < link.move_by_s and not link.is_moving:
@@ -279,12 +309,13 @@ class Supervisor:
         handlers, usable = self._handlers, [link for link in self._links if not link.closing]
         if self._active or not (usable and handlers and handlers.is_registered):
             return
-        if now() >= self._choose_at or not self._lacks_link():
+        if handlers.is_idle and (now() >= self._choose_at or not self._lacks_link()):
+            handlers.start_over()
             self._activate(min(usable, key=lambda link: link.load), handlers)
 
-    def _activate(self, link: Link, handlers: HandlerProcess, seen: bytes | None = None) -> None:
+    def _activate(self, link: Link, handlers: HandlerProcess) -> None:
         self._active = link
-        link.outgoing += handlers.introduce(seen)
+        link.outgoing += handlers.offer()
         self._ping(link)
 
     def _hand_over(self) -> None:

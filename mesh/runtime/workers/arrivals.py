@@ -13,7 +13,8 @@ from protocols.quotes import labels_of
 from protocols.signals import VECTOR_BYTES_LIMIT, AwaitVector, BoardCopy, Labels
 from protocols.tasks.commands import BringJobs, JobsEnded
 from protocols.tasks.events import JobBrought
-from protocols.tasks.messages import NIL, MovingJob, Outcome
+from protocols.tasks.messages import MOVING, NIL, MovingJob, Outcome
+from protocols.tasks.skill_specs import SkillSpec
 from protocols.tasks.state.task import LOST
 
 ASK_S, ASKS_LIMIT = 0.2, 50
@@ -28,6 +29,7 @@ class _Arrival(msgspec.Struct):
     message: Bring
     job: MovingJob
     group: Labels
+    spec: SkillSpec
     asks: int = 0
 
 
@@ -60,7 +62,8 @@ class Arrivals:
         if job is None or group is None or key in self._open or is_too_much:
             worker.connection.send(Brought(job=message.job))
         else:
-            self._open[key] = _Arrival(worker, message, job, group)
+            spec = self._fleet.spec_for(worker, skill, message.agent)
+            self._open[key] = _Arrival(worker, message, job, group, spec)
             self._has_some.set()
 
     def forget(self, worker: WorkerLink, jobs: Container[int] | None = None) -> None:
@@ -85,7 +88,7 @@ class Arrivals:
                 self._fleet.occupy(worker, (run.skill, run.version), number, arrival.message.agent)
             worker.connection.send(Brought(job=number, jobs=jobs))
         if run is not None and not jobs:
-            lost = Outcome(run.task, run.attempt, LOST, NIL, 0, "", "its worker has given it up")
+            lost = Outcome(run.task, run.attempt, LOST, NIL, 0, MOVING, "its worker has gone")
             self._driver.submit(JobsEnded(((run.custodian, lost),)))
 
     async def run(self) -> None:
@@ -111,4 +114,5 @@ class Arrivals:
                 ready.append(each)
         jobs = [(each.job, each.message.ran_ms) for each in ready]
         groups = [each.group for each in ready]
-        self._driver.submit(BringJobs(tuple(jobs), tuple(groups)))
+        specs = {(each.spec.name, each.spec.version): each.spec for each in ready}
+        self._driver.submit(BringJobs(tuple(jobs), tuple(groups), tuple(specs.values())))

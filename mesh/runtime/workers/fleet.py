@@ -123,14 +123,12 @@ class Fleet(Generic[L]):
             Refused: SkillConflict, or PeerFull. The worker then offers nothing.
         """
         worker = self._workers[link]
-        if worker.state == "draining":
-            return
         try:
             self._take(link, message, own)
         except SkillConflict as error:
             self.drain(link)
             raise Refused("SkillConflict", str(error)) from None
-        if not message.more:
+        if not message.more and worker.state != "draining":
             worker.state = "ready"
         self._regroup()
         if not self._fits(own):
@@ -310,6 +308,10 @@ class Fleet(Generic[L]):
             group = remote_group(agent, worker.code, worker.labels)
             return group if (*skill, agent) in worker.skills else None
         return worker.labels if skill in worker.skills else None
+
+    def spec_for(self, link: L, skill: Key, agent: str) -> SkillSpec:
+        """Return a skill as a worker declares it. The worker must have a group for it."""
+        return self._workers[link].skills[(*skill, agent) if agent else skill].spec
 
     def occupy(self, link: L, skill: Key, job: int, agent: str = "") -> None:
         """Count a job that a worker has brought from another peer."""

@@ -746,7 +746,8 @@ class Attempts:
             return False
         may_move = not (attempt.adrift_until or task.pool.to) and self._store.version.allows(MOVES)
         remote = self._catalogue.remote
-        if may_move and (is_moving or remote.may_run(attempt.peer, task.pool.skill)):
+        is_on_worker = is_moving or attempt.has_moved
+        if may_move and (is_on_worker or remote.may_run(attempt.peer, task.pool.skill)):
             attempt.adrift_until = now.monotonic_ns + for_ns
         return now.monotonic_ns < attempt.adrift_until
 

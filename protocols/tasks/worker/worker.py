@@ -80,6 +80,7 @@ from protocols.tasks.parameters import (
 )
 from protocols.tasks.parts import Part
 from protocols.tasks.routing.leaders import generation_of
+from protocols.tasks.skill_specs import SkillSpec
 from protocols.tasks.worker.delivery import Delivery
 from protocols.tasks.worker.jobs import (
     ENDED,
@@ -144,7 +145,7 @@ class Worker(Part):
         """The terms in which attempts were recently adopted. No earlier leader may start them."""
         self._given_back: OrderedDict[tuple[bytes, str, int], None] = OrderedDict()
         """The attempts that were given back last. A late copy of their `Assign` starts nothing."""
-        self._brought: dict[tuple[str, int], tuple[HostedKey, int]] = {}
+        self._brought: dict[tuple[str, int], tuple[HostedKey, int, SkillSpec | None]] = {}
         """The attempts of the last `BringJobs` that no leader has answered for."""
         self.is_draining = False
 
@@ -448,8 +449,13 @@ class Worker(Part):
         """Ask for the attempts that workers have brought. An id does not say who leads its task."""
         jobs = tuple([job for job, _ in command.jobs])
         groups = command.groups or tuple([job.labels for job in jobs])
+        specs = {(spec.name, spec.version): spec for spec in command.specs}
         self._brought = {
-            (job.task, job.attempt): ((job.skill, job.version, group), ran_ms)
+            (job.task, job.attempt): (
+                (job.skill, job.version, group),
+                ran_ms,
+                specs.get((job.skill, job.version)),
+            )
             for (job, ran_ms), group in zip(command.jobs, groups, strict=True)
         }
         for peer in members:
@@ -459,12 +465,19 @@ class Worker(Part):
     def moved(self, link: bytes, message: JobMoved, now: Now) -> None:
         """Hold an attempt that a worker has brought, if its leader has agreed."""
         key, job, mono = (message.key.task, message.key.attempt), message.job, now.monotonic_ns
-        if key not in self._brought or any(key in jobs for jobs in self._jobs.values()):
+        if any(key in jobs for jobs in self._jobs.values()):
+            return
+        if key not in self._brought:
+            if job:  # Its worker has gone on to another peer, which the leader must now accept.
+                self._outbox.send(link, Rejected("", (message.key,), NOT_HELD), prompt=True)
             return
         if job and ((job.task, job.attempt) != key or job.term < self._fences.get(key, 0)):
             return
-        asked, ran_ms = self._brought.pop(key)
+        asked, ran_ms, spec = self._brought.pop(key)
         hosted = self._hosted.get(asked)
+        if job and spec and hosted is None:
+            hosted = self._hosted[asked] = Hosted(spec, 0, asked[2])
+            self._touched[hosted] = None
         run = None
         if job and hosted and len(self._jobs.get(link, ())) < JOBS_PER_CUSTODIAN_LIMIT:
             held = self._jobs.setdefault(link, {})[key] = HeldJob(link, key, job, hosted, "", now)

@@ -132,8 +132,36 @@ def test_the_logs_say_why_a_worker_could_not_move(tmp_path):
             client.submit("pay", folder=str(tmp_path))
         until_begun(tmp_path, "first")
         mesh.signal("peer-1", signal.SIGTERM)
+        assert "left peer-1" in worker.stderr.readline()
         assert "no other peer is ready" in worker.stderr.readline()
         [log] = tmp_path.rglob("peer.log")
         until(lambda: "worker-detached" in log.read_text(), "the end of the link")
         assert "worker-cannot-move" in log.read_text()
         assert "the peer is stopping" in log.read_text()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_draining", [False, True])
+def test_attempts_outlive_both_peers_of_their_worker(tmp_path, is_draining):
+    with local_mesh(tmp_path, 5) as mesh, started(invite(mesh), agents=MOVERS) as worker:
+        home, process = first_line(worker)["peer"], psutil.Process(worker.pid)
+        peers = {row["name"]: psutil.Process(row["pid"]) for row in mesh.cli("peers").rows}
+
+        def linked():
+            ends = {it.laddr for it in process.net_connections()}
+            return {n for n, p in peers.items() for it in p.net_connections() if it.raddr in ends}
+
+        until(lambda: len(linked()) == 2, "a standby")
+        (standby,) = linked() - {home}
+        with mesh.client(min(peers.keys() - {home, standby})) as client:
+            until(lambda: "pay" in str(client.peers()), "the skills")
+            task = client.submit("hold", folder=str(tmp_path), name="held")
+            until_begun(tmp_path, "held")
+            if is_draining:
+                worker.terminate()
+            peers[standby].kill()
+            peers[home].kill()
+            assert "left" in worker.stderr.readline()
+            (tmp_path / "go").touch()
+            task.result(PATIENCE_S)
+            assert starts(tmp_path, "held") == {1}

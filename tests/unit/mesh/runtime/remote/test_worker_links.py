@@ -261,3 +261,11 @@ async def test_the_port_limits_only_the_unheard_bytes_of_an_attached_worker(monk
         assert (gone, anna.transport.counters().handshakes.ended) == ([], 0)
         monkeypatch.setattr(handshake, "WORKER_UNHEARD_LIMIT", -1)
         await eventually(lambda: gone and anna.transport.counters().handshakes.ended)
+
+
+async def test_no_worker_arrives_at_a_peer_that_has_begun_to_stop(autojump_clock):
+    async with attached() as peer:
+        peer.service.begin_leaving()
+        peer.hear(wire.Data(b"x"))
+        await trio.sleep(0.01)
+        assert (peer.sent[-1].is_moving, peer.connections) == (True, [])

@@ -2,12 +2,15 @@
 
 from unittest.mock import Mock
 
+import msgspec
 import pytest
 import trio
 
 from mesh.local.messages import Bring, Brought
 from mesh.runtime.workers.arrivals import Arrivals
 from protocols.signals import AwaitVector
+from protocols.tasks.events import JobBrought
+from protocols.tasks.messages import MOVING
 
 
 @pytest.mark.parametrize("arrives", [True, False])
@@ -31,3 +34,11 @@ async def test_only_the_writer_waits_for_its_vector(autojump_clock, arrives):
         included.add(b"vector")
     assert await asked_after(2) == [writer] * arrives + [other]
     assert answers == ([] if arrives else [Brought(job=1)])
+
+
+def test_an_attempt_that_is_granted_after_its_worker_has_left_may_move_on():
+    commands = []
+    arrivals = Arrivals(Mock(submit=commands.append), Mock(), Mock(), None)
+    arrivals.decided(JobBrought("task", 1, Mock()))
+    (((_, outcome),),) = msgspec.structs.astuple(commands[0])
+    assert outcome.error_kind == MOVING

@@ -184,3 +184,10 @@ def test_other_things_named_description_are_part_of_the_interface(fleet, schema)
     join(fleet, "old", output_schema=schema.replace("X", "string"))
     with pytest.raises(Refused, match="another type of result"):
         join(fleet, "new", output_schema=schema.replace("X", "integer"))
+
+
+def test_a_worker_that_arrives_draining_offers_nothing_but_can_bring_attempts(fleet):
+    fleet.attach("w", "w")
+    fleet.drain("w")
+    fleet.register("w", Register(agent="a", skills=[SkillDeclaration(name="s")]), OWN)
+    assert (fleet.added_to(OWN), fleet.group_for("w", ("s", "1"), "")) == (OWN, ())

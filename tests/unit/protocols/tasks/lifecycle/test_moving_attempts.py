@@ -148,3 +148,22 @@ def test_an_exclusive_attempt_moves_only_once_a_new_leader_knows_its_lease():
     made.has_quorum = True
     made.run(2 * SECOND_NS)
     assert bring(made, task)
+
+
+def test_a_draining_worker_brings_its_attempt_without_offering_slots():
+    made, task = running()
+    end(made["v"], "lost", kind=MOVING)
+    made.run(SECOND_NS)
+    job = MovingJob(task, 1, "echo", "1", LABELS)
+    made["w"].command(BringJobs(((job, 0),), specs=(skill(),)))
+    made.run(2 * SILENT_RECONNECT_NS)
+    end(made["w"], "ok", raw(7))
+    assert (made.result(task), made.starts(task)) == (("done", 7), 1)
+
+
+def test_an_attempt_moves_on_from_a_peer_that_its_worker_left_before_the_answer():
+    made, task = running()
+    made.crash("v")
+    made["a"].receive(made["b"], MoveJobs((MovingJob(task, 1, "echo", "1", LABELS),)))
+    made.run(SECOND_NS // 10)
+    assert bring(made, task)
