@@ -30,6 +30,7 @@ if TYPE_CHECKING:
     from mesh.agent import WorkflowChanged as WorkflowChanged
     from mesh.client import AsyncClient as AsyncClient
     from mesh.client import Client as Client
+    from mesh.embedded_mesh import embedded as embedded
     from mesh.local.blob_requests import BlobRef as BlobRef
     from mesh.local.errors import BatchRefused as BatchRefused
     from mesh.local.errors import BudgetExceeded as BudgetExceeded
@@ -89,6 +90,7 @@ _HOMES = {
     "UnreadMessage": "mesh.agent",
     "Unauthorized": "mesh.local.errors",
     "WorkflowChanged": "mesh.agent",
+    "embedded": "mesh.embedded_mesh",
 }
 """The module that defines each public name."""
 

@@ -16,7 +16,6 @@ import signal
 import socket
 import sys
 import threading
-import time
 import traceback
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from functools import partial
@@ -55,6 +54,8 @@ from mesh.local.messages import (
     LocalJob,
     LocalMessage,
     Overdue,
+    Ping,
+    Pong,
     Refused,
     Register,
     Replay,
@@ -68,7 +69,7 @@ from mesh.local.messages import (
     Welcome,
 )
 from mesh.local.workers.agent_files import BadAgentFile, split_target
-from mesh.local.workers.handler_slot import JOB, Refuse, host_here
+from mesh.local.workers.handler_slot import JOB, Refuse
 from mesh.local.workers.worker_command import EXIT_BAD_AGENT, EXIT_REFUSED, INHERITED
 
 if TYPE_CHECKING:
@@ -80,6 +81,8 @@ T = TypeVar("T")
 Runner = ThreadRunner | CoroutineRunner
 
 LATE_QUOTES_LIMIT = 128
+LEFT = 1
+"""The number of the ping that follows a worker's goodbye. No job arrives after its answer."""
 OLDER_PEER = (
     "this peer's release does not know {}: upgrade every host, and then run `mesh upgrade finalize`"
 )
@@ -90,11 +93,13 @@ WAITING_S = 1.0
 class Worker:
     """One connection to a peer, and the agents behind it."""
 
+    is_embedded = False
+
     def __init__(
         self,
         sock: socket.socket,
         agents: list[Agent],
-        loop: Loop,
+        loop: Loop | LoopHost,
         *,
         may_inline: bool = True,
         code: str = "",
@@ -103,9 +108,11 @@ class Worker:
         self._code = code
         self._agents = agents
         self._descriptor = sock.fileno()
-        self._inbox = Inbox(sock, self._receive)
+        self._inbox = Inbox(sock, self._receive, self._end)
         self._outbox = Sender(sock)
-        self._loop = LoopHost(loop, sum(it.slots for each in agents for it in each.skills.values()))
+        slots = sum(it.slots for each in agents for it in each.skills.values())
+        self._loop = loop if isinstance(loop, LoopHost) else LoopHost(loop, slots)
+        self.ended = threading.Event()
         self._children: Children | None = None
         self._flush_posted = False
         self._draining = False
@@ -132,41 +139,58 @@ class Worker:
 
     def _runner(self, skill: Skill) -> Runner:
         if skill.is_async:
-            return CoroutineRunner(skill, self._loop, self._coroutine_ended, self._context)
-        return ThreadRunner(skill, self._inbox, self._outbox, self._context, self._forget)
+            return CoroutineRunner(skill, self._loop, self._coroutine_ended, self._context, self)
+        return ThreadRunner(skill, self._inbox, self._outbox, self._context, self._forget, self)
 
     def run(self) -> None:
         """Registers and serves; the process ends with the connection."""
-        host_here(self)
-        self._outbox.send(Hello(role="worker", name=self._agents[0].name, pid=os.getpid()))
-        askings = [
-            BidHealthPolling(agent, self._loop, self._outbox.send, self._running)
-            for agent in self._agents
-            if agent.bidding or agent.checking
-        ]
+        askings = self._greet()
         if askings:
             # A coroutine that says how its agent is needs the loop, which runs in this thread.
             threading.Thread(target=self._register, args=(askings,), daemon=True).start()
         else:
             self._register(askings)
-        runners = dict.fromkeys(chain(self._runners.values(), *self._quoting.values()))
-        has_threads = any(isinstance(runner, ThreadRunner) for runner in runners)
-        loop_reads = not has_threads and self._loop.watch(
-            self._descriptor, self._inbox.read_on_loop
-        )
+        self._start_threads(loop_may_read=True)
+        self._loop.run()
+
+    def leave(self) -> None:
+        """Take no more jobs, suspend workflows after their running steps, and end when idle."""
+        self._outbox.send(Goodbye())
+        self._outbox.send(Ping(request=LEFT))
+
+    def _greet(self) -> list[BidHealthPolling]:
+        self._outbox.send(Hello(role="worker", name=self._agents[0].name, pid=os.getpid()))
+        return [
+            BidHealthPolling(agent, self._loop, self._outbox.send, self._running)
+            for agent in self._agents
+            if agent.bidding or agent.checking
+        ]
+
+    def _all_runners(self) -> list[Runner]:
+        return list(dict.fromkeys(chain(self._runners.values(), *self._quoting.values())))
+
+    def _start_threads(self, *, loop_may_read: bool) -> None:
+        runners = self._all_runners()
+        loop_may_read &= not any(isinstance(runner, ThreadRunner) for runner in runners)
+        loop_reads = loop_may_read and self._loop.watch(self._descriptor, self._inbox.read_on_loop)
         self._inbox.start(behind_loop=loop_reads)
         if on_loop := [each for each in runners if type(each) is CoroutineRunner]:
             threading.Thread(
                 target=self._watch_loop, args=(on_loop,), name="mesh-waiting", daemon=True
             ).start()
-        self._loop.run()
+
+    def _stop_runners(self, reason: str) -> None:
+        for job in reversed(list(self._runner_of)):  # Queued jobs go first, so that none begins.
+            self._stop(job, reason)
+        for runner in self._all_runners():
+            if isinstance(runner, ThreadRunner):
+                runner.close()
 
     def _watch_loop(self, runners: list[CoroutineRunner]) -> None:
         """Tell the peer what a blocked loop holds up, because it cannot see that by itself."""
         before: set[int] = set()
         blocked = BlockedReplays(self._loop, WAITING_S)
-        while True:
-            time.sleep(WAITING_S)
+        while not self.ended.wait(WAITING_S):
             if stuck := blocked.check([each for runner in runners for each in runner.replays()]):
                 self._outbox.send(stuck)
             waiting = [job for runner in runners for job in runner.waiting()]
@@ -194,10 +218,11 @@ class Worker:
                     abandons=True,
                     mesh_version=HISTORY_VERSION,
                     code=self._code,
+                    embedded=self.is_embedded,
                 )
             )
         for asking in askings:
-            asking.start()
+            asking.start(until=self.ended)
 
     def _running(self, skill: tuple[str, str]) -> int:
         return list(self._runner_of.values()).count(self._runners[skill])
@@ -371,11 +396,17 @@ class Worker:
             case Welcome():
                 self._welcomed(message)
             case Goodbye():
-                self._draining = True
-                if self._has_no_attempts():
-                    self._finish()
+                self._drain()
+            case Pong() if message.request == LEFT:
+                self._give_back(list(self._runner_of), hand_over=True)
+                self._drain()
             case _:
                 pass  # answers that nobody waits for
+
+    def _drain(self) -> None:
+        self._draining = True
+        if self._has_no_attempts():
+            self._finish()
 
     def _unknown_to(self, welcome: Welcome) -> str:
         """Name the features in use that the peer would silently ignore."""
@@ -386,7 +417,8 @@ class Worker:
         return " or ".join(dict.fromkeys(unknown))
 
     def _welcomed(self, welcome: Welcome) -> None:
-        self.peer, self._may_ask_to_retire = welcome.name, welcome.retires
+        self.peer = welcome.name
+        self._may_ask_to_retire = welcome.retires and not self.is_embedded
         self.labels = tuple(sorted({*self.labels, *welcome.labels}))
         agents = dict.fromkeys(self._runners.values(), "")
         agents |= {runner: key[2] for key, (runner, _) in self._quoting.items()}
@@ -561,16 +593,14 @@ class Worker:
 
     def _finish(self) -> None:
         self._outbox.drain()
-        lifetime.leave(0)
+        self._end(0)
+
+    def _end(self, status: int) -> None:
+        lifetime.leave(status)
 
 
-def _load(targets: list[str], chosen: str) -> tuple[list[Agent], Loop]:
-    agents: list[Agent] = []
-    for target in targets:
-        found = load_agents(target)
-        for agent in found:
-            _check_interpreter(agent, target, chosen)
-        agents += found
+def check_skills(agents: Sequence[Agent]) -> None:
+    """Raise `BadAgentFile` if the skills of these agents cannot be offered together."""
     taken: dict[tuple[str, str], set[str]] = {}
     for agent in agents:
         for (name, version), skill in agent.skills.items():
@@ -586,6 +616,16 @@ def _load(targets: list[str], chosen: str) -> tuple[list[Agent], Loop]:
             rivals.add(bidder)
         for skill in agent.skills.values():
             skill.declaration()
+
+
+def _load(targets: list[str], chosen: str) -> tuple[list[Agent], Loop]:
+    agents: list[Agent] = []
+    for target in targets:
+        found = load_agents(target)
+        for agent in found:
+            _check_interpreter(agent, target, chosen)
+        agents += found
+    check_skills(agents)
     loops = sorted({agent.loop for agent in agents})
     if len(loops) > 1:
         raise BadAgentFile(

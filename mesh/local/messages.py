@@ -355,6 +355,8 @@ class Register(LocalMessage, frozen=True, tag="register"):
     """This worker knows `Overdue`."""
     mesh_version: int = 0
     """The newest mesh version whose histories this worker can replay, or 0 before version 9."""
+    embedded: bool = False
+    """This worker is part of an application, so its end is not the fault of its attempts."""
 
 
 class SkillPrice(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):

@@ -126,8 +126,9 @@ class BidHealthPolling:
         if self._bid is not None:
             self._price()
 
-    def start(self) -> None:
-        """Asks from now on."""
+    def start(self, until: threading.Event | None = None) -> None:
+        """Asks from now on, until the event is set."""
+        until = until or threading.Event()
         for handler, ask in (
             (self._agent.bidding, self._price),
             (self._agent.checking, self._look),
@@ -135,7 +136,7 @@ class BidHealthPolling:
             if handler is not None:
                 name = f"{self._agent.name}-{ask.__name__.strip('_')}"
                 threading.Thread(
-                    target=_repeat, args=(ask, handler.every), name=name, daemon=True
+                    target=_repeat, args=(ask, handler.every, until), name=name, daemon=True
                 ).start()
 
     def _look(self) -> None:
@@ -166,8 +167,7 @@ class BidHealthPolling:
         self._send(message)
 
 
-def _repeat(ask: Callable[[], None], every: float) -> None:
-    pause = threading.Event()
-    while True:
+def _repeat(ask: Callable[[], None], every: float, until: threading.Event) -> None:
+    while not until.is_set():
         ask()
-        pause.wait(every)
+        until.wait(every)

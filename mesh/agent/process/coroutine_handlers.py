@@ -28,7 +28,7 @@ from mesh.agent.process.execution import (
 )
 from mesh.agent.process.loop import LoopHost
 from mesh.local.messages import JobEnd, LocalJob
-from mesh.local.workers.handler_slot import JOB
+from mesh.local.workers.handler_slot import HOST, JOB, Host
 
 AWAY = "away"
 """Why a workflow's handler is stopped that waits for steps alone."""
@@ -45,7 +45,9 @@ class CoroutineRunner:
         loop: LoopHost,
         ended: Callable[[JobEnd], None],
         make_context: Callable[[LocalJob], Context],
+        host: Host | None = None,
     ) -> None:
+        self._host = host
         self._skill = skill
         self._loop = loop
         self._ended = ended
@@ -156,6 +158,7 @@ class CoroutineRunner:
             elastic.is_sampling = True
             self._loop.post(self._loop.spawn, elastic.follow, self.fill)
         THREADS.set(self._threads if elastic is None else elastic.gate)
+        HOST.set(self._host)
         JOB.set(job.job)
         SENSITIVE.set(SensitiveValues(job))
         CURRENT.set(partial(self._context, job))

@@ -29,14 +29,21 @@ _DO_NOT_WAIT = int(socket.MSG_DONTWAIT)
 
 
 class Inbox:
-    """Incoming messages of a worker. The process ends with the connection.
+    """Incoming messages of a worker.
 
     Attributes:
         stand_in: who reads in the reader's place at this moment; None where nobody does.
     """
 
-    def __init__(self, sock: socket.socket, receive: Callable[[object], None]) -> None:
-        """Takes what is called for each message, in their order, by one thread at a time."""
+    def __init__(
+        self, sock: socket.socket, receive: Callable[[object], None], end: Callable[[int], None]
+    ) -> None:
+        """Takes what is called for each message, in their order, by one thread at a time.
+
+        `end` is called with an exit status when the connection has ended.
+        """
+        self._end = end
+        self._is_closed = False
         self.stand_in: object = None
         self._sock = sock
         # An agent may have set a default timeout. With one, `recv` waits despite `_DO_NOT_WAIT`.
@@ -54,6 +61,12 @@ class Inbox:
         """Start the reader. With `behind_loop`, it leaves the reading to `read_on_loop`."""
         run = self._run_behind_loop if behind_loop else self._run
         threading.Thread(target=run, name="mesh-reader", daemon=True).start()
+
+    def close(self) -> None:
+        """Return when no thread uses the socket any more. The caller has shut it down."""
+        self._is_closed = True
+        with self._turn:
+            pass
 
     def read_on_loop(self) -> None:
         """Hand on the messages that have come. The event loop calls this when there are any."""
@@ -82,7 +95,7 @@ class Inbox:
             self._turn.release()
 
     def _run(self) -> None:
-        while True:
+        while not self._is_closed:
             with self._turn:
                 if not self._is_lent:
                     self._read()
@@ -101,8 +114,9 @@ class Inbox:
                     self._read_ready()
 
     def _read(self) -> None:
-        self._readable.poll()
-        self._read_ready()
+        if not self._is_closed:
+            self._readable.poll()
+            self._read_ready()
 
     def _read_ready(self) -> None:
         try:
@@ -112,13 +126,18 @@ class Inbox:
         except OSError:
             data = b""
         if not data:
-            lifetime.leave(0)
+            self._ended(0)
+            return
         try:
             for message in self._unpacker.feed(data):
                 self._receive(message)
         except ProtocolError as error:
             print(f"the peer does not speak the local protocol: {error}", file=sys.stderr)
-            lifetime.leave(0)
-        except BaseException:  # noqa: BLE001  # the process must not live on with a message lost
+            self._ended(0)
+        except BaseException:  # noqa: BLE001  # the worker must not live on with a message lost
             traceback.print_exc()
-            lifetime.leave(1)
+            self._ended(1)
+
+    def _ended(self, status: int) -> None:
+        self._is_closed = True
+        self._end(status)

@@ -31,7 +31,16 @@ class Sender:
         self._held = bytearray()
         self._backlog = bytearray()
         self._wanted = threading.Event()
-        threading.Thread(target=self._write, name="mesh-writer", daemon=True).start()
+        self._is_closed = False
+        self._writer = threading.Thread(target=self._write, name="mesh-writer", daemon=True)
+        self._writer.start()
+
+    def close(self) -> None:
+        """Stop using the socket, which the caller has shut down. Later messages are dropped."""
+        with self._lock:
+            self._is_closed = True
+        self._wanted.set()
+        self._writer.join()
 
     def send(self, message: LocalMessage) -> None:
         """Sends a message now."""
@@ -87,6 +96,8 @@ class Sender:
 
     def _send(self, data: bytes) -> None:
         """Hands bytes to the socket, or to the writer thread. The lock is held."""
+        if self._is_closed:
+            return
         if self._held:
             data = bytes(self._held) + data
             self._held.clear()
@@ -96,7 +107,7 @@ class Sender:
             except BlockingIOError:
                 sent = 0
             except OSError:
-                return  # the reader sees the same, and ends the process
+                return  # the reader sees the same, and ends the worker
             if sent == len(data):
                 return
             data = data[sent:]
@@ -104,7 +115,7 @@ class Sender:
         self._wanted.set()
 
     def _write(self) -> None:
-        while True:
+        while not self._is_closed:
             self._wanted.wait()
             self._wanted.clear()
             time.sleep(LINGER_SECONDS)

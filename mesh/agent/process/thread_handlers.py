@@ -25,7 +25,7 @@ from mesh.agent.process.execution import (
 from mesh.agent.process.inbox import Inbox
 from mesh.agent.process.outbox import Sender
 from mesh.local.messages import JobEnd, LocalJob
-from mesh.local.workers.handler_slot import JOB
+from mesh.local.workers.handler_slot import HOST, JOB, Host
 
 SHORT_US = 500
 """A job as short as this is followed at once by the next: its end may wait for more."""
@@ -41,7 +41,10 @@ class ThreadRunner:
         outbox: Sender,
         make_context: Callable[[LocalJob], Context],
         forget: Callable[[int], None],
+        host: Host | None = None,
     ) -> None:
+        self._host = host
+        self._is_closed = False
         self._skill = skill
         self._inbox = inbox
         self._outbox = outbox
@@ -78,6 +81,13 @@ class ThreadRunner:
             context = self._contexts.get(job)
         if context is not None:
             context.stop(reason)
+
+    def close(self) -> None:
+        """End each thread as soon as it runs no job."""
+        with self._lock:
+            self._is_closed = True
+            while self._idle:
+                self._idle.pop().release()
 
     def abandon(self, job: int) -> None:
         """Let another job have the slot of one that does not stop."""
@@ -125,13 +135,14 @@ class ThreadRunner:
                 threading.Thread(target=self._work, name=name, daemon=True).start()
 
     def _work(self) -> None:
+        HOST.set(self._host)
         takes_context = self._skill.signature.takes_context
         gate = threading.Lock()
         gate.acquire()
         while True:
             with self._lock:
                 busy = self._threads - len(self._idle)
-                if busy > self._skill.slots + self._parked:
+                if busy > self._skill.slots + self._parked or self._is_closed:
                     self._threads -= 1
                     return
                 job = self._queue.popleft() if self._queue else None

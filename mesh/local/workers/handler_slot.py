@@ -31,6 +31,8 @@ class Host(Protocol):
 
 JOB: ContextVar[int] = ContextVar("mesh_job", default=0)
 """The handler's job, by its number; 0 where none runs."""
+HOST: ContextVar[Host | None] = ContextVar("mesh_host", default=None)
+"""The host of that job, in a process that may have several."""
 _hosts: list[Host] = []
 
 
@@ -41,19 +43,23 @@ def host_here(host: Host) -> None:
 
 def while_waiting() -> AbstractContextManager[Refuse]:
     """For a thread that waits for a task, whether or not it is a handler's."""
-    job = JOB.get()
-    return _hosts[0].wait_in_thread(job) if job and _hosts else nullcontext(_refuse_nothing)
+    job, host = JOB.get(), _host()
+    return host.wait_in_thread(job) if job and host else nullcontext(_refuse_nothing)
 
 
 def while_awaiting() -> AbstractAsyncContextManager[Refuse]:
     """For a coroutine that does."""
-    job = JOB.get()
-    return _awaiting(job) if job and _hosts else nullcontext(_refuse_nothing)
+    job, host = JOB.get(), _host()
+    return _awaiting(host, job) if job and host else nullcontext(_refuse_nothing)
+
+
+def _host() -> Host | None:
+    return HOST.get() or (_hosts[0] if _hosts else None)
 
 
 @asynccontextmanager
-async def _awaiting(job: int) -> AsyncIterator[Refuse]:
-    async with _hosts[0].wait_on_loop(job):
+async def _awaiting(host: Host, job: int) -> AsyncIterator[Refuse]:
+    async with host.wait_on_loop(job):
         yield _refuse_nothing
 
 

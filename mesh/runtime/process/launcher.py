@@ -55,6 +55,7 @@ def prepare(
     name: str = "",
     recording_mb: int | None = None,
     founding: "FoundingSettings | None" = None,
+    default_agents: Sequence[str] = (PROBE,),
 ) -> MeshFolder:
     """Makes a mesh folder, or opens it, and enrols peers until there are `count`.
 
@@ -62,11 +63,12 @@ def prepare(
         path: the mesh folder itself.
         count: how many peers there shall be; None takes those there are, or three.
         agents: agent files, each perhaps ``FILE@peer-1,peer-2``; empty leaves what each
-            peer runs. New ones run what all others do, or the built-in probe.
+            peer runs. New ones run what all others do, or `default_agents`.
         name: the mesh's name, for people.
         recording_mb: MiB for each peer's flight recording from its next start on, 0 for
             none; None leaves what is set.
         founding: the partitions of a new mesh, which are founded when its peers first start.
+        default_agents: see `agents`.
 
     Raises:
         ConfigurationError: with what to try.
@@ -78,7 +80,9 @@ def prepare(
         # Somebody else may have made it while this one waited.
         is_new = was_absent and not MeshFolder(path).exists()
         try:
-            folder = _prepare(path, count, agents, name, founding or DEFAULT_FOUNDING)
+            folder = _prepare(
+                path, count, agents, name, founding or DEFAULT_FOUNDING, default_agents
+            )
         except ConfigurationError:
             if is_new:
                 discard(path)
@@ -116,7 +120,12 @@ def _one_at_a_time(path: Path) -> Iterator[None]:
 
 
 def _prepare(
-    path: Path, count: int | None, agents: Sequence[str], name: str, founding: "FoundingSettings"
+    path: Path,
+    count: int | None,
+    agents: Sequence[str],
+    name: str,
+    founding: "FoundingSettings",
+    default_agents: Sequence[str],
 ) -> MeshFolder:
     from mesh.storage.authority import create_mesh, enrol
     from mesh.storage.electorate import found_electorate
@@ -147,7 +156,7 @@ def _prepare(
             folder.update_peer(entry.name, agents=placed[entry.name])
     shared = _shared(present)
     for peer in fresh:
-        enrol(folder, peer, agents=[PROBE])
+        enrol(folder, peer, agents=default_agents)
         folder.update_peer(peer, **shared | ({"agents": placed[peer]} if agents else {}))
     found_electorate(folder)
     return folder
@@ -223,15 +232,11 @@ class Prefork:
         Raises:
             ConfigurationError: they could not even be forked.
         """
-        from mesh.migration.automatic import migrate_if_needed
-
-        _reserve_doors(folder, names)
         try:
-            migrate_if_needed(folder)
+            prepare_start(folder, names)
         except BaseException:
             self.close()
             raise
-        prepare_stores(folder)
         order = json.dumps({"folder": str(folder.path), "names": list(names)})
         told, wrong = self._process.communicate(order + "\n")
         if self._process.returncode != 0:
@@ -243,6 +248,19 @@ class Prefork:
         """Ends the process: nobody is to be started."""
         self._process.kill()
         self._process.communicate()
+
+
+def prepare_start(folder: MeshFolder, names: Sequence[str]) -> None:
+    """Do what must be done once before these peers are forked.
+
+    Raises:
+        MeshError: The folder or a store cannot be used.
+    """
+    from mesh.migration.automatic import migrate_if_needed
+
+    _reserve_doors(folder, names)
+    migrate_if_needed(folder)
+    prepare_stores(folder)
 
 
 def prepare_stores(folder: MeshFolder) -> None:

@@ -24,7 +24,7 @@ import random
 import sys
 import time
 import traceback
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import NoReturn
 
@@ -139,8 +139,10 @@ def _detach(log: Path) -> None:
     os.dup2(out, 2)
 
 
-def start(folder: Path, names: list[str]) -> dict[str, int]:
-    """Starts one peer per name, and returns their pids."""
+def start(
+    folder: Path, names: list[str], in_child: Callable[[], None] = lambda: None
+) -> dict[str, int]:
+    """Starts one peer per name, and returns their pids. A forked one calls `in_child` first."""
     pids: dict[str, int] = {}
     if any(set(entry.agents) - {PROBE} for entry in MeshFolder(folder).peers()):
         preload_workers()
@@ -153,6 +155,7 @@ def start(folder: Path, names: list[str]) -> dict[str, int]:
         elif pid := os.fork():
             pids[name] = pid
         else:
+            in_child()
             _become_peer(folder, name)
     return pids
 

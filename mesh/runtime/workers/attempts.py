@@ -87,6 +87,7 @@ class WorkerLink:
         self.connection = connection
         self.process = process
         self.is_remote = connection.is_remote
+        self.is_embedded = False
         self.jobs: dict[int, None] = {}
         self.memory: list[int] = []
         """What its agents may hold, in bytes."""
@@ -107,6 +108,7 @@ class WorkerLink:
     def registered(self, message: Register) -> None:
         """Note what the worker says that it can do."""
         self.returns, self.abandons = message.returns, message.abandons
+        self.is_embedded = message.embedded
         self.mesh_version = max(0, message.mesh_version)
 
     def can_replay(self, job: LocalJob) -> bool:
@@ -413,7 +415,7 @@ def _lost(job: RunningJob, worker: WorkerLink) -> JobEnd:
         return JobEnd(job=number, status="rejected", error_kind="Killed", error_message=job.stuck)
     if why := worker.overfull:
         return JobEnd(job=number, status="crashed", error_kind="OutOfMemory", error_message=why)
-    if stopped and worker.is_remote:
+    if stopped and (worker.is_remote or worker.is_embedded):
         why = f"its worker {worker.connection.name} did not report that it had stopped ({stopped})"
         return JobEnd(
             job=number, status=stop_status(stopped), error_kind=NOT_STOPPED, error_message=why
@@ -425,9 +427,9 @@ def _lost(job: RunningJob, worker: WorkerLink) -> JobEnd:
             error_kind="Killed",
             error_message=f"its worker was killed, because it did not stop ({stopped})",
         )
-    if worker.is_remote:
+    if worker.is_remote or worker.is_embedded:
         why = f"its worker {worker.connection.name} has gone"
-        kind = MOVING if worker.connection.is_moving else ""
+        kind = MOVING if worker.is_remote and worker.connection.is_moving else ""
         return JobEnd(job=number, status=LOST, error_kind=kind, error_message=why)
     if worker.is_killed:
         return JobEnd(

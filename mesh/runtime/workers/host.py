@@ -377,7 +377,7 @@ class WorkerHost:
             case _:
                 raise AssertionError(f"nobody performs {type(job).__name__}")
 
-    def _place(self, jobs: Iterable[LocalJob]) -> None:
+    def _place(self, jobs: Iterable[LocalJob], *, have_waited: bool = False) -> None:
         inline: list[LocalJob] = []
         batches: dict[WorkerLink, list[LocalJob]] = {}
         homeless: list[JobEnd] = []
@@ -399,6 +399,8 @@ class WorkerHost:
                 batches.setdefault(link, []).append(job)
             elif self._skills.is_promised(job.skill, job.version):
                 self._waiting.append(job)
+            elif not have_waited:  # The core started it before it heard that its worker had left.
+                homeless.append(JobEnd(job=job.job, status=RETURNED))
             else:
                 text = f"no worker of this peer has {job.skill}@{job.version} any more"
                 homeless.append(
@@ -447,7 +449,7 @@ class WorkerHost:
 
     def _place_waiting(self) -> None:
         waiting, self._waiting = self._waiting, []
-        self._place(job for job in waiting if job.job in self._attempts.running)
+        self._place((it for it in waiting if it.job in self._attempts.running), have_waited=True)
 
     def _stop(self, job_id: JobId, reason: str) -> None:
         number = self._attempts.number_of(job_id)
@@ -559,6 +561,7 @@ class WorkerHost:
         if worker.is_remote:
             self.fleet.detach(worker)
             self._arrivals.forget(worker)
+        if worker.is_remote or worker.is_embedded:
             self._declare()  # Its slots go first, so that they are not filled again.
         self._quotes.left(worker)
         self._attempts.lost_with(worker)

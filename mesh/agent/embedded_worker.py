@@ -1,0 +1,169 @@
+"""A worker that runs in threads of the user's own process, which outlives its connection.
+
+An ordinary worker ends its process when its peer goes away. This one stops its attempts, ends its
+threads, and is replaced by a new worker when a peer is back.
+"""
+
+import contextlib
+import copy
+import logging
+import os
+import socket
+import threading
+import time
+from functools import cache
+
+from mesh.agent.declaration.agent import Agent, Loop
+from mesh.agent.process.loop import LoopHost
+from mesh.agent.worker import OLDER_PEER, Worker
+from mesh.local import errors
+from mesh.local.ipc.connecting import connected
+from mesh.local.messages import Ping, Pong, Refused, Welcome
+from mesh.local.ownership import ANSWER_S, Ownership
+
+REGISTERED = 2
+"""The number of the ping that follows a worker's registration."""
+FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.05, 5.0
+"""The pauses between attempts to reconnect, which double."""
+LOOP_SLOTS = 4096
+"""The slots for which a shared loop's executor may start further threads."""
+
+_log = logging.getLogger("mesh.embedded")
+
+
+@cache
+def _shared_loop(backend: Loop, pid: int) -> LoopHost:
+    """Return the loop of this process's handlers.
+
+    It lasts as long as the process, because global objects such as HTTP clients are bound to it.
+    """
+    loop = LoopHost(backend, LOOP_SLOTS)
+    threading.Thread(target=loop.run, name=f"mesh-{backend}", daemon=True).start()
+    return loop
+
+
+class EmbeddedWorker(Worker):
+    """One connection of one agent."""
+
+    is_embedded = True
+
+    def __init__(self, sock: socket.socket, agent: Agent) -> None:
+        super().__init__(sock, [agent], _shared_loop(agent.loop, os.getpid()), may_inline=False)
+        self.socket = sock
+        self._answered = threading.Event()
+        self._refusal: errors.Refused | None = None
+
+    def register(self) -> None:
+        """Return once the peer offers the agent's skills.
+
+        Raises:
+            Refused: The peer does not accept them.
+            NoPeer: It did not answer.
+        """
+        try:
+            self._register(self._greet())
+            self._outbox.send(Ping(request=REGISTERED))
+            self._start_threads(loop_may_read=False)
+            if not self._answered.wait(ANSWER_S) or self.ended.is_set():
+                raise self._refusal or errors.NoPeer("the peer did not answer: see `mesh logs`")
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        """Disconnect and stop the attempts, which the mesh then runs again."""
+        self.ended.set()
+        with contextlib.suppress(OSError):
+            self.socket.shutdown(socket.SHUT_RDWR)
+        self._inbox.close()
+        self._outbox.close()
+        self.socket.close()
+        self._stop_runners("its process has left the mesh")
+
+    def _receive(self, message: object) -> None:
+        match message:
+            case Pong() if message.request == REGISTERED:
+                self._answered.set()
+            case Refused() if message.request == 0:
+                self._refuse(message.kind, message.message)
+            case Welcome() if unknown := self._unknown_to(message):
+                self._refuse("OlderPeer", OLDER_PEER.format(unknown))
+            case _:
+                super()._receive(message)
+
+    def _refuse(self, kind: str, text: str) -> None:
+        self._refusal = errors.Refused(kind, text)
+        self._end(0)
+
+    def _end(self, status: int) -> None:
+        self.ended.set()
+        self._answered.set()
+
+
+class HostedAgent:
+    """Keeps an agent, as it is defined now, connected to the mesh of a folder.
+
+    Raises:
+        Refused: The peer does not accept its skills.
+        NoPeer: No peer answers.
+    """
+
+    def __init__(self, agent: Agent, ownership: Ownership) -> None:
+        self._agent = copy.copy(agent)
+        self._agent.skills = dict(agent.skills)  # A notebook may go on changing them.
+        self._ownership = ownership
+        self._leaves = threading.Event()
+        self._worker = self._connect()
+        self._thread = threading.Thread(target=self._run, name="mesh-agent", daemon=True)
+        self._thread.start()
+
+    def leave(self) -> None:
+        """Take no more tasks, and suspend workflows after their running steps."""
+        self._leaves.set()
+        self._worker.leave()
+
+    def close(self, deadline: float) -> None:
+        """After `leave`, wait for running attempts until a monotonic time, and disconnect."""
+        try:
+            self._worker.ended.wait(min(deadline - time.monotonic(), threading.TIMEOUT_MAX))
+        finally:
+            self._worker.ended.set()
+        self._thread.join()
+
+    def forked(self) -> None:
+        """Close a child's copy of the connection, so that the peer notices the parent's death."""
+        self._worker.socket.close()
+
+    def _connect(self) -> EmbeddedWorker:
+        address = self._ownership.socket()
+        try:
+            sock = connected(str(address), time.monotonic() + ANSWER_S)
+        except OSError as error:
+            raise errors.NoPeer(f"no peer answers at {address}: {error}") from None
+        worker = EmbeddedWorker(sock, self._agent)
+        worker.register()
+        return worker
+
+    def _run(self) -> None:
+        while True:
+            self._worker.ended.wait()
+            self._worker.close()
+            if self._leaves.is_set() or not self._reconnect():
+                return
+            if self._leaves.is_set():
+                self._worker.ended.set()
+
+    def _reconnect(self) -> bool:
+        name, pause_s, said = self._agent.name, FIRST_PAUSE_S, ""
+        while not self._leaves.wait(pause_s):
+            try:
+                self._ownership.revive()
+                self._worker = self._connect()
+            except (errors.MeshError, OSError) as error:
+                if said != (said := str(error)):
+                    _log.warning("agent %s has lost its peer, and keeps trying: %s", name, said)
+                pause_s = min(2 * pause_s, LONGEST_PAUSE_S)
+            else:
+                _log.warning("agent %s lost its peer and has reconnected: see `mesh logs`", name)
+                return True
+        return False

@@ -1,0 +1,227 @@
+"""`mesh.embedded`: a durable mesh whose agents run in the caller's own process.
+
+It combines a share in the folder's peers (`mesh.local.ownership`), a worker in threads for each
+agent (`mesh.agent.embedded_worker`), and an ordinary client.
+"""
+
+import contextlib
+import logging
+import os
+import threading
+import time
+from collections.abc import Iterable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from mesh.agent.declaration.agent import Agent
+from mesh.agent.embedded_worker import HostedAgent
+from mesh.agent.vault import name_sources
+from mesh.agent.worker import check_skills
+from mesh.client.client import Client
+from mesh.client.fork_safety import follow
+from mesh.local.ipc.discovery import MESH_FOLDER, is_running, read_mesh
+from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
+from mesh.local.ownership import ANSWER_S, Ownership
+from mesh.local.workers.agent_files import BadAgentFile
+
+if TYPE_CHECKING:
+    from mesh.client.async_client import AsyncClient
+
+DRAIN_S = 5.0
+
+_log = logging.getLogger("mesh.embedded")
+_started: dict[Path, tuple["_Session", Client]] = {}
+"""What `EmbeddedMesh.start` has started, by folder."""
+os.register_at_fork(after_in_child=_started.clear)
+
+
+def embedded(
+    *agents: Agent, dir: str | os.PathLike[str] | None = None, drain: float = DRAIN_S
+) -> "EmbeddedMesh":
+    """Runs a durable mesh in a folder, and hosts agents in this process.
+
+    ``with`` gives a `Client`, and ``async with`` an `AsyncClient`. In a notebook, call
+    `EmbeddedMesh.start`. Processes that name the same folder share one mesh, which stops when the
+    last of them has left or died. Unfinished work continues at the next start.
+
+    Args:
+        agents: The agents to host. Their handlers run in threads, and on an event loop of their
+            own.
+        dir: The mesh folder, which is created if necessary. The default is ``$MESH_DIR`` or
+            ``.mesh``.
+        drain: How many seconds running steps and skills get to finish when this process leaves.
+
+    Raises:
+        TypeError: An argument is not an `Agent`.
+        ValueError: The agents cannot run together in this process, or `drain` is negative.
+    """
+    for agent in agents:
+        if not isinstance(agent, Agent):
+            raise TypeError(
+                f"mesh.embedded takes agents, not {type(agent).__name__}: write "
+                '`mesh.embedded(first, second, dir="state")`'
+            )
+        if agent.python:
+            raise ValueError(
+                f"agent {agent.name} asks for another interpreter, so it cannot run in this "
+                "process: remove python=, or run it with `mesh up --agents`"
+            )
+    if not drain >= 0:
+        raise ValueError(f"drain must be a number of seconds, not {drain!r}")
+    folder = Path(dir or os.environ.get("MESH_DIR") or MESH_FOLDER).expanduser().resolve()
+    return EmbeddedMesh(agents, folder, drain)
+
+
+class EmbeddedMesh:
+    """What `embedded` returns.
+
+    Entering or starting it raises `NoPeer` if the mesh cannot start, and `Refused` if another
+    process hosts a skill of the same name and version with a different signature.
+
+    Attributes:
+        dir: The mesh folder, for further clients and for ``--dir``.
+    """
+
+    def __init__(self, agents: Sequence[Agent], folder: Path, drain_s: float) -> None:
+        self.dir = folder
+        self._agents = agents
+        self._drain_s = drain_s
+        self._session: _Session | None = None
+
+    def __enter__(self) -> Client:
+        session = self._begin()
+        try:
+            session.host(self._agents)
+            return session.client()
+        except BaseException:
+            self.__exit__()
+            raise
+
+    def __exit__(self, *error: object) -> None:
+        session, self._session = self._session, None
+        if session is not None:
+            session.close()
+
+    async def __aenter__(self) -> "AsyncClient":
+        from anyio.to_thread import run_sync
+
+        from mesh.client.async_client import AsyncClient
+
+        session = self._begin()
+        self._async_client: AsyncClient | None = None
+        try:
+            await run_sync(session.host, self._agents)
+            self._async_client = await AsyncClient(self.dir).connect()
+        except BaseException:
+            await self.__aexit__()
+            raise
+        return self._async_client
+
+    async def __aexit__(self, *error: object) -> None:
+        from anyio import CancelScope
+        from anyio.to_thread import run_sync
+
+        with CancelScope(shield=True):
+            try:
+                if self._async_client is not None:
+                    await self._async_client.aclose()
+            finally:
+                await run_sync(self.__exit__)
+
+    def start(self) -> Client:
+        """Hosts the agents until `stop` or the end of the main thread, and returns a client.
+
+        Starting the same folder again replaces the agents that have the same names by their
+        current definitions. Other agents, the client and its handles stay as they are.
+        """
+        if self.dir in _started and not _started[self.dir][0].is_current():
+            self.stop()
+        if self.dir in _started:
+            session, client = _started[self.dir]
+            session.host(self._agents)
+            return client
+        client = self.__enter__()
+        assert self._session is not None, "it was entered"
+        _started[self.dir], self._session = (self._session, client), None
+        # By the time of `atexit`, executors take no work, and steps would be recorded as failed.
+        threading._register_atexit(self.stop)  # type: ignore[attr-defined]  # noqa: SLF001
+        return client
+
+    def stop(self) -> None:
+        """Ends everything that `start` has started for this folder, if anything."""
+        if self.dir in _started:
+            _started.pop(self.dir)[0].close()
+
+    def _begin(self) -> "_Session":
+        if self._session is not None:
+            raise RuntimeError("this block is already open: call mesh.embedded again for another")
+        self._session = _Session(self.dir, self._drain_s)
+        return self._session
+
+
+class _Session:
+    """A share in a mesh, and the agents that are hosted there."""
+
+    def __init__(self, folder: Path, drain_s: float) -> None:
+        self._folder = folder
+        self._drain_s = drain_s
+        self._ownership: Ownership | None = None
+        self._hosted: dict[HostedAgent, str] = {}
+        self._exits = contextlib.ExitStack()
+        self._is_closed = False
+        self._lock = threading.Lock()  # A cancelled coroutine closes while its thread still hosts.
+        follow(self)
+
+    def host(self, agents: Sequence[Agent]) -> None:
+        try:
+            check_skills(agents)
+        except BadAgentFile as error:
+            raise ValueError(str(error)) from None
+        with self._lock:
+            if self._is_closed:
+                return
+            if self._ownership is None:
+                self._ownership = self._exits.enter_context(Ownership(self._folder))
+                name_sources(read_mesh(self._folder).peers[0].secrets)
+            self._dismiss(agent.name for agent in agents)
+            for agent in agents:
+                self._hosted[HostedAgent(agent, self._ownership)] = agent.name
+            _await_subscriptions(self._ownership.socket())
+
+    def client(self) -> Client:
+        return self._exits.enter_context(Client(self._folder))
+
+    def is_current(self) -> bool:
+        """Return whether the mesh still runs. Its folder may have been deleted, to start afresh."""
+        return is_running(self._folder)
+
+    def close(self) -> None:
+        with self._lock, self._exits:
+            self._is_closed = True
+            self._dismiss(self._hosted.values())
+
+    def forked(self) -> None:
+        self._lock = threading.Lock()
+        while self._hosted:
+            self._hosted.popitem()[0].forked()
+
+    def _dismiss(self, names: Iterable[str]) -> None:
+        unwanted, deadline = set(names), time.monotonic() + self._drain_s
+        leaving = [agent for agent, name in self._hosted.items() if name in unwanted]
+        with contextlib.ExitStack() as after_interrupt:
+            for agent in leaving:
+                del self._hosted[agent]
+                agent.leave()
+                after_interrupt.callback(agent.close, 0)
+            for agent in leaving:
+                agent.close(deadline)
+
+
+def _await_subscriptions(peer: Path) -> None:
+    """Wait until the agents' subscriptions are stored, or they would miss the first events."""
+    try:
+        problem = ask(peer, "topics.ready", timeout_s=ANSWER_S)["problem"]
+    except (NoAnswer, QuestionRefused) as error:
+        problem = str(error)
+    if problem:
+        _log.warning("subscriptions could not be confirmed, so check `mesh topics`: %s", problem)
