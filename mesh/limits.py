@@ -56,6 +56,8 @@ DURATION_LIMIT_MS = 2**40
 """Milliseconds in any duration that is asked for: 34 years."""
 DEFERRED_STEPS, DEFERRED_BYTES = 16, 64 * 1024
 """The memory steps that a turn of an actor can send together with its result."""
+SUMMARY_BYTES, ANNOTATED_MESSAGES = 4096, 4096
+"""The size of the summary in a step's annotation, and the number of its chat messages."""
 ACTOR_KEY_BYTES = 256
 """The longest key of an actor, in UTF-8."""
 BOARD_QUOTA = 16 * 1024**3

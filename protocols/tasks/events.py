@@ -288,6 +288,10 @@ class AttemptView(msgspec.Struct, frozen=True):
     award: bytes = b""
 
 
+Encoded = bytes
+"""For a struct that has a field named ``bytes``."""
+
+
 class StepView(msgspec.Struct, frozen=True):
     """One step of a task, without its value. Wall clock nanoseconds; 0 where there is none."""
 
@@ -308,6 +312,8 @@ class StepView(msgspec.Struct, frozen=True):
     """The workflow stopped waiting for it, and does not see how it ended."""
     question: str = ""
     """The id of its question, while that is open."""
+    summary: Encoded = b""
+    """The summary of its annotation."""
 
 
 class ScheduleView(msgspec.Struct, frozen=True):

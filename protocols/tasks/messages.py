@@ -9,7 +9,15 @@ from typing import Annotated
 
 import msgspec
 
-from mesh.limits import DEFERRED_BYTES, TAG_NAME_LIMIT, TAG_VALUE_LIMIT, TAGS_LIMIT, VALUE_LIMIT
+from mesh.limits import (
+    ANNOTATED_MESSAGES,
+    DEFERRED_BYTES,
+    SUMMARY_BYTES,
+    TAG_NAME_LIMIT,
+    TAG_VALUE_LIMIT,
+    TAGS_LIMIT,
+    VALUE_LIMIT,
+)
 from mesh.sensitive_spans import SPANS_BYTES
 from mesh.topic_format import TopicEvent
 from protocols.signals import LabelsField, PriorityField, VectorField
@@ -512,6 +520,13 @@ class Withdrawal(msgspec.Struct, frozen=True, array_like=True):
     others: Annotated[tuple[PlaceField, ...], msgspec.Meta(max_length=BATCH_LIMIT)] = ()
 
 
+class Annotation(msgspec.Struct, frozen=True, array_like=True):
+    """What a worker says about a step for people to read; see `state/annotations.py`."""
+
+    summary: Annotated[bytes, msgspec.Meta(max_length=SUMMARY_BYTES)]
+    messages: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=ANNOTATED_MESSAGES)] = ()
+
+
 class Noted(msgspec.Struct, frozen=True, array_like=True):
     """How a local step ended: `state` is ``done`` or ``failed``."""
 
@@ -521,6 +536,7 @@ class Noted(msgspec.Struct, frozen=True, array_like=True):
     error_message: TextField = ""
     elapsed_us: CountField = 0
     """How long it took in this attempt, with its retries; 0 if its beginning was recorded."""
+    annotation: Annotation | None = None
 
 
 class Question(msgspec.Struct, frozen=True, array_like=True):
@@ -1070,6 +1086,18 @@ class TasksErased(Message, frozen=True, array_like=True, tag="tasks.erased-tasks
     cached: Annotated[tuple[DigestField, ...], msgspec.Meta(max_length=BATCH_LIMIT)]
 
 
+class AnnotationDetail(msgspec.Struct, frozen=True, array_like=True):
+    """A `records.StoredAnnotation`. A step that is read alone has all its `messages`."""
+
+    summary: Annotated[bytes, msgspec.Meta(max_length=SUMMARY_BYTES)]
+    ranges: Annotated[
+        tuple[tuple[CountField, CountField], ...], msgspec.Meta(max_length=ANNOTATED_MESSAGES)
+    ]
+    messages: Annotated[
+        tuple[tuple[CountField, bytes], ...], msgspec.Meta(max_length=ANNOTATED_MESSAGES)
+    ]
+
+
 class StepDetail(msgspec.Struct, frozen=True, array_like=True):
     """A step with its times, who answered it (see `records.StepSnapshot`), and a call's input."""
 
@@ -1080,6 +1108,7 @@ class StepDetail(msgspec.Struct, frozen=True, array_like=True):
     by: TextField
     input: msgspec.Raw
     is_inherited: bool = False
+    annotation: AnnotationDetail | None = None
 
 
 class MarkedValue(msgspec.Struct, frozen=True, array_like=True):

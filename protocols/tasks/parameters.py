@@ -58,6 +58,8 @@ WIND_DOWN_NS = 15 * SECOND_NS
 """How long an attempt has to suspend once its undo steps are due. A worker needs 10 s at most."""
 UNDO_RETRIES = 3
 """How many extra attempts a workflow gets for its undo steps."""
+SUMMARIES_SHOWN_BYTES = 64 * 1024
+"""How much of the annotations of its latest steps a `TaskView` shows."""
 STEPS_SHOWN = 256
 """How many steps a `TaskView` shows."""
 CALLS_CHECKED = 64

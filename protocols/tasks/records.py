@@ -126,6 +126,19 @@ class TasksRedrivenRecorded(msgspec.Struct, frozen=True, array_like=True, tag="t
     tasks: tuple[Redriven, ...]
 
 
+class StoredAnnotation(msgspec.Struct, frozen=True, array_like=True):
+    """A `messages.Annotation`, without the messages that its history has already.
+
+    Attributes:
+        ranges: The numbers of its messages in order, as pairs of a first number and a count.
+        added: The messages that this step stores, each after its number.
+    """
+
+    summary: bytes
+    ranges: tuple[tuple[int, int], ...] = ()
+    added: tuple[tuple[int, bytes], ...] = ()
+
+
 class StepSnapshot(msgspec.Struct, frozen=True, array_like=True):
     """One stored step; see `messages.StepTold`. Only open ones have `body` and `due_wall_ns`."""
 
@@ -163,6 +176,7 @@ class StepSnapshot(msgspec.Struct, frozen=True, array_like=True):
     """The version that a call's child ran, if it is stored apart (`separate_children.py`)."""
     confidence: int = -1
     """The confidence that a call's child stated, in millionths, or -1."""
+    annotation: StoredAnnotation | None = None
 
 
 class WorkflowStatus(msgspec.Struct, frozen=True, array_like=True):

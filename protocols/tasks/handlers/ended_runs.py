@@ -128,9 +128,13 @@ def _as_it_ended(partition: Partition, task: str, feed: int) -> tuple[TaskSnapsh
 
 
 def _with_steps(run: EndedRun, details: DetailsPage | None) -> EndedRun:
-    steps = b"" if details is None else encode(details)
-    fits = len(run.input) + len(run.result) + len(steps) <= RUN_BYTES
-    return msgspec.structs.replace(run, steps=steps) if fits else run
+    if details is None:
+        return run
+    steps, room = encode(details), RUN_BYTES - len(run.input) - len(run.result)
+    if len(steps) > room:
+        bare = [msgspec.structs.replace(each, annotation=None) for each in details.steps]
+        steps = encode(msgspec.structs.replace(details, steps=tuple(bare)))
+    return msgspec.structs.replace(run, steps=steps) if len(steps) <= room else run
 
 
 def _run_of(number: int, kept: TaskSnapshot, of_input: bytes, of_result: bytes) -> EndedRun:

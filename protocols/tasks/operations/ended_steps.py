@@ -10,10 +10,12 @@ from protocols.tasks.records import Envelope, StepSnapshot, TaskSnapshot
 from protocols.tasks.rows import tables
 from protocols.tasks.rows.rows import PartitionRows
 from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.annotations import annotation_size
 
 STEPS_LIMIT = 1000
 BYTES_LIMIT = 2 * 1024 * 1024
-"""Reading ends with the step that reaches one of these limits. Its children count as well."""
+"""Reading ends with the step that reaches one of these limits. Its children count as well, and
+annotations do not."""
 ROW_COST = 256
 """A row counts for this many bytes more, because reading it takes time however small it is."""
 
@@ -40,19 +42,20 @@ class EndedSteps:
         """Return them, or None if a row is damaged. If some are `left`, all must be masked."""
         steps: dict[str, StepSnapshot] = {}
         start = tables.prefix_of(self._kept.accepted.task) + tables.STEP
-        end = tables.end_of(start)
+        end, most = tables.end_of(start), BYTES_LIMIT
         try:
             while page := self._rows.scan(start, end, STEPS_LIMIT + 1):
                 start = page[-1][0] + b"\0"
                 for key, value in page:
                     if tables.is_further_piece(key):
                         continue
-                    if len(steps) >= STEPS_LIMIT or self.cost >= BYTES_LIMIT:
+                    if len(steps) >= STEPS_LIMIT or self.cost >= most:
                         # The other steps may have secrets that these repeat.
                         details = self._details(steps, catalogue)
                         return msgspec.structs.replace(details, left=details.left + 1, marked=None)
                     step = self._step(key, value)
                     steps[step.place] = step
+                    most += annotation_size(step.annotation)
         except tables.UNREADABLE:
             return None
         return self._details(steps, catalogue)

@@ -36,6 +36,7 @@ from protocols.tasks.records import Envelope, StepSnapshot
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skills.catalogue import Catalogue
+from protocols.tasks.state.annotations import annotation_size
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.mailbox import taken_by
 from protocols.tasks.state.resident_tasks import ResidentTasks
@@ -269,7 +270,8 @@ def _history(original: Task, inherited: list[StepSnapshot], now: Now) -> Steps:
     Raises:
         Refused: TooLarge, or NoHistory.
     """
-    if len(inherited) > INHERITED_LIMIT or sum(map(size_of, inherited)) > INHERITED_BYTES:
+    sizes = (size_of(step) - annotation_size(step.annotation) for step in inherited)
+    if len(inherited) > INHERITED_LIMIT or sum(sizes) > INHERITED_BYTES:
         raise Refused(
             "TooLarge",
             f"a fork can inherit at most {INHERITED_LIMIT} steps with {INHERITED_BYTES} bytes: "

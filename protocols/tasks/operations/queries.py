@@ -31,6 +31,7 @@ from protocols.tasks.parameters import (
     CHILDREN_LIMIT,
     HISTORY_LIMIT,
     STEPS_SHOWN,
+    SUMMARIES_SHOWN_BYTES,
 )
 from protocols.tasks.placement.breakers import CLOSED, FAULTS_LEAST, OPEN, Breakers
 from protocols.tasks.placement.exclusive import waits_for
@@ -254,12 +255,17 @@ def _steps_of(task: Task) -> tuple[StepView, ...]:
         return ()
     newest = list(islice(reversed(task.steps.by_place.values()), STEPS_SHOWN))
     newest = [step for step in newest if step.place != UNDO]
+    summaries, room = {}, SUMMARIES_SHOWN_BYTES
+    for step in newest:
+        if step.annotation is not None and (room := room - len(step.annotation.summary)) >= 0:
+            summaries[step.place] = step.annotation.summary
     return tuple(
         StepView(
             step.place, step.kind, step.label, step.state, step.begun_wall_ns, step.ended_wall_ns,
             step.due_wall_ns, size_of(step), step.child, step.attempts, step.error_kind, step.by,
             step.is_withdrawn,
             question_id(task, step) if step.kind == ASK and step.place in task.steps.open else "",
+            summaries.get(step.place, b""),
         )
         for step in reversed(newest)
     )  # fmt: skip

@@ -79,8 +79,9 @@ class RunRequests:
             elif isinstance(wanted, DetailsWanted):
                 steps, child_of = steps_of(task), partial(self._read_child, task)
                 details = details_of(
-                    task, steps.by_place, wanted, child_of, self._catalogue, steps.mail
-                )
+                    task, steps.by_place, wanted, child_of, self._catalogue, steps.mail,
+                    steps.annotations,
+                )  # fmt: skip
                 answer = RunAnswer(wanted.request, details=details)
             else:
                 self._move(task, wanted, now)

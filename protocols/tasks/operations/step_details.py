@@ -34,6 +34,7 @@ from protocols.tasks.skills.sensitive_schemas import (
     marked_schemas,
     question_schemas,
 )
+from protocols.tasks.state.annotations import Annotations, detail_of
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.steps import NO_MAIL, told_bytes, told_of
 
@@ -67,8 +68,11 @@ def details_of(
     find: Find,
     catalogue: Catalogue,
     unread: Mapping[str, StepSnapshot] = NO_MAIL,
+    annotations: Annotations | None = None,
 ) -> DetailsPage:
     """Return a page of a task's steps or `unread` messages. `find` returns a child by its id.
+
+    Annotations do not shorten a page, because those of a whole history fit into one.
 
     Raises:
         Refused: UnknownStep.
@@ -97,6 +101,7 @@ def details_of(
             StepDetail(
                 told_of(step), step.begun_wall_ns, step.ended_wall_ns, step.due_wall_ns, step.by,
                 child.input if child is not None and is_shown else NIL, step.is_inherited,
+                detail_of(step, annotations if wanted.place else None),
             )
         )  # fmt: skip
         size += told_bytes(step) + len(details[-1].input)

@@ -43,6 +43,7 @@ from protocols.tasks.messages import (
 from protocols.tasks.options import Call
 from protocols.tasks.parameters import MAIL_LIMIT
 from protocols.tasks.records import NO_STATUS, StepSnapshot, WorkflowStatus
+from protocols.tasks.state.annotations import Annotations, annotation_size
 
 PARTLY_ERASED = "it is partly erased: erase it again to remove the rest"
 """A stored warning, which keeps a run from being redriven or forked."""
@@ -80,7 +81,8 @@ class Steps:
         mail: messages that no step has received yet, by id, in order of arrival.
         mail_size: how much they count against `MAIL_BYTES`.
         taken: messages that a step has received; the oldest are forgotten.
-        size: bytes of all values and bodies.
+        size: bytes of all values, bodies and annotations.
+        annotations: their index, once a step has one.
         state: the state that the handler passed to its last continue-as-new.
         awaited: places that a suspended task waits for.
         asked: open places that the current attempt has asked for; None before it asked for any.
@@ -91,8 +93,20 @@ class Steps:
     """
 
     __slots__ = (
-        "asked", "awaited", "by_place", "changed", "ended", "mail", "mail_size", "open", "parts",
-        "size", "state", "status", "taken",
+        "annotations",
+        "asked",
+        "awaited",
+        "by_place",
+        "changed",
+        "ended",
+        "mail",
+        "mail_size",
+        "open",
+        "parts",
+        "size",
+        "state",
+        "status",
+        "taken",
     )  # fmt: skip
 
     def __init__(self) -> None:
@@ -103,6 +117,7 @@ class Steps:
         self.mail_size = 0
         self.taken: dict[str, StepSnapshot] = NO_MAIL
         self.size = 0
+        self.annotations: Annotations | None = None
         self.state = NIL
         self.awaited: tuple[str, ...] = ()
         self.asked: set[str] | None = None
@@ -129,6 +144,9 @@ class Steps:
             self.size -= size_of(before)
         self.by_place[place] = step
         self.size += size_of(step)
+        if step.annotation is not None:
+            self.annotations = self.annotations or Annotations()
+            self.annotations.add(step)
         self._moved((place,))
         if step.state == OPEN:
             self.open[place] = None
@@ -150,6 +168,8 @@ class Steps:
         for step in dropped:
             self.size -= size_of(step)
             self.open.pop(step.place, None)
+            if self.annotations is not None:
+                self.annotations.remove(step)
         if any(step.state != OPEN for step in dropped):
             self.ended = [place for place in self.ended if place in self.by_place]
         return dropped
@@ -226,6 +246,7 @@ class Steps:
         else:
             self._moved(self.by_place)
             self.by_place, self.ended, self.open, self.size = {}, [], {}, 0
+            self.annotations = None
         self.awaited, self.asked, self.parts = (), None, ()
         closed_at = None if self.status.mailbox_closed_at is None else ""
         self.status = WorkflowStatus(
@@ -250,6 +271,11 @@ class Steps:
         return (self.by_place[place] for place in chain(ended, rest))
 
     @property
+    def annotations_size(self) -> int:
+        """The part of `size` that annotations take."""
+        return 0 if self.annotations is None else self.annotations.size
+
+    @property
     def _other_size(self) -> int:
         """The bytes of messages, stream parts and the continue-as-new state."""
         letters = (*self.mail.values(), *self.taken.values())
@@ -267,13 +293,16 @@ class Steps:
         assert total == len(self.by_place), "steps-add-up: some are neither open nor ended"
         size = sum(map(size_of, self.by_place.values())) + self._other_size
         assert self.size == size, "steps-add-up: their bytes"
+        annotated = sum(annotation_size(step.annotation) for step in self.by_place.values())
+        assert self.annotations_size == annotated, "steps-add-up: the bytes of the annotations"
         unread = sum(map(mail_size_of, self.mail.values()))
         assert self.mail_size == unread, "steps-add-up: the bytes of the unread messages"
 
 
 def size_of(step: StepSnapshot) -> int:
     """Return the bytes that a step takes in memory, apart from its names."""
-    return len(step.value) + len(step.body) + len(step.error_message) + len(step.fingerprint)
+    size = len(step.value) + len(step.body) + len(step.error_message) + len(step.fingerprint)
+    return size if step.annotation is None else size + annotation_size(step.annotation)
 
 
 def mail_size_of(letter: StepSnapshot) -> int:

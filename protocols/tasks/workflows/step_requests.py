@@ -54,6 +54,7 @@ from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Request
 from protocols.tasks.records import StepSnapshot, StepsRecorded
 from protocols.tasks.service_order import ONE_ORDER
+from protocols.tasks.state.annotations import ANNOTATIONS, Annotations
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.local_store import LocalStore
 from protocols.tasks.state.resident_tasks import ResidentTasks
@@ -369,7 +370,11 @@ class StepRequests(Part):
             raise busy(
                 "too many writes are waiting for the disks of the replicas: try again shortly"
             )
-        size = sum(len(step.body) for _, step, _ in fresh.values())
+        size = 0
+        for _, step, body in fresh.values():
+            size += len(step.body)
+            if isinstance(body, Noted) and body.annotation is not None:
+                size -= len(msgspec.msgpack.encode(body.annotation))
         parameters = self._parameters
         if self._store.steps_bytes + size > parameters.histories_bytes:
             raise busy(
@@ -394,8 +399,9 @@ class StepRequests(Part):
                 "an empty history by using `return ctx.go_on(state)`"
             )
             raise Refused("TooLong", text)
-        # Unread messages have their own limit, so that a sender cannot fill the history.
-        if max(0, steps.size - steps.mail_size) + size > parameters.history_bytes * share:
+        # Unread messages and annotations have their own limits, so they cannot fill the history.
+        used = max(0, steps.size - steps.mail_size - steps.annotations_size)
+        if used + size > parameters.history_bytes * share:
             text = (
                 f"the workflow's history would be over {parameters.history_bytes} bytes; pass "
                 "references instead of large values, or continue with an empty history by using "
@@ -513,6 +519,9 @@ class StepRequests(Part):
         for _, step, body in fresh.values():
             if isinstance(body, Noted):
                 kept = _noted(task, steps, step, body, wall)
+                if body.annotation is not None and self._may_annotate():
+                    stored = (steps.annotations or Annotations()).to_store(body.annotation)
+                    kept = msgspec.structs.replace(kept, annotation=stored)
                 steps.put(kept)
                 recorded.append(kept)
             elif step.kind in TURN_KINDS:
@@ -540,6 +549,11 @@ class StepRequests(Part):
             steps.size > self._parameters.history_bytes and len(steps.ended) > 1
         ):
             self._make_room(task, steps, now)
+
+    def _may_annotate(self) -> bool:
+        """Annotations leave most of the memory for histories to the steps themselves."""
+        has_room = self._store.steps_bytes < self._parameters.histories_bytes // 4
+        return has_room and self._store.version.allows(ANNOTATIONS)
 
     def _make_room(self, task: Task, steps: Steps, now: Now) -> None:
         """Forget the oldest ended steps of a plain handler, which may make calls for ever."""

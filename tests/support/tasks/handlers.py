@@ -10,6 +10,7 @@ from protocols.tasks.messages import (
     CALL,
     NIL,
     NOTE,
+    Annotation,
     HistoryWanted,
     Noted,
     Outcome,
@@ -36,6 +37,10 @@ def call(place: str, value: object = 1, name: str = "echo", **fields: Any) -> St
 
 def note(place: str, value: object = 1, label: str = "judge", state: str = "done") -> Step:
     return Step(place, NOTE, label, raw(Noted(state, raw(value))))
+
+
+def annotated(place: str, *messages: bytes) -> Step:
+    return Step(place, NOTE, "ask", raw(Noted("done", annotation=Annotation(b"summary", messages))))
 
 
 def ask(place: str, text: str = "Publish this?", **fields: Any) -> Step:

@@ -13,7 +13,7 @@ from protocols.tasks.rows.feeds import LATER
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.feeds import ask, read
 from tests.support.tasks.founded_mesh import HOSTED, founded
-from tests.support.tasks.handlers import note
+from tests.support.tasks.handlers import annotated, note
 from tests.support.tasks.mesh import echo, hanging, raw, skill, spec
 from tests.support.tasks.paged import in_memory, little_memory
 from tests.support.tasks.run_requests import MARKED, answered
@@ -67,6 +67,15 @@ def test_of_too_many_steps_some_are_given_and_all_must_be_masked(made, monkeypat
         1,
         None,
     )
+
+
+def test_annotations_come_along_and_crowd_out_no_step(made, monkeypatch):
+    monkeypatch.setattr(ended_steps, "BYTES_LIMIT", 2000)
+    ended(made, annotated("1", b"x" * 5000), note("2"))
+    first, _ = steps_in(made).steps
+    assert first.annotation.messages == ((0, b"x" * 5000),)
+    monkeypatch.setattr(ended_runs, "RUN_BYTES", 2000)
+    assert [each.annotation for each in steps_in(made).steps] == [None, None]
 
 
 def test_steps_count_towards_a_page_and_are_left_out_if_they_do_not_fit(made, monkeypatch):
