@@ -142,6 +142,10 @@ FAR = 1 << 30
 """The number of tasks that a slot is assumed to get while the end of the queue is far away."""
 TAIL_LOOK_LIMIT = 64
 """The maximum number of tasks, and of busy slots, that one tail estimate considers."""
+TAIL_PAUSE_NS = 250 * MILLISECOND_NS
+"""The longest time before the tail rule reconsiders a task that it holds back."""
+OVERRUN_FACTOR = 8
+"""A task that has taken this many times its estimate shows that its peer's pace is not known."""
 DIRECT_SLOTS = 4
 ROUND_TRIP_BORNE_US = 8_000
 """The longest round trip that is allowed for when deciding whether a peer's slots are slow."""
@@ -522,7 +526,7 @@ class Pool:
             return tasks
         if queue.size <= TAIL_PER_SLOT * self.total and not self._is_worth(slots, now):
             pause = int(slots.expected_us(0) * MICROSECOND_NS) // 8
-            self._look_again(now + max(pause, MILLISECOND_NS))
+            self._look_again(now + min(max(pause, MILLISECOND_NS), TAIL_PAUSE_NS))
             return tasks
         is_group_full = False
         while len(tasks) < most and len(aside) < TAIL_LOOK_LIMIT:
@@ -599,7 +603,9 @@ class Pool:
         """Return when each faster slot is expected to be free, in microseconds from now."""
         ready: list[tuple[float, Slots]] = []
         for other in self.slots.values():
-            if other is slots or other.expected_us(weight_us) >= mine:
+            if other is slots or not 0 < other.expected_us(weight_us) < mine:
+                continue
+            if other.breaker.state != CLOSED:
                 continue
             busy = [0.0] * other.count
             for task in other.running:
@@ -609,10 +615,12 @@ class Pool:
                 # Without the caller's estimate, the mean says little about the remaining time.
                 least = expected / 16 if task.weight_us else expected / 2
                 # A task that is taking far longer than expected is not worth waiting for.
-                overrun = elapsed - 2 * expected
+                is_unknown = elapsed > OVERRUN_FACTOR * expected + self.target_us
+                overrun = mine if is_unknown else elapsed - 2 * expected
                 first = busy.index(min(busy))
                 busy[first] += max(expected - elapsed, least, overrun)
-            ready.extend((at, other) for at in busy)
+            # The first slots to be free are the ones that a recall takes.
+            ready.extend((at, other) for at in sorted(busy)[other.owed :])
             if len(ready) >= TAIL_LOOK_LIMIT:
                 break
         return ready

@@ -163,6 +163,26 @@ def test_a_fast_slot_whose_task_overruns_is_not_waited_for() -> None:
     assert [slots.lot for slots, _ in pool.fill(2 * SECOND_NS)] == ["slow"]
 
 
+@pytest.mark.parametrize("why", ["unmeasured", "measured on short tasks", "recalled", "barred"])
+def test_no_task_waits_beside_a_free_slot_for_one_that_only_seems_faster(why: str) -> None:
+    pool = Pool(("work", "1", b"", (), ""), 4_000, Breakers())
+    other = pool.hold("other", b"o", 1, 0)
+    pool.hold("free", b"f", 1, 0).pace.observe(1, 25_000_000)
+    if why != "unmeasured":
+        other.pace.observe(1, 10_000 if "short" in why else 5_000_000)
+    other.owed = int(why == "recalled")
+    if why == "barred":
+        other.breaker.state = HALF_OPEN
+    busy = Task("busy", ENVELOPE, pool, NIL, "", 0, b"", 0)
+    busy.current = Attempt(1, "other", b"o", other, 0, 0)
+    pool.seat(other, [busy])
+    pool.queue.push(Task("waits", ENVELOPE, pool, NIL, "", 0, b"", 0))
+    if "short" in why:
+        assert not list(pool.fill(0))
+        assert pool.again_at <= SECOND_NS
+    assert [slots.lot for slots, _ in pool.fill(SECOND_NS)] == ["free"]
+
+
 # Demand.
 
 
