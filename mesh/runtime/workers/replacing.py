@@ -16,7 +16,12 @@ import msgspec
 import trio
 
 from mesh.local.messages import Goodbye, Register
-from mesh.local.workers.worker_command import REPLACE_S, RETIRING_LIMIT
+from mesh.local.workers.worker_command import (
+    BEING_REPLACED,
+    REPLACE_S,
+    RETIRING_LIMIT,
+    STILL_FINISHING,
+)
 from mesh.runtime.workers.agent_reports import AgentReports
 from mesh.runtime.workers.attempts import WorkerLink
 from mesh.runtime.workers.hosted_skills import HostedSkills, SkillConflict
@@ -110,11 +115,9 @@ class Replacements:
                 other.settle("a reload replaces it instead")  # The file may have changed since.
         draining = sum(not each.is_stuck for each in self._host.draining(old.target))
         if draining >= DRAINING_LIMIT:
-            replacement.settle(
-                f"{draining} older workers of this agent are still finishing their tasks"
-            )
+            replacement.settle(f"{draining} {STILL_FINISHING}")
         elif self._is_under_way(old):
-            replacement.settle("it is being replaced already")
+            replacement.settle(BEING_REPLACED)
         else:
             await self._try(replacement)
         return self._tell(replacement)
