@@ -7,10 +7,15 @@ be none. An attempt ends all the same, and its log lines are written.
 import contextlib
 import ctypes
 import os
+import re
 import threading
 import traceback
 from types import WrapperDescriptorType
 from typing import Any
+
+from mesh.agent.failures.project_files import is_project_file
+from mesh.agent.outcome import StepFailed
+from mesh.local.errors import TaskFailed
 
 TEXT_S = 2.0
 """How long an error may take to say what it is."""
@@ -20,9 +25,12 @@ TEXT_LIMIT = 256 * 1024
 ERROR_TEXT_LIMIT = 4096
 """Characters of an error's message and traceback together."""
 TRACEBACK_FRAMES = 6
+PROJECT_FRAMES = 3
+"""So many frames of the user's own files are kept, however deep in a library an error arose."""
 CHAIN_LIMIT = 16
 """Errors behind one that are looked at, to see whether it can be asked without precautions."""
 _OWN_FOLDER = os.path.dirname(os.path.dirname(__file__)) + os.sep
+_TRACEBACK = re.compile(r"^(  \+ Exception Group )?Traceback \(most recent", re.MULTILINE)
 _PLAIN = frozenset((str, int, float, bool, type(None)))
 _name = type.__dict__["__name__"].__get__
 """The true name, whatever a metaclass says."""
@@ -93,7 +101,7 @@ def _story_of(error: BaseException) -> str:
     try:
         if len(text) < TEXT_LIMIT:
             told = traceback.TracebackException.from_exception(error, lookup_lines=False)
-            _keep_users_frames(told)
+            _keep_users_frames(told, error)
             lines = list(told.format())
         else:
             lines = traceback.format_tb(error.__traceback__, limit=-TRACEBACK_FRAMES)
@@ -102,14 +110,31 @@ def _story_of(error: BaseException) -> str:
         return text
 
 
-def _keep_users_frames(first: traceback.TracebackException) -> None:
-    """Cut each traceback of a chain to its last frames, leaving out the mesh's own if it can."""
-    waiting = [first]
+def _keep_users_frames(first: traceback.TracebackException, raised: BaseException) -> None:
+    """Shorten each traceback of a chain, and continue it into the step or task that failed."""
+    waiting: list[tuple[Any, Any]] = [(first, raised)]
     while waiting:
-        told = waiting.pop()
-        frames = [frame for frame in told.stack if not frame.filename.startswith(_OWN_FOLDER)]
-        told.stack[:] = (frames or told.stack)[-TRACEBACK_FRAMES:]
-        waiting += filter(None, (told.__cause__, told.__context__, *(told.exceptions or ())))
+        told, error = waiting.pop()
+        if told is None:
+            continue
+        told.stack[:] = _telling_frames(told.stack)
+        if isinstance(error, StepFailed | TaskFailed):
+            recorded = str(getattr(error, "message", ""))
+            if (found := _TRACEBACK.search(recorded)) is not None:
+                what = "step" if isinstance(error, StepFailed) else "task"
+                note = f"\nThat {what} failed here:\n\n{recorded[found.start() :].rstrip()}"
+                told.__notes__ = [*(told.__notes__ or ()), note]
+        waiting += [(told.__cause__, error.__cause__), (told.__context__, error.__context__)]
+        if told.exceptions:
+            waiting += zip(told.exceptions, error.exceptions, strict=False)
+
+
+def _telling_frames(stack: traceback.StackSummary) -> list[traceback.FrameSummary]:
+    """Return the last frames that are not the worker's, and the user's last ones before them."""
+    frames = [frame for frame in stack if not frame.filename.startswith(_OWN_FOLDER)] or stack
+    users = [at for at, frame in enumerate(frames) if is_project_file(frame.filename)]
+    kept = {*users[-PROJECT_FRAMES:], *range(len(frames))[-TRACEBACK_FRAMES:]}
+    return [frames[at] for at in sorted(kept)]
 
 
 def _is_harmless(error: BaseException) -> bool:

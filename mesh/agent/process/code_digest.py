@@ -5,10 +5,10 @@ import hashlib
 import sys
 from pathlib import Path
 
+from mesh.agent.failures.project_files import INSTALLED
 from mesh.local.workers.agent_files import import_folder, split_target
 
 DIGEST_BYTES = 6
-INSTALLED = ("site-packages", "dist-packages")
 OWN_PACKAGES = ("mesh", "protocols")
 
 
