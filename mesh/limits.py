@@ -54,6 +54,8 @@ ITEMS_LIMIT = 1024 * 1024
 """Elements of lists and fields of objects, in all of one value: more floats than fit into it."""
 DURATION_LIMIT_MS = 2**40
 """Milliseconds in any duration that is asked for: 34 years."""
+PARTIAL_TEXT_BYTES = 128 * 1024
+"""How much of a stopped turn's answer is kept in its actor's memory."""
 DEFERRED_STEPS, DEFERRED_BYTES = 16, 64 * 1024
 """The memory steps that a turn of an actor can send together with its result."""
 SUMMARY_BYTES, ANNOTATED_MESSAGES = 4096, 4096

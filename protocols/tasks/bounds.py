@@ -283,6 +283,7 @@ class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
         abandoned: Why it is to be cancelled once `steered` is empty, if its own caller has left.
         left: The number and revision of the memory when it released the key.
         overtaken: How often it has got the key back with a memory that others had changed.
+        partial: The name of a list, and the encoded item that it gets if this turn is cancelled.
     """
 
     has_arrived: bool = False
@@ -305,6 +306,7 @@ class TurnState(msgspec.Struct, frozen=True, omit_defaults=True):
     abandoned: str | None = None
     left: tuple[int, int] | None = None
     overtaken: CountField = 0
+    partial: tuple[str, bytes] | None = None
 
 
 NO_TURN = TurnState()

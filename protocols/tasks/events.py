@@ -425,6 +425,8 @@ class TaskView(msgspec.Struct, frozen=True):
     unread: int = 0
     """How many messages it has accepted and not received."""
     is_mailbox_closed: bool = False
+    redrive_objection: str = ""
+    """Why its own history rules out a redrive. Lists leave it out."""
     undo_spent: Amounts = NOTHING
     sensitive: bytes = b""
     """The spans of its run's sensitive values in the input; see `mesh.sensitive_spans`."""

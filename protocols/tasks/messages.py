@@ -12,6 +12,7 @@ import msgspec
 from mesh.limits import (
     ANNOTATED_MESSAGES,
     DEFERRED_BYTES,
+    PARTIAL_TEXT_BYTES,
     SUMMARY_BYTES,
     TAG_NAME_LIMIT,
     TAG_VALUE_LIMIT,
@@ -97,6 +98,19 @@ class WorkflowProgress(msgspec.Struct, frozen=True, array_like=True):
     needed_version: CountField = 0
 
 
+class PartialAnswer(msgspec.Struct, frozen=True, array_like=True):
+    """An item that is appended to a list in an actor's memory if the reporting turn is cancelled.
+
+    Attributes:
+        item: The encoded item, or no bytes to withdraw the one that was reported before.
+        unless: The places of steps that make the item obsolete, if any of them was recorded.
+    """
+
+    name: TextField
+    item: Annotated[bytes, msgspec.Meta(max_length=PARTIAL_TEXT_BYTES + 1024)]
+    unless: Places
+
+
 class WorkflowReport(msgspec.Struct, frozen=True, array_like=True):
     """What an attempt at a workflow reports with its outcome.
 
@@ -110,6 +124,7 @@ class WorkflowReport(msgspec.Struct, frozen=True, array_like=True):
         parts: the parts of its stream that the leader does not have, as an encoded list.
         recording_us: how long the attempt did nothing but wait for its steps to be recorded.
         deferred: the encoded memory steps that are to be committed with the outcome.
+        partial: what a turn has streamed and not stored, if its handler wants that kept.
     """
 
     warnings: Annotated[tuple[TextField, ...], msgspec.Meta(max_length=WARNINGS_LIMIT)] = ()
@@ -121,6 +136,7 @@ class WorkflowReport(msgspec.Struct, frozen=True, array_like=True):
     parts: msgspec.Raw = NIL
     recording_us: CountField = 0
     deferred: Annotated[bytes, msgspec.Meta(max_length=DEFERRED_BYTES)] = b""
+    partial: PartialAnswer | None = None
 
 
 NO_TIME_MS = 1
@@ -283,6 +299,8 @@ class Outcome(msgspec.Struct, frozen=True, array_like=True):
         if report is not None:
             texts = (*report.warnings, *report.causes, report.objection)
             size += len(report.parts) + len(report.deferred) + sum(map(len, texts))
+            if report.partial is not None:
+                size += len(report.partial.item) + sum(map(len, report.partial.unless))
         return size
 
 

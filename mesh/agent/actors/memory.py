@@ -4,7 +4,8 @@ Each call is one step, whose operations the leader applies atomically. Only a re
 for one step takes several.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import count as count_from
 from typing import Any, NamedTuple
@@ -12,6 +13,7 @@ from typing import Any, NamedTuple
 import msgspec
 
 from mesh.agent.actors.memory_values import Value
+from mesh.agent.actors.partial_answer import PartialAnswer
 from mesh.agent.actors.turn import TurnSteps, split_list
 from mesh.agent.outcome import StepFailed
 from mesh.agent.records.fingerprints import of_values
@@ -98,7 +100,7 @@ class Memory:
         """
         start = max(-INDEX_LIMIT, min(typed("start", start, int), INDEX_LIMIT))
         wanted = INDEX_LIMIT if count is None else _count(count)
-        page = partial(_Operation, "range", _name(name), (), type=type)
+        page = partial(_Operation, "range", checked_name(name), (), type=type)
         if not wanted:
             return []
         items: list[Any]
@@ -123,8 +125,8 @@ class Memory:
 
         To read them in pages, give a `limit`, and the last name of the previous page as `after`.
         """
-        prefix = prefix if prefix == "" else _name(prefix)
-        last = [] if after == "" else [_name(after)]
+        prefix = prefix if prefix == "" else checked_name(prefix)
+        last = [] if after == "" else [checked_name(after)]
         wanted, pages = INDEX_LIMIT if limit is None else _count(limit), count_from()
         names: list[str] = []
         while (most := min(wanted - len(names), PAGE_ITEMS)) > 0:
@@ -157,28 +159,30 @@ class MemoryBatch:
 
     def get(self, name: str, default: Any = None, *, type: Any = None) -> "MemoryBatch":
         """Adds an operation that reads a value. `commit` returns the result."""
-        return self._add(_Operation("get", _name(name), type=type, default=default))
+        return self._add(_Operation("get", checked_name(name), type=type, default=default))
 
     def set(self, name: str, value: Any, *, sensitive: bool = False) -> "MemoryBatch":
         """Adds an operation that stores a value. Later changes to the object are not stored."""
-        return self._add(_Operation("set", _name(name), [Value.of(value, is_sensitive=sensitive)]))
+        return self._add(
+            _Operation("set", checked_name(name), [Value.of(value, is_sensitive=sensitive)])
+        )
 
     def delete(self, name: str) -> "MemoryBatch":
         """Adds an operation that deletes a value or a list."""
-        return self._add(_Operation("delete", _name(name)))
+        return self._add(_Operation("delete", checked_name(name)))
 
     def append(self, name: str, *items: Any, sensitive: bool = False) -> "MemoryBatch":
         """Adds an operation that appends items to a list. Later changes to them are not stored."""
         values = [Value.of(item, is_sensitive=sensitive) for item in items]
-        return self._add(_Operation("append" if items else "length", _name(name), values))
+        return self._add(_Operation("append" if items else "length", checked_name(name), values))
 
     def pop(self, name: str, default: Any = None, *, type: Any = None) -> "MemoryBatch":
         """Adds an operation that removes a list's last item. `commit` returns that item."""
-        return self._add(_Operation("pop", _name(name), type=type, default=default))
+        return self._add(_Operation("pop", checked_name(name), type=type, default=default))
 
     def length(self, name: str) -> "MemoryBatch":
         """Adds an operation that reads a list's length. `commit` returns the result."""
-        return self._add(_Operation("length", _name(name)))
+        return self._add(_Operation("length", checked_name(name)))
 
     def clear(self) -> "MemoryBatch":
         """Adds an operation that deletes all of the actor's values and lists."""
@@ -237,11 +241,51 @@ async def _apply(
     )._replace(is_sensitive=any(is_sensitive_type(each.type) for each in operations))
     body = _body_of(steps, operations)
     with steps.place(f"ctx.memory ({label})", is_harmless=is_read, page=page) as place:
-        results = await steps.take(Request(place, MEMORY, label, fingerprint, is_exact=True), body)
+        taking = steps.take(Request(place, MEMORY, label, fingerprint, is_exact=True), body)
+        if steps.partial is not None:
+            taking = _followed(steps.partial, place, operations, taking)
+        results = await taking
     return list(map(partial(_result_of, steps), operations, split_list(results)))
 
 
-def _body_of(steps: TurnSteps, operations: list[_Operation]) -> msgspec.Raw:
+async def _followed(
+    answer: PartialAnswer, place: str, operations: list[_Operation], step: Awaitable[msgspec.Raw]
+) -> msgspec.Raw:
+    """Awaits a step, and tells a partial answer what the step does to its list."""
+    writes = [each for each in operations if each.verb in WRITES and each.name in (answer.name, "")]
+    if not writes:
+        return await step
+    answer.unconfirmed.append(place)
+    results = await step
+    answer.unconfirmed.remove(place)
+    if all(each.verb == "append" for each in writes):  # Otherwise it rewrites earlier messages.
+        items = [msgspec.Raw(value.encoded) for each in writes for value in each.values]
+        answer.note_appended(answer.name, map(decode_value, items))
+    return results
+
+
+def note_replayed_append(memory: Memory, name: str, items: list[Any]) -> None:
+    """For integrations that pass over a recorded `Memory.append` without making the call."""
+    if (answer := memory._steps.partial) is not None:  # noqa: SLF001  # It is of this module.
+        answer.note_appended(name, items)
+
+
+def partial_report(steps: TurnSteps, parts: list[msgspec.Raw]) -> tuple[str, bytes, list[str]]:
+    """Returns the `WorkflowReport.partial` of an attempt that has yielded these parts."""
+    answer, item = steps.partial, b""
+    assert answer is not None, "its handler has keep_partial"
+    if text := answer.text_in(map(decode_value, parts)):
+        with suppress(Refused):  # The parts may spell a secret that none of them holds.
+            value = Value.of(
+                {"role": "assistant", "content": text},
+                is_sensitive=is_marked(steps.signature.output_schema),
+            )
+            item = bytes(_storing(steps)("append", value))
+    return answer.name, item, answer.unconfirmed
+
+
+def _storing(steps: TurnSteps) -> Callable[[str, Value], msgspec.Raw]:
+    """Returns a function that gives the value of an operation its mark, if it needs one."""
     schema, step_runner = steps.signature.input_schema, steps.step_runner
     marked = Marks(schema).texts(decode_value(step_runner.job.input)) if is_marked(schema) else []
     inherited = [value for _, value in values_at(step_runner.job.sensitive, step_runner.job.input)]
@@ -253,6 +297,11 @@ def _body_of(steps: TurnSteps, operations: list[_Operation]) -> msgspec.Raw:
         )
         return value.stored(is_sensitive=is_sensitive and verb in WRITES)
 
+    return stored
+
+
+def _body_of(steps: TurnSteps, operations: list[_Operation]) -> msgspec.Raw:
+    stored = _storing(steps)
     if sum(len(each.values) for each in operations if each.verb == "append") > PAGE_ITEMS:
         raise Refused("TooLarge", f"one step can append {PAGE_ITEMS} items: append fewer at a time")
     body = msgspec.msgpack.encode(
@@ -302,7 +351,8 @@ def _result_of(steps: TurnSteps, operation: _Operation, result: msgspec.Raw) -> 
     return items[0] if items else operation.default
 
 
-def _name(name: str) -> str:
+def checked_name(name: str) -> str:
+    """Returns a valid name for a value or a list, and raises `Refused` for any other text."""
     name = typed("name", name, str)
     if not 0 < len(name.encode()) <= NAME_BYTES or "\0" in name:
         raise Refused(

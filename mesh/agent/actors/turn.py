@@ -10,6 +10,7 @@ from typing import Any, Literal, NamedTuple
 
 import msgspec
 
+from mesh.agent.actors.partial_answer import PartialAnswer
 from mesh.agent.records.fingerprints import Fingerprint
 from mesh.agent.records.step_records import ACQUIRE, DONE, MEMORY, RELEASE, STEER
 from mesh.agent.signatures.signature import Signature
@@ -36,6 +37,11 @@ class ActorTerms(NamedTuple):
     busy: Busy = "queue"
     query: bool = False
     expire_ms: int = 0
+    keep_partial: str = ""
+
+    def declared(self) -> dict[str, Any]:
+        """Returns the terms for the schema. Only the worker needs `keep_partial`."""
+        return {name: value for name, value in self._asdict().items() if name != "keep_partial"}
 
 
 class TurnSteps(NamedTuple):
@@ -47,6 +53,7 @@ class TurnSteps(NamedTuple):
     options: Options
     overtaken: int = 0
     """For an undo step, what `StepRunner.overtaken` was when it was registered."""
+    partial: PartialAnswer | None = None
 
     def place(self, what: str, *, is_harmless: bool, page: int = 0) -> AbstractContextManager[str]:
         """Begins a step and gives its place. Each page of a long read needs a name of its own."""

@@ -18,7 +18,8 @@ from typing import TYPE_CHECKING, Any, ParamSpec, Self, TypeVar, overload
 
 import msgspec
 
-from mesh.agent.actors.memory import Memory, as_undo_step
+from mesh.agent.actors.memory import Memory, as_undo_step, partial_report
+from mesh.agent.actors.partial_answer import PARTIAL_SINCE, PartialAnswer
 from mesh.agent.actors.turn import ActorTerms, Turn, TurnSteps
 from mesh.agent.context.shared import Asking, Shared
 from mesh.agent.context.yielded_parts import Yielded
@@ -910,7 +911,12 @@ def forget_undo_steps(context: Steps) -> None:
 
 def begin_turn(context: Steps, terms: ActorTerms, signature: Signature) -> None:
     """Gives the context of a handler its actor, before the handler starts."""
-    context._turn = TurnSteps(terms, signature, context._workflow("actor"), Options())  # noqa: SLF001
+    step_runner, answer = context._workflow("actor"), None  # noqa: SLF001
+    if terms.keep_partial and step_runner.mesh_version >= PARTIAL_SINCE:
+        answer = PartialAnswer(terms.keep_partial)
+    elif terms.keep_partial and not step_runner.history.steps:  # A turn in mid-flight goes on.
+        raise Refused("OlderPeer", "keep_partial= works only after `mesh upgrade finalize`")
+    context._turn = TurnSteps(terms, signature, step_runner, Options(), partial=answer)  # noqa: SLF001
 
 
 def report_of(context: Steps, end: JobEnd) -> WorkflowReport | None:
@@ -921,9 +927,17 @@ def report_of(context: Steps, end: JobEnd) -> WorkflowReport | None:
     report = msgspec.structs.replace(
         run.report(), version=(end.workflow or WorkflowReport()).version
     )
-    yielded = context._parts  # noqa: SLF001
-    is_kept = end.status in ("away", "failed", "rejected", "spent") and not report.is_compensating
-    if is_kept and yielded is not None and (yielded.parts or progress.parts):
+    yielded, turn = context._parts, context._turn  # noqa: SLF001
+    if yielded is None or report.is_compensating:
+        return report
+    is_stopped_turn = turn is not None and end.status == "cancelled"
+    is_kept = is_stopped_turn or end.status in ("away", "failed", "rejected", "spent")
+    if turn is not None and turn.partial is not None and (is_kept or end.status == "ok"):
+        # A result may cross a cancellation. In mid-replay, an earlier attempt's report is better.
+        is_behind = turn.step_runner.history.has_unread or len(yielded.parts) < progress.parts
+        if not (is_stopped_turn and is_behind):
+            report = msgspec.structs.replace(report, partial=partial_report(turn, yielded.parts))
+    if is_kept and (yielded.parts or progress.parts):
         # All are sent, because any stored part may be of a step that has run again since.
         report = msgspec.structs.replace(report, parts=encode_value(yielded.parts))
     return report

@@ -7,9 +7,11 @@ from collections.abc import Callable
 from datetime import timedelta
 from typing import Any, TypeVar, get_args, overload
 
+from mesh.agent.actors.memory import checked_name
 from mesh.agent.actors.turn import ActorTerms, Busy
 from mesh.agent.context.steps import begin_turn
 from mesh.agent.signatures.signature import Signature
+from mesh.local.errors import Refused
 from mesh.local.options import typed
 from mesh.local.parsing.durations import retention_ms_of
 from mesh.local.values.sensitive import is_marked
@@ -61,9 +63,19 @@ class Actor:
     def handler(self, function: F, /) -> F: ...
 
     @overload
-    def handler(self, /, *, busy: Busy = "queue", **options: Any) -> Callable[[F], F]: ...
+    def handler(
+        self, /, *, busy: Busy = "queue", keep_partial: str | None = None, **options: Any
+    ) -> Callable[[F], F]: ...
 
-    def handler(self, function: Any = None, /, *, busy: Busy = "queue", **options: Any) -> Any:
+    def handler(
+        self,
+        function: Any = None,
+        /,
+        *,
+        busy: Busy = "queue",
+        keep_partial: str | None = None,
+        **options: Any,
+    ) -> Any:
         """Registers a workflow as a handler. Calls with the same key run one at a time, in order.
 
         One such call is a turn, and it holds the key like a lock while it runs.
@@ -74,6 +86,9 @@ class Actor:
                 ``"reject"`` it fails, and with ``"interrupt"`` it cancels that turn. With
                 ``"steer"`` it waits, but the running turn can call `Turn.steering` to handle the
                 waiting call's input itself. Both calls then get that turn's outcome.
+            keep_partial: The name of a list in the memory, such as ``"messages"``. If a turn is
+                cancelled or interrupted, the text that it has yielded and not stored there is
+                appended as ``{"role": "assistant", "content": text}``, before the next turn starts.
             **options: The options of `Agent.workflow`, except ``cache``.
 
         Raises:
@@ -83,7 +98,14 @@ class Actor:
         if busy not in get_args(Busy):
             choices = ", ".join(map(repr, get_args(Busy)))
             raise ValueError(f"actor {self.type}: busy must be one of {choices}, not {busy!r}")
-        return self._declared(function, self._terms._replace(busy=busy), options)
+        try:
+            name = "" if keep_partial is None else checked_name(keep_partial)
+        except (TypeError, Refused):
+            raise ValueError(
+                f"actor {self.type}: keep_partial must name a list in the actor's memory, such as "
+                f'"messages", not {keep_partial!r}'
+            ) from None
+        return self._declared(function, self._terms._replace(busy=busy, keep_partial=name), options)
 
     @overload
     def query(self, function: F, /) -> F: ...

@@ -187,6 +187,11 @@ class Skill:
         self.subscriptions: dict[tuple[str, str], dict[str, Any]] = {}
         self.reactions: dict[str, dict[str, Any]] = {}
         if actor is not None:
+            if actor.keep_partial and not self._terms.get("stream"):
+                raise TypeError(
+                    f"skill {name}: keep_partial= keeps what a stopped turn has streamed, so the "
+                    "handler has to `yield` its answer"
+                )
             self.function = as_turn(function, actor, lambda: self.signature)
         if actor is not None or per is not None:
             with suppress(NameError):  # A hint names a later class, so `declaration` checks it.
@@ -266,7 +271,7 @@ class Skill:
             _check_per(self.name, known["per"], schema)
         if self.actor is not None:
             check_key(self.name, self.actor, schema)
-            known["actor"] = self.actor._asdict()
+            known["actor"] = self.actor.declared()
         if self.subscriptions:
             known["subscriptions"] = list(self.subscriptions.values())
         for terms in self.reactions.values():

@@ -69,7 +69,9 @@ def checked_end(end: JobEnd) -> JobEnd:
         return _screened(end)
     except _HoldsSecret as error:
         found = error.args[1]
-    report = end.workflow and replace(end.workflow, version="", causes=[], parts=NIL, deferred=b"")
+    report = end.workflow and replace(
+        end.workflow, version="", causes=[], parts=NIL, deferred=b"", partial=None
+    )
     return _screened(replace(rejected(end, found), workflow=report))
 
 

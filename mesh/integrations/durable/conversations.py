@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 from mesh.agent import Refused
-from mesh.agent.actors.memory import OPERATIONS_LIMIT, Memory, MemoryBatch
+from mesh.agent.actors.memory import OPERATIONS_LIMIT, Memory, MemoryBatch, note_replayed_append
 from mesh.agent.records.step_records import DONE
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
@@ -59,6 +59,7 @@ class Transcript:
             if units.in_run() and step is not None and step.state == DONE:
                 # A framework puts the time into its messages, so a replay cannot compare them.
                 await step_runner.answered(step.place)
+                note_replayed_append(_memory(), self._name, messages)
             else:
                 await self._batch().append(self._name, *messages).commit()
 

@@ -250,7 +250,15 @@ def _dumped(messages: Sequence[ModelMessage]) -> list[Any]:
 
 
 def _loaded(stored: list[Any]) -> list[ModelMessage]:
-    return ModelMessagesTypeAdapter.validate_json(to_json(stored))
+    return ModelMessagesTypeAdapter.validate_json(to_json([*map(_native, stored)]))
+
+
+def _native(message: dict[str, Any]) -> dict[str, Any]:
+    """Converts what ``keep_partial=`` has appended. It gets a fixed time, so replays agree."""
+    if "kind" in message:
+        return message
+    parts = [{"part_kind": "text", "content": message["content"]}]
+    return {"kind": "response", "parts": parts, "timestamp": 0}
 
 
 def _open_calls(messages: list[ModelMessage]) -> dict[str, ToolCallPart]:
@@ -270,7 +278,7 @@ def _closed(call: ToolCallPart, text: str) -> ToolReturnPart:
 
 
 def _without_content(message: dict[str, Any], shorten: Shorten) -> dict[str, Any] | None:
-    if message["kind"] != "request":
+    if message.get("kind") != "request":
         return None
     message = deepcopy(message)
     for part in message["parts"]:

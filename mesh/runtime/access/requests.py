@@ -31,7 +31,7 @@ LONG_POLLS = frozenset({"outcome", "parts", "blob.fetch", "board.changes"})
 """The verbs that mostly wait, and so do not count as being worked on."""
 LARGE_READS = frozenset(
     {"outcome", "parts", "task", "why", "steps", "tasks", "questions", "actors.show", "blob.read"}
-    | {"board.get", "board.scan", "board.search"}
+    | {"actors.items", "board.get", "board.scan", "board.search"}
 )
 """The verbs whose answer is dropped if its connection has no room, and is asked for again later.
 

@@ -155,6 +155,7 @@ RULES = {
     "publish": Rule(_publish, "topic events traceparent", writes=True, has_values=True),
     "actors.list": Rule(_actors, "actor limit after without"),
     "actors.show": Rule(_actor, "actor key space after"),
+    "actors.items": Rule(_actor, "actor key space name before limit"),
     "board.get": Rule(board.get, None),
     "board.scan": Rule(board.scan, None),
     "board.changes": Rule(board.changes, None),

@@ -26,6 +26,8 @@ QUEUE_SHOWN, NAMES_SHOWN, ITEMS_SHOWN = 20, 50, 5
 """How many waiting turns, names in the memory, and last items of each list are shown."""
 SHOWN_BYTES = 4096
 """Of a larger value or item, only the size is shown."""
+PAGE_ITEMS, ITEM_BYTES = 100, 256 * 1024
+"""The items in one page of a list, and the size above which only an item's size is given."""
 SCANNED_BYTES = 4 * 1024 * 1024
 """A preview ends with the name at which it has read this much."""
 
@@ -80,6 +82,23 @@ class ActorDetails(msgspec.Struct, frozen=True, array_like=True):
     queue: Annotated[tuple[NameField, ...], msgspec.Meta(max_length=QUEUE_SHOWN)]
     memory: Annotated[tuple[Preview, ...], msgspec.Meta(max_length=NAMES_SHOWN)]
     has_more: bool
+
+
+class ReadItems(msgspec.Struct, frozen=True, array_like=True, tag="actors.items"):
+    """Asks for the items of a list in an actor's memory before an index, or for its last ones."""
+
+    address: AddressField
+    name: KeyField
+    before: CountField | None
+    limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_ITEMS)]
+
+
+class ItemPage(msgspec.Struct, frozen=True, array_like=True):
+    """The items of a list from the index `first`, in the form of `Preview.values`."""
+
+    first: CountField
+    length: CountField
+    values: Annotated[tuple[bytes | int | None, ...], msgspec.Meta(max_length=PAGE_ITEMS)]
 
 
 class DeleteActor(msgspec.Struct, frozen=True, array_like=True, tag="actors.delete"):
@@ -149,6 +168,26 @@ def show_actor(partition: Partition, asked: ShowActor) -> ActorDetails:
     return ActorDetails(actor, queue, tuple(previews), len(previews) < len(entries))
 
 
+def read_items(partition: Partition, asked: ReadItems) -> ItemPage:
+    """Return one page of a list. A list that does not exist is empty.
+
+    Raises:
+        Refused: UnknownActor, or InvalidMemory if the name holds a value.
+    """
+    actors = partition.actors
+    actor = actors.get(_visible(asked.address))
+    length = Memory(actors, actor).length(asked.name)
+    first = length if asked.before is None else min(asked.before, length)
+    values: list[bytes | int | None] = []
+    scanned = 0
+    while first and len(values) < asked.limit and scanned < SCANNED_BYTES:
+        first -= 1
+        for item in Memory(actors, actor).range(asked.name, first, 1):
+            scanned += len(item)
+            values.append(_shown(bytes(item), ITEM_BYTES))
+    return ItemPage(first, length, tuple(reversed(values)))
+
+
 def delete_actor(
     cleaning: Cleaning, partition: Partition, asked: DeleteActor, now: Now
 ) -> ActorDeleted:
@@ -180,10 +219,10 @@ def require_idle(address: Address, actor: Actor) -> None:
         )
 
 
-def _shown(value: bytes) -> bytes | int | None:
+def _shown(value: bytes, most: int = SHOWN_BYTES) -> bytes | int | None:
     if value.startswith(SENSITIVE_PREFIX):
         return None
-    return value if len(value) <= SHOWN_BYTES else len(value)
+    return value if len(value) <= most else len(value)
 
 
 def _visible(fields: AddressField) -> Address:

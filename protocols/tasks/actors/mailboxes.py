@@ -16,17 +16,20 @@ Invariants:
 
 import heapq
 from collections.abc import Callable
+from contextlib import suppress
 
 import msgspec
 from msgspec.structs import replace
 
+from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Now
 from protocols.tasks.actors.cleaning import Cleaning
+from protocols.tasks.actors.memory import Memory
 from protocols.tasks.bounds import Address, Turn
 from protocols.tasks.lifecycle.addressing import chain_below
 from protocols.tasks.lifecycle.attempts import Attempts
 from protocols.tasks.lifecycle.outcomes import Outcomes, told_of
-from protocols.tasks.messages import ACQUIRE, DONE, RELEASE
+from protocols.tasks.messages import ACQUIRE, DONE, RELEASE, MemoryOperation
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Gate
@@ -278,7 +281,7 @@ class Mailboxes(Part):
     def _depart(self, task: Task, actor: Actor) -> None:
         self._dequeue(task, actor)
         actor.turns -= 1
-        self._gate.note_turn(task, has_arrived=False, holds_key=False)
+        self._gate.note_turn(task, has_arrived=False, holds_key=False, partial=None)
 
     def _dequeue(self, task: Task, actor: Actor) -> None:
         if task.turn.ticket:
@@ -325,15 +328,25 @@ class Mailboxes(Part):
         """Pass the key on. Return False, with nothing changed, if the next turn is not loaded."""
         actors = self._partitions.change(task.partition).actors
         if not actor.queued:
+            self._keep_partial(task, actor)
             actor.holder = ""
             return True
         (first,) = actors.waiting(turn_in(task).address, 1)
         following = self._load(first, task, now, can_wait=True)
         if following is not None:
             self._handovers += 1
+            self._keep_partial(task, actor)
             self._dequeue(following, actor)
             self._grant(following, actor, now)
         return following is not None
+
+    def _keep_partial(self, task: Task, actor: Actor) -> None:
+        """Append the partial answer of a cancelled holder, which is about to pass its key on."""
+        if task.turn.partial is not None and task.state == CANCELLED:
+            name, item = task.turn.partial
+            memory = Memory(self._partitions.change(task.partition).actors, actor)
+            with suppress(Refused):  # The name holds a value, and not a list.
+                memory.apply([MemoryOperation("append", name, (msgspec.Raw(item),))])
 
     def _grant(self, task: Task, actor: Actor, now: Now) -> None:
         actor.holder = task.id

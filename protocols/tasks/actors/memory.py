@@ -90,7 +90,7 @@ class Memory:
             case "get":
                 return self.get(name)
             case "length":
-                return self._entry_of_kind(name, is_list=True).length
+                return self.length(name)
             case "range":
                 return self.range(name, operation.start, operation.count)
             case "names":
@@ -121,6 +121,10 @@ class Memory:
             return []
         self._count(1, len(value))
         return [msgspec.Raw(value)]
+
+    def length(self, name: str) -> int:
+        """Return the number of items in a list."""
+        return self._entry_of_kind(name, is_list=True).length
 
     def range(self, name: str, start: int, count: int) -> list[msgspec.Raw]:
         """Return as many items of a list as a step may read. A negative start is from the end."""

@@ -2,6 +2,9 @@
 
 A step's effect and its record are one commit, so the effect happens exactly once. A step that
 cannot be carried out is recorded as failed, so that a replay sees the same error.
+
+A turn's partial answer is no step. Its attempts report it, and `Mailboxes` appends it in the commit
+that passes on the key of a cancelled turn. Any change that the turn makes to that list discards it.
 """
 
 from typing import Annotated
@@ -14,11 +17,21 @@ from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.actors.mailboxes import Mailboxes, acquired, turn_in
 from protocols.tasks.actors.memory import INVALID, READS, Memory
-from protocols.tasks.messages import ACQUIRE, DONE, MEMORY, OPEN, RELEASE, Operations, Step
+from protocols.tasks.messages import (
+    ACQUIRE,
+    DONE,
+    MEMORY,
+    OPEN,
+    RELEASE,
+    Operations,
+    PartialAnswer,
+    Step,
+)
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.rows.tables import UNREADABLE
+from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.skills.sensitive_schemas import SENSITIVE_VALUE
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import body_of, busy
@@ -26,6 +39,7 @@ from protocols.tasks.state.task import FAILED, Task, steps_of
 from protocols.wire import encode
 
 _deferred = msgspec.msgpack.Decoder(Annotated[list[Step], msgspec.Meta(max_length=DEFERRED_STEPS)])
+PARTIAL = "protocols.tasks.bounds.TurnState:partial"
 OVERWRITES = ("set", "delete", "pop", "clear")
 FINGERPRINT_BYTES = 512
 """The longest fingerprint that messages can carry."""
@@ -105,6 +119,15 @@ class TurnSteps:
             self._store.steps_bytes += steps.size - before
         return ""
 
+    def note_partial(self, task: Task, partial: PartialAnswer) -> None:
+        """Remember what is to be kept of a turn's answer if the turn is cancelled."""
+        if not (task.turn.has_arrived and self._store.version.allows(PARTIAL)):
+            return
+        recorded = steps_of(task).by_place
+        is_valid = partial.item and fault_of(None, msgspec.Raw(partial.item)) is None
+        is_kept = is_valid and not any(place in recorded for place in partial.unless)
+        self._gate.note_turn(task, partial=(partial.name, partial.item) if is_kept else None)
+
     def _apply(self, task: Task, operations: Operations, now: Now) -> list[object]:
         reads = [operation.verb in READS for operation in operations]
         if not (all(reads) or task.turn.holds_key):
@@ -138,6 +161,11 @@ class TurnSteps:
         results = Memory(self._partitions.change(task.partition).actors, actor).apply(operations)
         if not all(reads):
             self._mailboxes.save(task, actor, now)
+        if (partial := task.turn.partial) and any(
+            each.verb == "clear" or (each.name == partial[0] and each.verb not in READS)
+            for each in operations
+        ):
+            self._gate.note_turn(task, partial=None)
         has_read = any(reads) or any(operation.verb == "pop" for operation in operations)
         if has_read and task.turn.holds_key and not task.turn.has_read:
             self._gate.note_turn(task, has_read=True)

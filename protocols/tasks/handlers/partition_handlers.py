@@ -50,6 +50,7 @@ from protocols.wire import TEXT_LIMIT, encode
 Request = (
     administration.ListActors
     | administration.ShowActor
+    | administration.ReadItems
     | administration.DeleteActor
     | tokens.RegisterToken
     | tokens.RevokeTokens
@@ -137,6 +138,8 @@ class PartitionHandlers:
                 return administration.list_actors(partition, request)
             case administration.ShowActor():
                 return administration.show_actor(partition, request)
+            case administration.ReadItems():
+                return administration.read_items(partition, request)
             case administration.DeleteActor():
                 return administration.delete_actor(self._cleaning, partition, request, now)
             case tokens.RegisterToken():

@@ -54,6 +54,7 @@ from protocols.tasks.messages import (
     MoveJobs,
     Outcome,
     Parked,
+    PartialAnswer,
     Progress,
     Rejected,
     Results,
@@ -122,6 +123,9 @@ class ActorMemory(Protocol):
 
     def commit_deferred(self, task: Task, encoded: bytes, now: Now) -> str:
         """Carry out and record the steps that came with an outcome. Return what failed, or ""."""
+
+    def note_partial(self, task: Task, partial: PartialAnswer) -> None:
+        """Remember what is to be kept of a turn's answer if the turn is cancelled."""
 
 
 class Attempts:
@@ -411,6 +415,7 @@ class Attempts:
                 attempt.is_over = True
                 self._exclusion.heard_end(task, attempt.number, outcome.seen)
             if task.state in FINISHED:
+                self._take_last_report(task, attempt, outcome, now)
                 self._stopped(task, attempt if has_stopped else None)
                 continue
             if attempt is task.current:
@@ -444,6 +449,14 @@ class Attempts:
         mark = self._outbox.mark()
         self._outbox.send(link, ResultsAck((message.batch,)))
         self._outbox.rests_on(mark, *partitions)
+
+    def _take_last_report(self, task: Task, attempt: Attempt, outcome: Outcome, now: Now) -> None:
+        """Keep what a turn had streamed when it was stopped, unless its key has passed on."""
+        report, is_last = outcome.workflow, attempt.number == task.attempts
+        if report is not None and task.turn.holds_key and is_last and attempt.status == "cancelled":
+            self._workflows.store_parts(task, report, now, is_whole=False)
+            if report.partial is not None:
+                self.actor_memory.note_partial(task, report.partial)
 
     def _stopped(self, task: Task, attempt: Attempt | None) -> None:
         """Note that the handler of an ended turn no longer runs, so that the next one may start."""
@@ -555,6 +568,8 @@ class Attempts:
         deferred = b"" if outcome.workflow is None else outcome.workflow.deferred
         if deferred and (failure := self.actor_memory.commit_deferred(task, deferred, now)):
             outcome = Outcome(task.id, attempt.number, "rejected", NIL, 0, "InvalidStep", failure)
+        if outcome.workflow is not None and outcome.workflow.partial is not None:
+            self.actor_memory.note_partial(task, outcome.workflow.partial)
         if outcome.error_message and task.steps is not None:
             message = redacted(outcome.error_message, task, self._store.tasks, self._catalogue)
             outcome = msgspec.structs.replace(outcome, error_message=message)

@@ -46,6 +46,8 @@ from protocols.tasks.state.task import (
 
 STEP_ERRORS = ("StepFailed", "TaskFailed", "Unanswered")
 """Kinds of errors that only a failed step raises."""
+FORESEEN_STEPS = 1000
+"""A longer history is examined only by a redrive itself, and not by a view of its task."""
 ADVICE = "submit it as a new task"
 CUT_SHORT = (LOST, CRASHED, CANCELLED, "timeout")
 """The statuses of an attempt that could not record the step which it was running."""
@@ -100,11 +102,7 @@ class Plan:
         if task in self.entries:
             return
         self._awaited = {}
-        if shared := task.envelope.stands_for:
-            raise Objection(
-                f"it is a placeholder for the shared task {shared}: redrive that task, or its own "
-                "caller"
-            )
+        _check_no_placeholder(task)
         is_workflow = task.envelope.is_workflow and task.envelope.skill != PEOPLE
         retries_undo = has_undo_left(task)
         if not (task.state == DEAD or (task.state == FAILED and is_workflow) or retries_undo):
@@ -167,11 +165,7 @@ class Plan:
 
     def _go_on(self, task: Task, added: dict[Task, Redriven], path: tuple[Task, ...]) -> None:
         """Plan the redrive of the last task in `path`, a chain of callers."""
-        if task.turn.joined:
-            raise Objection(
-                f"this call was merged into the actor's turn {task.turn.joined} by steering: "
-                "redrive that one"
-            )
+        _check_not_joined(task)
         _check_whole(task)
         dropped: list[str] = []
         resumed: list[str] = []
@@ -255,6 +249,38 @@ def _has_taken_over_key(child: Task, step: StepSnapshot, caller: Task) -> bool:
     """Return whether a step's child has given way to another task with the same key and id."""
     is_newer = child.accepted_wall > step.begun_wall_ns > 0
     return bool(child.key) and (is_newer or child.partition != caller.partition)
+
+
+def own_objection(task: Task) -> str:
+    """Return why a failed task cannot be redriven, as far as it alone shows that, or ""."""
+    if task.state not in (DEAD, FAILED):
+        return ""
+    try:
+        _check_no_placeholder(task)
+        _check_not_joined(task)
+        _check_whole(task)
+        steps = task.steps if task.envelope.is_workflow else None
+        if steps is not None and len(steps) <= FORESEEN_STEPS and not has_undo_left(task):
+            steps_to_retry(task, steps)
+    except Objection as objection:
+        return str(objection)
+    return ""
+
+
+def _check_no_placeholder(task: Task) -> None:
+    if shared := task.envelope.stands_for:
+        raise Objection(
+            f"it is a placeholder for the shared task {shared}: redrive that task, or its own "
+            "caller"
+        )
+
+
+def _check_not_joined(task: Task) -> None:
+    if task.turn.joined:
+        raise Objection(
+            f"this call was merged into the actor's turn {task.turn.joined} by steering: "
+            "redrive that one"
+        )
 
 
 def _check_whole(task: Task) -> None:

@@ -33,7 +33,7 @@ from protocols.tasks.skill_specs import fault_of
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.resident_tasks import ResidentTasks
 from protocols.tasks.state.steps import is_undo
-from protocols.tasks.state.task import CRASHED, LOST, OK, Attempt, Task, steps_of
+from protocols.tasks.state.task import CRASHED, LOST, OK, UNFINISHED, Attempt, Task, steps_of
 
 RAISED = ("failed", "rejected", SPENT)
 """The statuses of an attempt whose handler raised an error."""
@@ -70,7 +70,7 @@ class WorkflowOutcomes:
                     task, now, failed_attempt=attempt.number, causes=report.causes,
                     objection=report.objection,
                 )  # fmt: skip
-                self._store_parts(task, report, now, is_whole=False)
+                self.store_parts(task, report, now, is_whole=False)
             return False
         if report is not None and outcome.status == COMPENSATED:
             attempt.status, attempt.is_over = COMPENSATED, True
@@ -124,7 +124,7 @@ class WorkflowOutcomes:
             )
         # The request to record its first step may have been lost. It then resumes at once.
         steps = task.steps = steps_of(task)
-        self._store_parts(task, report, now, is_whole=True)
+        self.store_parts(task, report, now, is_whole=True)
         # A step that the handler waits for may have ended without the handler seeing it.
         unseen = frozenset(awaited).intersection(steps.by_place).difference(steps.open)
         seen = len(steps.ended)
@@ -133,7 +133,7 @@ class WorkflowOutcomes:
         self._outcomes.update(task, now, seen=seen + 1)
         self._outcomes.put_away(task, awaited, now)
 
-    def _store_parts(self, task: Task, report: WorkflowReport, now: Now, *, is_whole: bool) -> None:
+    def store_parts(self, task: Task, report: WorkflowReport, now: Now, *, is_whole: bool) -> None:
         """Keep what a workflow has yielded, for readers who come while no attempt runs.
 
         Unless `is_whole`, the attempt may have ended before it had replayed all stored parts.
@@ -155,7 +155,10 @@ class WorkflowOutcomes:
             return
         before = steps.size
         steps.put_parts(first, parts)
-        self._store.steps_bytes += steps.size - before
+        if task.state in UNFINISHED:
+            self._store.steps_bytes += steps.size - before
+        else:  # It is a stopped turn, whose steps count among its retained bytes.
+            task.size += steps.size - before
         record = StepsRecorded(now.wall_ns, task.id, (), first_part=first, parts=parts)
         self._outbox.record(task, record)
 

@@ -17,7 +17,7 @@ from protocols.tasks.events import (
     StepView,
     TaskView,
 )
-from protocols.tasks.lifecycle.redrive_plan import has_undo_left
+from protocols.tasks.lifecycle.redrive_plan import has_undo_left, own_objection
 from protocols.tasks.messages import (
     ASK,
     INPUT_LIMIT,
@@ -134,6 +134,7 @@ class Queries:
             view,
             children=children,
             input=bytes(task.input) if has_input else b"",
+            redrive_objection=own_objection(task),
             requires=task.envelope.requires,
             bid_limits=task.envelope.bid_limits,
             breakers=tuple(views_of(self._breakers, view.skill, now.monotonic_ns)),

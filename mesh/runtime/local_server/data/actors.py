@@ -1,4 +1,4 @@
-"""The requests ``actors.list``, ``actors.show`` and ``actors.delete``."""
+"""The requests ``actors.list``, ``actors.show``, ``actors.items`` and ``actors.delete``."""
 
 import heapq
 from collections.abc import Callable
@@ -13,16 +13,20 @@ from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.views.core_views import seconds
 from mesh.runtime.local_server.views.step_masks import decoded
+from protocols.errors import Refused
 from protocols.tasks.actors.administration import (
     PAGE_ACTORS,
+    PAGE_ITEMS,
     ActorDeleted,
     ActorDetails,
     ActorPage,
     AddressField,
     DeleteActor,
+    ItemPage,
     ListActors,
     PrefixesField,
     Preview,
+    ReadItems,
     ShowActor,
     require_idle,
 )
@@ -31,7 +35,7 @@ from protocols.tasks.ids import partition_of
 from protocols.tasks.lifecycle.addressing import hint_of
 from protocols.tasks.messages import KeyField, LedField
 from protocols.tasks.rows.actor_rows import Actor
-from protocols.wire import NameField
+from protocols.wire import CountField, NameField
 
 SPARE_ACTORS = 32
 """Each partition is asked for its share of a page and this many more, as the shares vary."""
@@ -57,6 +61,12 @@ class _Show(_One):
     after: KeyField = ""
 
 
+class _Items(_One, kw_only=True):
+    name: KeyField
+    before: CountField | None = None
+    limit: Annotated[int, msgspec.Meta(ge=1, le=PAGE_ITEMS)] = PAGE_ITEMS
+
+
 class ActorService:
     """Passes requests about actors to the leaders of their partitions."""
 
@@ -65,7 +75,12 @@ class ActorService:
 
     def verbs(self) -> dict[str, Callable[[Any], Any]]:
         """Return the method that answers each request, by its name."""
-        return {"actors.list": self.page, "actors.show": self.show, "actors.delete": self.delete}
+        return {
+            "actors.list": self.page,
+            "actors.show": self.show,
+            "actors.items": self.items,
+            "actors.delete": self.delete,
+        }
 
     async def page(self, arguments: Any) -> dict[str, Any]:
         """Return the next actors of all partitions, in the order of type and key."""
@@ -101,6 +116,17 @@ class ActorService:
             "next": details.memory[-1].name if details.has_more and details.memory else None,
         }
 
+    async def items(self, arguments: Any) -> dict[str, Any]:
+        """Return the last items of a list in an actor's memory, or those before an index."""
+        asked = checked(arguments, _Items)
+        if not self._leaders.understand("actors.items"):
+            text = "an actor's lists can be read in full only after `mesh upgrade finalize`"
+            raise Refused("OlderPeer", text)
+        address, partition = await self._locate(asked)
+        request = ReadItems(address, asked.name, asked.before, asked.limit)
+        page = await self._leaders.ask(partition, request, ItemPage, is_write=False)
+        return {"first": page.first, "length": page.length, "items": [*map(_value, page.values)]}
+
     async def delete(self, arguments: Any) -> dict[str, Any]:
         """Delete an idle actor, and return it as it was."""
         address, partition, details = await self._read(checked(arguments, _One), None)
@@ -109,9 +135,12 @@ class ActorService:
         await self._leaders.ask(partition, request, ActorDeleted, is_write=True)
         return _row(address, details.actor)
 
-    async def _read(self, asked: _One, after: str | None) -> tuple[Address, int, ActorDetails]:
+    async def _locate(self, asked: _One) -> tuple[Address, int]:
         address = Address(asked.actor, str(asked.key), asked.space)
-        partition = partition_of(hint_of(address), await self._leaders.count())
+        return address, partition_of(hint_of(address), await self._leaders.count())
+
+    async def _read(self, asked: _One, after: str | None) -> tuple[Address, int, ActorDetails]:
+        address, partition = await self._locate(asked)
         request = ShowActor(address, after)
         details = await self._leaders.ask(partition, request, ActorDetails, is_write=False)
         return address, partition, details

@@ -432,6 +432,7 @@ class Views:
         return {
             **self.task(view),
             "input": without_inputs(masked(decoded(msgspec.Raw(view.input)), schema), view),
+            **({"redrive_objection": view.redrive_objection} if view.redrive_objection else {}),
             "requires": list(view.requires),
             "max_cost": None if max_cost is None else max_cost / 1_000_000,
             "min_confidence": min_confidence / 1_000_000 or None,

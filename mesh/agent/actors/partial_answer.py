@@ -1,0 +1,58 @@
+"""What a turn has streamed and not stored, for a handler with ``keep_partial=``.
+
+A cancelled handler can record no step. So each attempt that ends without a result reports this
+text, and the leader appends it if the turn is cancelled (`protocols/tasks/actors/turn_steps.py`).
+"""
+
+from collections.abc import Iterable
+from typing import Any
+
+from mesh.limits import PARTIAL_TEXT_BYTES
+from mesh.local.values.chat_messages import messages_of
+
+PARTIAL_SINCE = 9
+"""The mesh version whose leaders keep partial answers."""
+
+
+class PartialAnswer:
+    """Follows what one attempt appends to the list `name`.
+
+    Attributes:
+        unconfirmed: The places of its changes to that list whose outcome it has not learnt.
+    """
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.unconfirmed: list[str] = []
+        self._appended: list[Any] = []
+
+    def note_appended(self, name: str, items: Iterable[Any]) -> None:
+        """Takes plain items that the turn has added to one of its lists."""
+        if name == self.name:
+            self._appended += items
+
+    def text_in(self, parts: Iterable[Any]) -> str:
+        """Returns the text of a stream that follows the answers which the turn has stored.
+
+        That is nothing while a stored tool call lacks its result, because providers refuse a
+        message between the two.
+        """
+        text = "".join(part for part in parts if isinstance(part, str))
+        open_calls = 0
+        for message in (each for item in self._appended for each in messages_of(item)):
+            for part in message["parts"]:
+                if part["type"] == "tool_call":
+                    open_calls += 1
+                elif part["type"] == "tool_call_response":
+                    open_calls = max(0, open_calls - 1)  # An earlier turn may have made the call.
+                elif part["type"] == "text" and message["role"] == "assistant":
+                    text = _after(text, part["content"].strip())
+        if open_calls:
+            return ""
+        return text.strip().encode()[:PARTIAL_TEXT_BYTES].decode(errors="ignore")
+
+
+def _after(text: str, stored: str) -> str:
+    if stored.startswith(text.strip()):  # The handler may store an answer before it streams it.
+        return ""
+    return text.partition(stored)[2] if stored and stored in text else text
