@@ -36,6 +36,8 @@ class KeyState(msgspec.Struct, array_like=True):
             is raised. It is 0 once the level has been there.
         cause: The cause of the change that is due. A delete may be collected before its task.
         has_failed: Its last task is a dead letter, whose redrive needs this row.
+        was_removed: A delete or an expiry was seen while the recorded version was awaited. Its
+            tombstone may be collected before that wait ends.
     """
 
     extent: Extent = Extent()
@@ -48,6 +50,7 @@ class KeyState(msgspec.Struct, array_like=True):
     below_ms: int = 0
     cause: bytes = b""
     has_failed: bool = False
+    was_removed: bool = False
 
 
 def observe(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: Where) -> None:
@@ -66,6 +69,12 @@ def observe(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: W
         _record(state, version, terms, where)
 
 
+def note_removal(state: KeyState, version: KeyVersion) -> None:
+    """Remember that a key was deleted or has expired, although it cannot be judged yet."""
+    if not (version.digest or version.is_in_doubt) and _is_later(state, version):
+        state.was_removed = True
+
+
 def goes_back(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: Where) -> bool:
     """Return whether a state from before the handled version would get a task."""
     if version.is_new or not state.handled:
@@ -76,7 +85,7 @@ def goes_back(state: KeyState, version: KeyVersion, terms: ReactionTerms, where:
 
 
 def _record(state: KeyState, version: KeyVersion, terms: ReactionTerms, where: Where) -> None:
-    state.extent = version.extent
+    state.extent, state.was_removed = version.extent, False
     if not version.digest:
         state.below_ms = 0
         state.is_due = terms.deletes and bool(state.recent and state.recent[-1])
@@ -106,16 +115,20 @@ def note_cause(state: KeyState, version: KeyVersion, link: Link, was_due: bool) 
 def start(state: KeyState, version: KeyVersion, terms: ReactionTerms, task: str) -> None:
     """Record that a version has got its task."""
     state.handled, state.task, state.is_running, state.is_due = version.digest, task, True, False
-    state.extent, state.has_failed = version.extent, False
+    state.extent, state.has_failed, state.was_removed = version.extent, False, False
     state.recent = (*state.recent, version.digest)[-RECENT_LIMIT:]
     state.below_ms, state.cause = _below_ms(version, terms.above), b""
 
 
 def _is_from_before(state: KeyState, version: KeyVersion) -> bool:
     """Return whether a key is only missing, or back at a version that has had its task."""
-    if version.is_new or version.extent.expired_ms > state.extent.expired_ms:
+    if _is_later(state, version):
         return False
-    return not version.digest or version.digest in state.recent
+    return version.digest in state.recent if version.digest else not state.was_removed
+
+
+def _is_later(state: KeyState, version: KeyVersion) -> bool:
+    return version.is_new or version.extent.expired_ms > state.extent.expired_ms
 
 
 def _stays_above(state: KeyState, version: KeyVersion, above: float | None) -> bool:

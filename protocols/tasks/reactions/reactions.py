@@ -27,7 +27,14 @@ from protocols.tasks.options import TaskSpec
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.versions import Versions
-from protocols.tasks.reactions.key_state import KeyState, goes_back, note_cause, observe, start
+from protocols.tasks.reactions.key_state import (
+    KeyState,
+    goes_back,
+    note_cause,
+    note_removal,
+    observe,
+    start,
+)
 from protocols.tasks.reactions.share import REACTIONS, ReactionProgress, Share, partition_of_key
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.index import BY_STATE
@@ -251,6 +258,7 @@ class Reactions(Feeder[Share]):
         share.behind.pop(key, None)
         if is_behind := self._is_behind(share, state, version, now.monotonic_ns):
             self._retry_later(share, key, now.monotonic_ns)
+            note_removal(state, version)
         else:
             was_due = state.is_due
             observe(state, version, share.terms, share.where)

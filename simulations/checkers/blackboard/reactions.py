@@ -105,8 +105,20 @@ class ReactionsFollowTheBoard:
             self._wait(world)
 
     def _wait(self, world: World) -> None:
-        world.run_until(partial(self._is_handled, world), PATIENCE_NS, SECOND_NS // 2)
+        is_handled = partial(self._is_handled, world)
+        world.run_until(is_handled, PATIENCE_NS, SECOND_NS // 2)
+        if lost := self._awaited_peers(world):
+            for peer in lost:
+                world.revoke(world.homes[0], peer)
+            world.run_until(is_handled, PATIENCE_NS, SECOND_NS // 2)
         self.finish(world)
+
+    def _awaited_peers(self, world: World) -> list[SimulatedPeer]:
+        """Return the lost peers that an operator must revoke, because a write may be only there."""
+        missed = {key for _, key, _ in self._history(world).missed(_board(world))}
+        if not missed or missed - {write.key for _, write in self._writes if write.is_at_risk}:
+            return []
+        return [peer for peer in world.peers if peer.is_gone and peer.peer not in world.revoked]
 
     def _is_handled(self, world: World) -> bool:
         peers = [peer for peer in world.members if peer.core is not None]

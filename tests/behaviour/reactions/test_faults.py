@@ -137,6 +137,28 @@ def test_a_handler_waits_for_its_entry_unless_that_is_lost(dropped, monkeypatch,
         assert set(seen) == {(1, None if is_lost else 1)}
 
 
+def test_a_delete_is_handled_even_if_it_is_collected_while_a_lost_write_is_awaited(
+    dropped, monkeypatch
+):
+    monkeypatch.setattr(reactions, "LOST_NS", 60 * SECOND_NS)
+    agent, seen = watching(deletes=True)
+    with TokenMesh(agents=agent) as mesh:
+        put(mesh, 1)
+        settled(mesh)
+        dropped.update((Push, Delta))
+        put(mesh, 2, "peer-3")
+        settled(mesh)
+        assert values(seen)[2]
+        mesh.kill("peer-3")
+        dropped.clear()
+        assert mesh.world.revoke(mesh.world.peers[0], mesh.world.peers[2])
+        mesh.run(5)
+        for key in KEYS:
+            mesh.client.board.delete(f"jobs/{key}")
+        mesh.run(200)
+    assert values(seen)[None] == 12
+
+
 def test_a_level_fires_again_if_the_writes_that_had_raised_it_are_lost(dropped):
     agent, seen = watching(above=2)
     with TokenMesh(agents=agent) as mesh:
