@@ -31,6 +31,7 @@ INTRODUCED: dict[str, int] = {
     "events.search": 9,
     "events.found": 9,
     "blobs.take-copy:is_routine": 9,
+    "board.generation-in-epoch": 9,
     "board.receipts": 9,
     "board.store": 9,
     "board.store-holds": 9,

@@ -103,8 +103,9 @@ def make_machines(
     )
     rows, standby = partitions.rows, partitions.standby_has
     board = Blackboard(
-        keyring, credential, settings.board, four, trust, compile_schema, version, board_store
-    )
+        keyring, credential, settings.board, four, trust, compile_schema, version, board_store,
+        settings.disk_epoch,
+    )  # fmt: skip
     return Machines(
         gossip,
         Auction(keyring.peer, settings.auction, two, entropy, boot, version),

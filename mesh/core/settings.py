@@ -23,3 +23,5 @@ class CoreSettings(msgspec.Struct, frozen=True):
     tasks_on_partitions: bool = True
     """False makes the partitions unreachable for tasks, and leaves their rows to a simulation."""
     software: Software = Software()
+    disk_epoch: int = 0
+    """Changes whenever the peer's folder may have lost writes. 0 means that this is unknown."""

@@ -16,6 +16,7 @@ import trio
 from mesh.core.peer import PeerCore
 from mesh.runtime.disk_space import DiskSpace
 from mesh.runtime.driver import CommandSink, Driver, end_hung_process
+from mesh.storage.disk_epoch import disk_epoch
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.threads import StoreThreads
 from mesh.storage.store.writer import StoreWriter
@@ -36,6 +37,7 @@ class PeerStore:
     """The partition store of a running peer.
 
     Attributes:
+        disk_epoch: Changes whenever the folder may have lost writes.
         reader: What the core is given to read from.
         space: Measures the store's disk space, from `begin` on.
         sync_s: Returns how long a sync takes, if that is known.
@@ -53,6 +55,7 @@ class PeerStore:
         self._write_watchdog.start()
         self._writer = StoreWriter(path, mesh, peer, self._write_watchdog)
         self._writer.renew_stamp()
+        self.disk_epoch = disk_epoch(self._writer.is_copy)
         self.sync_s = self._writer.sync_s
         self.reader = StoreReader(path, watchdog)
         self._writes_until_retired = 0

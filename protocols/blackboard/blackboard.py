@@ -97,11 +97,13 @@ class Blackboard:
         compile_schema: CompileSchema,
         version: ActiveVersion,
         disk: RowStore | None = None,
+        disk_epoch: int = 0,
     ) -> None:
         """Takes the peer's identity and credential chain, whom to trust, and how to check values.
 
         `compile_schema` makes a check of a JSON Schema: see `policies.CompileSchema`.
         Without a `disk`, the whole blackboard stays in memory and in the journal.
+        `disk_epoch` changes whenever the journal may have lost writes, or is 0 if that is unknown.
         """
         self._me = keyring.peer
         self._outbox = outbox = Outbox()
@@ -116,7 +118,7 @@ class Blackboard:
         self.quota = quota = Quota(parameters, self.replica, self._write_behind)
         self._remote_writes = remote_writes = RemoteWrites(keyring, store, quota, writers, outbox)
         self._local_writes = LocalWrites(
-            keyring, parameters, rng, store, quota, policies, members, outbox, version
+            keyring, parameters, rng, store, quota, policies, members, outbox, version, disk_epoch
         )
         self._anti_entropy = anti_entropy = AntiEntropy(
             parameters, rng, store, remote_writes, clock, members, outbox
@@ -445,7 +447,7 @@ class Blackboard:
             for credential in credentials:
                 yield records.WriterKnown(credential)
         if self._local_writes.generation:
-            yield records.GenerationKept(self._local_writes.generation)
+            yield self._local_writes.record()
         for fork in self._remote_writes.forks.values():
             yield records.ForkKept(fork.one, fork.other)
         yield from self._collector.snapshot()
@@ -465,13 +467,13 @@ class Blackboard:
         Raises:
             StorageCorrupt: the store is damaged.
         """
-        generation = 0  # under which this peer wrote last
+        generation = records.GenerationKept(0)  # under which this peer wrote last
         journal = list(written)
         for record in journal:
             try:
                 match record:
                     case records.GenerationKept():
-                        generation = record.generation
+                        generation = record
                     case records.WriterKnown():
                         self._writers.restore(record.credential)
                     case records.ForkKept():

@@ -18,6 +18,12 @@ class GenerationKept(msgspec.Struct, frozen=True, array_like=True, tag="board.ge
     generation: int
 
 
+class GenerationInEpoch(GenerationKept, frozen=True, tag="board.generation-in-epoch"):
+    """The same, but only until the epoch of its disk changes."""
+
+    disk_epoch: int
+
+
 class SegmentKept(msgspec.Struct, frozen=True, array_like=True, tag="board.segment"):
     """New ops, in their signed segment."""
 
@@ -118,5 +124,5 @@ OF_STORE = frozenset((SegmentKept, SpanPassed, HeadSeen, GivenUp, ChainKept, Flo
 RECORDS: tuple[type[msgspec.Struct], ...] = (
     WriterKnown, GenerationKept, SegmentKept, SpanPassed, ChainKept, ForkKept, FloorKept,
     OpsDropped, FrontierHeard, FrontierForgotten, HeadSeen, GivenUp, MemberMet, WriteBegun,
-    StoreHolds,
+    StoreHolds, GenerationInEpoch,
 )  # fmt: skip

@@ -113,6 +113,7 @@ class SimulatedPeer:
         self.fuse_why = "crash"
         self.steps = 0
         self.starts = 0
+        self._host_boots = 1
         self.is_gone = False
         self.links: dict[bytes, FrameWriter] = {}
         self._dialling: dict[bytes, PeerCore] = {}
@@ -143,7 +144,7 @@ class SimulatedPeer:
         store.open()
         self.disk.board.open()
         core = self.core = PeerCore(
-            world.settings,
+            msgspec.structs.replace(world.settings, disk_epoch=self._host_boots),
             self.keyring,
             self.credential,
             world.root,
@@ -237,6 +238,7 @@ class SimulatedPeer:
         self.workers = None
         world.observe(self, PeerStopped(why))
         if why == "power":
+            self._host_boots += 1
             self.forgot(self.disk.lose_power(world.faults_rng), is_synced=False)
             self.blobs.lose_power(world.faults_rng)
         for other in world.peers:

@@ -335,6 +335,7 @@ class PeerProcess:
                 msgspec.structs.replace(
                     core_settings(self._entry, self._serving.temporary_disk),
                     software=self._software,
+                    disk_epoch=self._store.disk_epoch,
                 ),
                 RecordedKeyring(self._keyring, tape),
                 self._material.credential,

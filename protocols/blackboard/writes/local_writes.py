@@ -7,6 +7,9 @@ A peer that starts from an old copy of its disk would use numbers again that it 
 after the copy was made, and be taken for a forger. So it asks first, and where it
 cannot be sure it begins a new generation, which is always safe.
 
+Ops are pushed before they are synced. After a power cut, a lost one may survive where nobody can be
+asked, such as in a backup. So a generation also ends with the epoch of the disk.
+
 Invariants:
     board-number-once: a peer signs one op for each of its numbers.
     board-written-when-stored: a write is told as replicated once another peer said so.
@@ -102,7 +105,9 @@ class LocalWrites:
         members: Collection[bytes],
         outbox: Outbox,
         version: ActiveVersion,
+        disk_epoch: int,
     ) -> None:
+        self._disk_epoch = disk_epoch
         self._version = version
         self._keyring = keyring
         self._parameters = parameters
@@ -125,16 +130,25 @@ class LocalWrites:
 
     # Starting.
 
-    def resume(self, generation: int, others: list[bytes], now: Now) -> None:
+    def resume(self, kept: records.GenerationKept, others: list[bytes], now: Now) -> None:
         """After a restart: goes on in the generation that the disk names, once that is safe.
 
         The disk may be an old copy, so the `others` that wrote are asked what they have seen.
         """
-        self._continue(generation)
-        self._is_ready = generation == 0
-        if not self._is_ready:
+        self._continue(kept.generation)
+        is_sole_writer = isinstance(kept, records.GenerationInEpoch) and not others
+        if kept.generation and kept != self.record():
+            self.begin_generation(0, now)
+        elif kept.generation and not is_sole_writer:
+            self._is_ready = False
             self._expected = dict.fromkeys(others)
             self._ready_at = now.monotonic_ns + self._parameters.starting_ns
+
+    def record(self) -> records.GenerationKept:
+        """Return what `resume` needs at the next start."""
+        if self._disk_epoch and self._version.allows("board.generation-in-epoch"):
+            return records.GenerationInEpoch(self.generation, self._disk_epoch)
+        return records.GenerationKept(self.generation)
 
     def _continue(self, generation: int) -> None:
         self.generation = generation
@@ -177,7 +191,7 @@ class LocalWrites:
         fresh = (now.wall_ns // MILLISECOND_NS << bits) + self._rng.getrandbits(bits)
         self._continue(max(fresh, self.generation + 1))
         self._become_ready()
-        self._outbox.persist(records.GenerationKept(self.generation))
+        self._outbox.persist(self.record())
         self._outbox.emit(GenerationBegun(self.generation, after))
 
     def avoid_used_numbers(self, now: Now) -> None:
@@ -365,7 +379,7 @@ class LocalWrites:
         """Signs, journals and applies ops."""
         if self.generation == 0:
             self.generation = generation
-            self._outbox.persist(records.GenerationKept(generation))
+            self._outbox.persist(self.record())
         segment = write_segment(
             self._keyring, generation, self._next, self._previous, [each for _, each in ops]
         )

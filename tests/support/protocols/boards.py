@@ -63,6 +63,7 @@ class Peer:
         self.store = SimulatedStore()
         self._has_store = has_store
         self.is_store_stuck = False
+        self.disk_epoch = 1
         self.told: list[msgspec.Struct] = []
         self.blamed: list[tuple[bytes, str]] = []
         self.board = self._blackboard()
@@ -83,6 +84,7 @@ class Peer:
             compile_schema,
             self.version,
             self.store if self._has_store else None,
+            self.disk_epoch,
         )
 
     def absorb(self, effects: Iterable[Effect]) -> list[tuple[bytes, msgspec.Struct]]:

@@ -248,6 +248,12 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("disk-space", 452684762233),
     # A reaction to a pheromone is retried by a leader that has just restarted, with its own clock.
     ("reactions", 69),
+    # The handled version may survive only on a lost peer, which an operator has to revoke.
+    ("reactions-losses", 443830735619),
+    # A delete is collected while its leader waits for a write that a power cut has lost.
+    ("reactions-losses", 443830735769),
+    # A write is lost everywhere in a power cut, and returns with a backup.
+    ("reactions-losses", 443830736312),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (

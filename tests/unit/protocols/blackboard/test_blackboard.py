@@ -247,6 +247,36 @@ def test_a_restarted_peer_of_whom_nobody_knows_more_goes_on() -> None:
     assert boards.value(two, "a") == 2
 
 
+def test_a_write_that_survives_a_power_cut_only_in_a_backup_is_no_fork() -> None:
+    boards = Boards(2)
+    one, two = boards.peers
+    boards.put(one, "a", 1)
+    synced = [list(peer.disk) for peer in boards.peers]
+    boards.put(one, "b", 2)
+    backup = list(two.disk)
+    boards.part(one)
+    for peer, disk in zip(boards.peers, synced, strict=True):
+        peer.disk_epoch += 1
+        peer.restart(boards.now, disk)
+    boards.meet(one, two)
+    boards.put(one, "c", 3)
+    boards.part(two)
+    two.restart(boards.now, backup)
+    boards.meet(one, two)
+    boards.wait(20)
+    assert not any(peer.blamed for peer in boards.peers)
+    assert [boards.value(peer, key) for peer in boards.peers for key in "abc"] == [1, 2, 3] * 2
+
+
+def test_the_only_peer_writes_at_once_after_a_restart_and_keeps_its_generation() -> None:
+    boards = Boards(1)
+    (one,) = boards.peers
+    for value in range(3):
+        boards.put(one, "a", value)
+        one.restart(boards.now)
+    assert list(one.board.prefixes().values()) == [3]
+
+
 def forked(boards: Boards, ttl_ms=0) -> tuple[Push, Push]:
     """A push of the first peer, and another one under the same numbers."""
     boards.loses = lambda sender, receiver, message: isinstance(message, Push)
