@@ -36,6 +36,7 @@ BENCHMARKS = (
     "workflows",
     "replication",
     "actors",
+    "streams",
     "topics",
     "reactions",
     "gateway",
@@ -51,7 +52,7 @@ SOAKS = ("steady", "idle_actors")
 """These take up to an hour, and run only when they are named."""
 
 OPTIONS = (
-    ("beside", Path, "replication: another checkout with a .venv, measured in turns with this one"),
+    ("beside", Path, "replication, streams: another checkout with a .venv, to compare with"),
     ("rounds", int, "replication: turns for each row; rivals, worker_starts: runs of each"),
     ("rivals", Path, "rivals: the folder of the harness that measures other systems"),
     ("takeovers", int, "replication: how often a leader is killed, and how often one is stopped"),
