@@ -260,6 +260,8 @@ class AddPart(msgspec.Struct, frozen=True):
     number: int
     value: msgspec.Raw
     is_replay: bool = False
+    following: tuple[msgspec.Raw, ...] = ()
+    """The next parts, which have arrived in the same batch."""
 
 
 class ReadParts(msgspec.Struct, frozen=True):

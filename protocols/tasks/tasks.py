@@ -86,9 +86,13 @@ FOR_THE_WORKER = frozenset(
         commands.KeepStep,
         QuotesAsked,
         commands.QuoteGiven,
+        commands.AddPart,
+        commands.ReadParts,
+        messages.PartsWanted,
+        messages.PartsTold,
     )
 )
-"""These occur for every task or step and concern only the worker, so they skip the leader."""
+"""These occur for every task, step or stream part and change no task, so they skip the leader."""
 
 
 class Tasks:

@@ -10,7 +10,6 @@ work has ended.
 
 from collections import deque
 from collections.abc import Awaitable, Callable
-from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Self
 
 from mesh.agent.context.steps import step_runner_of
@@ -43,8 +42,6 @@ class Feed:
         self._has_started = self._has_ended = False
         self._changed: Event | None = None
         self._readers = 0
-        self._turn = ExitStack()
-        """Keeps the scheduler from releasing another step while one side is about to run."""
         self._cancel: Callable[[], object] | None = None
 
     def __aiter__(self) -> Self:
@@ -81,10 +78,11 @@ class Feed:
         self._cancel = self._step_runner.host.spawn(self._run)
 
     def _take_turn(self) -> None:
-        self._turn.enter_context(self._step_runner.scheduler.in_one_turn())
+        """Keeps the scheduler from releasing another step while one side is about to run."""
+        self._step_runner.scheduler.take_turn(self)
 
     async def _run(self) -> None:
-        self._turn.close()
+        self._step_runner.scheduler.end_turn(self)
         try:
             self.value = await self._produce(self._emit)
         except Exception as error:  # noqa: BLE001  # It is raised after the items.
@@ -123,7 +121,7 @@ class Feed:
             raise
         finally:
             self._readers -= 1
-            self._turn.close()
+            self._step_runner.scheduler.end_turn(self)
 
     def _interrupted(self) -> None:
         self._cancel_producer()

@@ -15,6 +15,7 @@ import msgspec
 
 from mesh.agent.context.live_feeds import Emit, LiveBranch
 from mesh.agent.context.steps import Steps
+from mesh.agent.context.yielded_parts import parts_in
 from mesh.agent.functions import name_of_function, noted_value
 from mesh.agent.outcome import NoRetry
 from mesh.agent.records.step_records import DONE, Noted
@@ -62,7 +63,7 @@ class StepParts:
                 f"the parts of one step are over the limit of {PARTS_LIMIT} bytes: store large "
                 "parts as blobs, and yield their references"
             )
-        self.encoded += msgspec.msgpack.decode(noted.value, type=list[msgspec.Raw])
+        self.encoded += parts_in(noted.value)
 
 
 class _Collector:

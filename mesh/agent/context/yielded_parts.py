@@ -4,6 +4,9 @@ from collections.abc import Callable
 
 import msgspec
 
+parts_in = msgspec.msgpack.Decoder(list[msgspec.Raw]).decode
+"""Splits an encoded list into its encoded parts."""
+
 
 class Yielded:
     """The stream of one attempt.

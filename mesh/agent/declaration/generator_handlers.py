@@ -6,11 +6,11 @@ from collections.abc import Callable
 from contextlib import aclosing, closing
 from typing import Any
 
+from mesh.agent.context.yielded_parts import parts_in
 from mesh.agent.current import current_context
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.outcome import NoRetry
 from mesh.agent.signatures.signature import InvalidOutput, Signature
-from mesh.local.ipc.codec import encode_value
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import INPUT_LIMIT
 from mesh.local.requests.streams import Restart
@@ -81,4 +81,4 @@ class _Parts:
                 f"the yielded parts are over the limit of {INPUT_LIMIT} bytes in total: store "
                 "large parts as blobs, and yield their references"
             )
-        self._yielded.add(encode_value(decode_value(raw)[0]))
+        self._yielded.add(parts_in(raw)[0])

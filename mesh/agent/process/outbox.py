@@ -3,14 +3,18 @@
 A thread that ends a job sends at once, without waking another thread; what the
 socket does not take is left to a writer thread. Ends that are likely to be
 followed by more within a millisecond wait for them (`linger`).
+
+The parts of streams leave in batches. The writer thread sends those, so a handler that blocks its
+loop holds back nothing. A task's steps and its end never overtake its parts.
 """
 
 import socket
 import threading
 import time
 
+from mesh.agent.process.part_batches import PartBatches
 from mesh.local.ipc.codec import ProtocolError, pack
-from mesh.local.messages import Ended, JobEnd, LocalMessage, Log, Progress
+from mesh.local.messages import Ended, JobEnd, Keep, LocalMessage, Log, Part, Progress
 
 ENDS_LIMIT = 128
 """Ends in one message."""
@@ -29,6 +33,7 @@ class Sender:
         self._lock = threading.Lock()
         self._ends: list[JobEnd] = []
         self._held = bytearray()
+        self._parts = PartBatches()
         self._backlog = bytearray()
         self._wanted = threading.Event()
         self._is_closed = False
@@ -43,18 +48,22 @@ class Sender:
         self._writer.join()
 
     def send(self, message: LocalMessage) -> None:
-        """Sends a message now."""
+        """Send a message now, or with its batch if it is a part of a stream."""
         data = pack(message)
         with self._lock:
-            if len(self._backlog) > CHATTER_LIMIT and isinstance(message, Progress | Log):
-                return
-            self._send(data)
+            if type(message) is Part:
+                if self._parts.due_s is None:
+                    self._wanted.set()
+                if data := self._parts.add(message.task, data, time.monotonic()):
+                    self._send(data)
+            elif len(self._backlog) <= CHATTER_LIMIT or not isinstance(message, Progress | Log):
+                self._send(self._parts_before(message) + data)
 
     def hold(self, message: LocalMessage) -> None:
         """Send a message with the next one or with `flush`, or else after `LINGER_SECONDS`."""
         data = pack(message)
         with self._lock:
-            self._held += data
+            self._held += self._parts_before(message) + data
         self.linger()  # The caller's thread may be blocked before it can flush.
 
     def add(self, end: JobEnd) -> None:
@@ -83,10 +92,15 @@ class Sender:
         while self._backlog and time.monotonic() < until:
             time.sleep(LINGER_SECONDS)
 
+    def _parts_before(self, message: LocalMessage) -> bytes:
+        return self._parts.take(message.task) if type(message) is Keep else b""
+
     def _send_ends(self) -> None:
         if not self._ends:
             return
         ends, self._ends = self._ends, []
+        if self._parts.due_s is not None:
+            self._held += self._parts.take_all()  # An end does not name its task.
         try:
             self._send(pack(Ended(ends=ends)))
         except ProtocolError:
@@ -116,9 +130,12 @@ class Sender:
 
     def _write(self) -> None:
         while not self._is_closed:
-            self._wanted.wait()
-            self._wanted.clear()
-            time.sleep(LINGER_SECONDS)
+            due_s = self._parts.due_s
+            if self._wanted.wait(None if due_s is None else due_s - time.monotonic()):
+                self._wanted.clear()
+                time.sleep(LINGER_SECONDS)
+            with self._lock:
+                self._held += self._parts.take_due(time.monotonic())
             self.flush()
             while self._backlog:
                 # `_send` only appends while there is a backlog, so order is kept.

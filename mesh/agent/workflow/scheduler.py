@@ -351,12 +351,21 @@ class Scheduler:
     @contextmanager
     def in_one_turn(self) -> Iterator[None]:
         """Nothing else goes on while the caller waits here, as if it had not waited at all."""
-        turn = object()
-        self._busy.add(turn)
+        holder = object()
+        self.take_turn(holder)
         try:
             yield
         finally:
-            self._busy.discard(turn)
+            self.end_turn(holder)
+
+    def take_turn(self, holder: object) -> None:
+        """Let nothing else go on until `end_turn` is called with the same holder."""
+        self._busy.add(holder)
+
+    def end_turn(self, holder: object) -> None:
+        """End the turn of a holder, if it has one."""
+        if holder in self._busy:
+            self._busy.remove(holder)
             if self.current is None:
                 self.dispatch()
 

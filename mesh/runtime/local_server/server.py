@@ -364,6 +364,9 @@ class LocalServer:
         if type(message) is Submit:
             self._submit(link, message)
             return
+        if type(message) is Part and isinstance(link, LocalConnection) and link.role == "worker":
+            self._tasks.add_part(message, may_merge=True)
+            return
         self._tasks.submit_merged()
         match message:
             case Cancel():
@@ -433,8 +436,6 @@ class LocalServer:
                 self._tasks.keep(connection, message)
             case Recall() if connection.role == "worker":
                 self._tasks.recall(connection, message)
-            case Part() if connection.role == "worker":
-                self._tasks.add_part(message)
             case Replayed() if connection.role == "worker":
                 self._replays.replayed(connection, message)
             case _ if connection.role == "worker":

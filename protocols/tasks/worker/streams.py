@@ -92,7 +92,7 @@ class Streams(TimedPart):
         self.due = NEVER
 
     def add(self, command: AddPart, now: int) -> None:
-        """Store a part that a handler has yielded, and answer the waiting requests."""
+        """Store the parts that a handler has yielded, and answer the waiting requests."""
         source = self._sources.get(command.task)
         if self._worker.running(command.task, command.attempt) is None:
             return
@@ -100,17 +100,17 @@ class Streams(TimedPart):
             take = 1 if source is None else self._drop(command.task).take + 1
             source = self._sources[command.task] = _Source(command.attempt, take, command.is_replay)
             self.due = min(self.due, now + LOOK_NS)
-        size = len(command.value) + PART_BYTES
-        if (
-            source is None
-            or (source.attempt, len(source.parts)) != (command.attempt, command.number)
-            or size > min(INPUT_LIMIT, STREAMS_BYTES - self._bytes)
-            or fault_of(None, command.value)
-        ):
+        if source is None or source.attempt != command.attempt:
             return
-        source.parts.append(command.value.copy())
-        source.size += size
-        self._bytes += size
+        if len(source.parts) != command.number:
+            return
+        for value in (command.value, *command.following):
+            size = len(value) + PART_BYTES
+            if size > min(INPUT_LIMIT, STREAMS_BYTES - self._bytes) or fault_of(None, value):
+                break
+            source.parts.append(value.copy())
+            source.size += size
+            self._bytes += size
         waiting = self._waiting.pop(command.task, [])
         self._waiting_count -= len(waiting)
         for link, message, until in waiting:
@@ -170,7 +170,9 @@ class Streams(TimedPart):
             self._waiting.setdefault(message.task, []).append((link, message, until))
 
     def _led_here(self, task_id: str) -> Task | None:
-        task = self._store.tasks.get(task_id)
+        task, source = self._store.tasks.get(task_id), self._sources.get(task_id)
+        if source is not None and self._worker.running(task_id, source.attempt) is not None:
+            return task  # A live stream must not search the disk for each batch.
         if task is None and (peeked := peek_anywhere(self._partitions, task_id, with_steps=True)):
             task = peeked.task
         return task

@@ -63,7 +63,7 @@ from protocols.tasks.commands import (
     SubmitTasks,
     TaskSpec,
 )
-from protocols.tasks.messages import PartsWanted, Selection, Step, StepTold, TaskId
+from protocols.tasks.messages import BATCH_LIMIT, PartsWanted, Selection, Step, StepTold, TaskId
 from protocols.tasks.options import converter
 from protocols.tasks.requests.submissions import UNCONFIRMED
 from protocols.trace_context import carried, continued
@@ -163,6 +163,8 @@ class TaskService:
         self._submissions: dict[int, list[Submission]] = {}
         """The submissions that each command stands for."""
         self._merger = Merger((lambda task: 0) if hints is None else hints.partition_of)
+        self._yielded: list[Part] = []
+        """Consecutive parts of one stream, which wait for `submit_merged`."""
         self._questions: dict[int, Answered] = {}
         self._interested: dict[str, list[Link]] = {}
         """By `_named`: whom to tell how a task ends."""
@@ -207,7 +209,13 @@ class TaskService:
             self.submit_merged()
 
     def submit_merged(self) -> None:
-        """Give the core the submissions that have waited for others."""
+        """Give the core the stream parts and submissions that have waited for others."""
+        if self._yielded:
+            (it, *rest), self._yielded = self._yielded, []
+            following = tuple([each.value for each in rest])
+            self._driver.submit(
+                AddPart(it.task, it.attempt, it.number, it.value, it.replay, following)
+            )
         for group in self._merger.take():
             self._give(group)
 
@@ -255,12 +263,19 @@ class TaskService:
         )
         self._command(connection, message.request, number, command)
 
-    def add_part(self, part: Part) -> None:
-        """Takes what a handler has yielded."""
-        if part.attempt > 0:
-            self._driver.submit(
-                AddPart(part.task, part.attempt, part.number, part.value, part.replay)
-            )
+    def add_part(self, part: Part, may_merge: bool = False) -> None:
+        """Takes what a handler has yielded.
+
+        With `may_merge`, it may wait for the stream's next parts until `submit_merged` is called.
+        """
+        if part.attempt <= 0 or part.number < 0:
+            return
+        last = self._yielded[-1] if self._yielded else part
+        if (last.task, last.attempt, last.number + 1) != (part.task, part.attempt, part.number):
+            self.submit_merged()
+        self._yielded.append(part)
+        if not may_merge or len(self._yielded) >= BATCH_LIMIT:
+            self.submit_merged()
 
     def parts(self, connection: Link, request: int, arguments: Any) -> None:
         """Answers ``parts`` with the next ones of a task; with nothing after a second without."""

@@ -5,9 +5,9 @@ import socket
 
 import pytest
 
-from mesh.agent.process import outbox
+from mesh.agent.process import outbox, part_batches
 from mesh.local.ipc.codec import for_peer
-from mesh.local.messages import Cancel, Ended, JobEnd
+from mesh.local.messages import NIL, Cancel, Ended, JobEnd, Keep, Part
 
 FIRST, SECOND, THIRD = (Cancel(request=number, task="t") for number in (1, 2, 3))
 
@@ -42,3 +42,30 @@ def test_held_messages_leave_in_one_write_before_whatever_follows(sockets, monke
 def test_a_held_message_leaves_although_its_thread_never_flushes(sockets):
     outbox.Sender(sockets[0]).hold(FIRST)
     assert read_once(sockets[1]) == [FIRST]
+
+
+def part(task, number=0):
+    return Part(task=task, attempt=1, number=number, value=NIL)
+
+
+def test_neither_a_step_nor_an_end_overtakes_the_parts_of_its_task(sockets, monkeypatch):
+    monkeypatch.setattr(part_batches, "PROMPT_S", 0)
+    monkeypatch.setattr(part_batches, "BATCH_S", 1e9)
+    sender, end = outbox.Sender(sockets[0]), JobEnd(job=1, status="failed")
+    step = Keep(request=1, task="a", attempt=1, place="1", kind="note", label="step")
+    sender.send(part("b"))
+    for number, send in enumerate((sender.send, sender.hold)):
+        sender.send(part("a", number))
+        send(step)
+        assert read_once(sockets[1]) == [part("a", number), step]
+    sender.add(end)
+    sender.flush()
+    assert read_once(sockets[1]) == [part("b"), Ended(ends=[end])]
+
+
+def test_a_batch_leaves_although_its_handler_blocks(sockets, monkeypatch):
+    monkeypatch.setattr(part_batches, "PROMPT_S", 0)
+    sender = outbox.Sender(sockets[0])
+    for number in range(2):
+        sender.send(part("a", number))
+        assert read_once(sockets[1]) == [part("a", number)]

@@ -3,9 +3,10 @@
 import pytest
 
 from mesh.limits import DRAWN_MARK
-from mesh.local.messages import Submit
+from mesh.local.messages import Part, Submit
 from protocols.tasks import events
 from protocols.tasks.ids import hint_for
+from protocols.tasks.messages import BATCH_LIMIT
 from tests.unit.mesh.runtime.local_server.scripted_service import ONE, Service
 
 
@@ -60,3 +61,15 @@ def test_all_are_told_of_an_outage_and_none_is_given_again(kind):
     made.tasks.notify(events.SubmissionRefused(made.given[0].request, kind, "away", 0, -1))
     assert [(told.request, told.kind) for told in made.heard] == [(1, kind), (2, kind)]
     assert (len(made.given), made.link.unanswered) == (1, 0)
+
+
+def test_only_consecutive_parts_of_one_attempt_share_a_command():
+    runs = [("a", 1, 0, 3), ("a", 1, 0, 2), ("b", 1, 2, 1), ("b", 2, 3, BATCH_LIMIT)]
+    runs.append(("b", 2, 3 + BATCH_LIMIT, 1))
+    made = Service()
+    for task, attempt, first, count in runs:
+        for number in range(first, first + count):
+            part = Part(task=task, attempt=attempt, number=number, value=ONE)
+            made.tasks.add_part(part, may_merge=True)
+    made.tasks.submit_merged()
+    assert [(it.task, it.attempt, it.number, 1 + len(it.following)) for it in made.given] == runs

@@ -1,12 +1,14 @@
-"""How a reader's peer follows the redirects of other peers."""
+"""How a peer takes a batch of parts, and follows the redirects of other peers."""
 
 from types import SimpleNamespace
 from unittest.mock import Mock
 
 import pytest
+from msgspec import Raw
+from msgspec.msgpack import encode
 
 from protocols.machine import Now
-from protocols.tasks.commands import ReadParts
+from protocols.tasks.commands import AddPart, ReadParts
 from protocols.tasks.messages import PartsTold, PartsWanted
 from protocols.tasks.worker import streams
 
@@ -49,3 +51,17 @@ def test_only_the_newest_redirects_are_remembered(peer, outbox, monkeypatch):
         tell(peer, request, task.upper())
         tell(peer, request, task.upper(), b"\x01")
     assert asked(outbox) == "aAAbBaA"
+
+
+@pytest.mark.parametrize("bad", [b"\x91" * 999 + b"0", encode(bytes(2000))], ids=["deep", "large"])
+def test_a_batch_is_one_answer_and_ends_before_a_part_that_is_not_kept(outbox, monkeypatch, bad):
+    monkeypatch.setattr(streams, "STREAMS_BYTES", 2000)
+    no_disk, one = None, Raw(b"\x01")
+    peer = streams.Streams(b"me", None, Mock(), SimpleNamespace(tasks={}), no_disk, outbox)
+    peer.add(AddPart("a", 1, 0, one), 0)
+    peer.wanted(b"other", PartsWanted(1, "a", 1, 1, 1), 0)
+    peer.add(AddPart("a", 1, 1, one, following=(one, Raw(bad), one)), 0)
+    peer.wanted(b"other", PartsWanted(2, "a", 1, 1, 3), 0)
+    peer.add(AddPart("a", 1, 5, one), 0)
+    assert [call.args[1].parts for call in outbox.send.call_args_list] == [(one, one)]
+    peer.check()
