@@ -19,12 +19,14 @@ from protocols.blackboard.storage.rows import Rows
 from protocols.errors import StorageCorrupt
 from protocols.partitions.storage.store import Row
 
+SET_ASIDE = "superseded-board.db"
 BOARD_STORE = replace(
     STORE,
     name="blackboard store",
     migrations=STORE.migrations[:1],
-    damage_advice="Check the disk. If the mesh has other peers, move the files board.db* away and "
-    "start this peer again: it fetches the blackboard from them. Otherwise restore a backup",
+    damage_advice="Check the disk. If the mesh has other peers, the next start renames the file to "
+    f"{SET_ASIDE} and fetches the blackboard from them; move an earlier file of that name away "
+    "first. Otherwise restore a backup",
 )
 
 

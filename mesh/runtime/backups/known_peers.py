@@ -28,9 +28,7 @@ class KnownPeers:
     def __init__(self, core: PeerCore, place: Path) -> None:
         self._core = core
         self._path = place / FILE
-        self._stored: Boots = {}
-        with contextlib.suppress(OSError, *UNREADABLE):
-            self._stored = msgspec.msgpack.decode(self._path.read_bytes(), type=Boots)
+        self._stored = read_known(place)
         self._boots = self._stored
         self._has_changed = trio.Event()
 
@@ -58,6 +56,13 @@ class KnownPeers:
                     await trio.to_thread.run_sync(write_atomically, self._path, encode(boots))
                     self._stored = boots
             await self._has_changed.wait()
+
+
+def read_known(place: Path) -> Boots:
+    """Return the peers that are remembered in a peer's folder."""
+    with contextlib.suppress(OSError, *UNREADABLE):
+        return msgspec.msgpack.decode((place / FILE).read_bytes(), type=Boots)
+    return {}
 
 
 def not_departed(core: PeerCore, boots: Boots) -> Boots:

@@ -111,6 +111,7 @@ from mesh.runtime.membership.token_admin import TokenAdmin
 from mesh.runtime.memory import return_free_memory
 from mesh.runtime.partitions import Leaderships, PeerStore
 from mesh.runtime.process import monitor_port
+from mesh.runtime.process.damaged_board import is_replaceable, set_board_aside
 from mesh.runtime.process.faults import needs_repair
 from mesh.runtime.process.launcher import LOOPBACK, PROBE, prepare_stores
 from mesh.runtime.process.metrics_process import MetricsProcess
@@ -174,7 +175,7 @@ def run_peer(path: Path, name: str, serving: Serving = AS_UP) -> int:
         )
         return lasting_status
     print_anything()
-    status = 0
+    status, folder = 0, None
     try:
         folder = MeshFolder.open(path)
         place = folder.peer_folder(name)
@@ -186,12 +187,16 @@ def run_peer(path: Path, name: str, serving: Serving = AS_UP) -> int:
         migrate_if_needed(folder)
         with FolderLock(place.path), noting_damage(place.path) as damage:
             _find_temporary_folder(place.path)
+            if is_replaceable(folder, name, damage):
+                set_board_aside(folder, name)
             damaged = retire_damaged(folder, name) if damage else []
             trio.run(PeerProcess(folder, name, serving, forked, damaged).serve)
     except* MeshError as group:
         for error in _leaves(group):
             sys.stderr.write(f"mesh: {name} stops: {error}\n")
         status = lasting_status if any(map(needs_repair, _leaves(group))) else RESTART
+        if folder and is_replaceable(folder, name, str(_leaves(group)[0])):
+            status = RESTART
     return status
 
 

@@ -7,6 +7,8 @@ from contextlib import closing
 import pytest
 
 from mesh import Refused
+from mesh.runtime.process.damaged_board import is_replaceable
+from mesh.storage.board_file import BOARD_STORE, SET_ASIDE
 from tests.support.processes.rig import local_mesh, until
 
 TEXT = "x" * 40_000
@@ -38,6 +40,7 @@ def test_doctor_warns_first_and_a_full_blackboard_still_coordinates(tmp_path):
         mesh.up()
         with mesh.client() as client:
             assert {e.key: e.value for e in client.board.ls("docs/")} == documents(0, 797)
+        assert not is_replaceable(mesh.folder, "peer-1", BOARD_STORE.damage_advice), "it is alone"
 
 
 def test_a_damaged_store_stops_its_peer_and_is_fetched_again(tmp_path):
@@ -51,13 +54,16 @@ def test_a_damaged_store_stops_its_peer_and_is_fetched_again(tmp_path):
         with closing(sqlite3.connect(place.board)) as database, database:
             database.execute("UPDATE rows SET crc = crc + 1")
         assert mesh.cli("up", "--detach", expect=None).status
-        assert "move the files board.db* away" in mesh.log("peer-2")
-        for path in place.path.glob("board.db*"):
-            path.unlink()
+        assert "renames the file" in mesh.log("peer-2")
         mesh.up()
         assert "board.db, is missing" in mesh.log("peer-2")
         with mesh.client("peer-2") as client:
             until(lambda: len(list(client.board.ls("docs/"))) == 60, "the entries")
+        with closing(sqlite3.connect(place.path / SET_ASIDE)) as database:
+            assert database.execute("SELECT count(*) FROM rows").fetchone()[0] >= 60
+        assert is_replaceable(mesh.folder, "peer-1", BOARD_STORE.damage_advice)
+        assert not is_replaceable(mesh.folder, "peer-1", "damage to another file")
+        assert not is_replaceable(mesh.folder, "peer-2", BOARD_STORE.damage_advice)
 
 
 @pytest.mark.slow
