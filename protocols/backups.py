@@ -21,6 +21,7 @@ from protocols.wire import CountField, Message, TextField
 HOLD_NS = 2 * SECOND_NS
 PIECE_BYTES = 1024 * 1024
 """The most bytes in one reply."""
+FROM_FOLLOWERS = "backups from followers"
 
 Action = Literal["members", "capture", "release", "status", "read", "end"]
 
@@ -33,6 +34,7 @@ class BackupRequest(Message, frozen=True, array_like=True, tag="backups.request"
     action: Action
     offset: CountField = 0
     blob: Annotated[bytes, msgspec.Meta(max_length=32)] = b""
+    """The blob to read. In ``capture``, a bit for each partition that followers copy too."""
 
 
 class BackupReply(Message, frozen=True, array_like=True, tag="backups.reply"):

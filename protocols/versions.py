@@ -28,6 +28,7 @@ INTRODUCED: dict[str, int] = {
     "blobs.drop-copy": 8,
     "blobs.held:upload": 9,
     "blobs.removed": 9,
+    "backups from followers": 9,
     "events.search": 9,
     "events.found": 9,
     "blobs.take-copy:is_routine": 9,

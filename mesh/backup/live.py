@@ -1,9 +1,10 @@
 """Reads one cut of a running mesh through the peer to which a client is connected."""
 
 import contextlib
+import heapq
 import time
 import zlib
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from typing import Any, TypeVar
 
 import msgspec
@@ -11,7 +12,14 @@ import msgspec
 from mesh.backup import format as layout
 from mesh.backup.format import BackupError
 from mesh.local.errors import MeshError, Refused
-from mesh.runtime.backups.descriptions import LENGTH_BYTES, NO_ANSWER, Cut, Source, SpoolStatus
+from mesh.runtime.backups.descriptions import (
+    LENGTH_BYTES,
+    NO_ANSWER,
+    TAIL,
+    Cut,
+    Source,
+    SpoolStatus,
+)
 from protocols.backups import PIECE_BYTES
 from protocols.partitions.storage.store import Row
 
@@ -23,16 +31,19 @@ POLL_S, KEEP_S = 0.1, 5.0
 STALLED_S = 120.0
 """A spool that has not grown for this long is given up."""
 READ_TRIES = 3
+DELETED = msgspec.msgpack.encode(None)
 
 
 class LiveCut:
     """A new cut, which the peers keep until `close`. Its methods raise `Refused` if one fails."""
 
-    def __init__(self, ask: Ask) -> None:
+    def __init__(self, ask: Ask, damaged: Collection[int] = ()) -> None:
+        """Followers copy the `damaged` partitions too."""
         self._ask = ask
-        self.cut = msgspec.convert(ask("backup.cut", None), Cut)
+        self.cut = msgspec.convert(ask("backup.cut", {"damaged": sorted(damaged)}), Cut)
         self._kept_at = time.monotonic()
         self._sections: dict[bytes, dict[str, tuple[int, int]]] = {}
+        self._statuses: dict[bytes, SpoolStatus] = {}
         self._last_pieces: dict[bytes, tuple[int, bytes]] = {}
 
     def wait_until_spooled(self) -> None:
@@ -46,10 +57,47 @@ class LiveCut:
                     raise BackupError(f"{source.name} has stopped copying. Check its disk")
                 time.sleep(POLL_S)
             self._sections[source.peer] = status.sections
+            self._statuses[source.peer] = status
+
+    def has(self, source: Source, section: str) -> bool:
+        """Return whether a peer could read a section."""
+        return section in self._sections[source.peer]
+
+    def unreadable(self) -> list[int]:
+        """Return the partitions that are damaged at their leaders, and that no follower has."""
+        return sorted(
+            partition
+            for leader in self.cut.sources
+            for partition, _ in leader.captured.generations
+            if not (self.has(leader, str(partition)) or self._follower(leader, partition))
+        )
+
+    def partition(self, leader: Source, partition: int) -> Iterator[Row]:
+        """Return the rows that a leader has captured, if need be by way of a follower."""
+        section = str(partition)
+        if self.has(leader, section) or not (follower := self._follower(leader, partition)):
+            return self.rows(leader, section)
+        tail = {row.key: row.value for row in self.rows(leader, TAIL.format(partition))}
+        changed = [
+            Row(key, _decoded(leader, tail[key], bytes))
+            for key in sorted(tail)
+            if tail[key] != DELETED
+        ]
+        kept = (row for row in self.rows(follower, section) if row.key not in tail)
+        return iter(heapq.merge(kept, changed, key=lambda row: row.key))
+
+    def _follower(self, leader: Source, partition: int) -> Source | None:
+        if tail := self._statuses[leader.peer].tails.get(partition):
+            for source in self.cut.sources:
+                replica, index = self._statuses[source.peer].copies.get(partition, (b"", 0))
+                is_listed = source.may_hold_replicas and replica in tail.replicas
+                if is_listed and tail.first <= index <= tail.last:
+                    return source
+        return None
 
     def rows(self, source: Source, section: str) -> Iterator[Row]:
         """Yield the rows of one section of a peer's spool."""
-        if section not in self._sections[source.peer]:
+        if not self.has(source, section):
             raise _unreadable(source, f"the section {section} is missing")
         offset, end = self._sections[source.peer][section]
         buffer = bytearray()

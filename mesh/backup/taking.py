@@ -16,6 +16,7 @@ from mesh.backup.writer import BackupWriter, backup_id
 from mesh.core.records import decode_records, encode_entries
 from mesh.core.routing import BLOBS, BOARD, RECORD_KINDS, TASKS
 from mesh.local.errors import Refused
+from mesh.local.requests.partition_status import named
 from mesh.runtime.backups.descriptions import LEDGER, NO_ANSWER, Cut, Source
 from mesh.runtime.installed import installed_version
 from protocols.blobs.naming import hashes_of, name_of
@@ -41,11 +42,11 @@ def take_backup(
         BackupError: The clock is wrong, or a peer's data cannot be read.
         StoreUnavailable: The folder or the bucket has failed.
     """
-    earlier = backup_ids(store)
+    earlier, damaged = backup_ids(store), set[int]()
     ends, said, pause_s = None, "", AGAIN_S
     while True:
         try:
-            return _take_once(ask, store, earlier, may_delete)
+            return _take_once(ask, store, earlier, may_delete, damaged, say)
         except Refused as error:
             if error.kind not in PASSING:
                 raise
@@ -58,9 +59,17 @@ def take_backup(
         pause_s = min(2 * pause_s, AGAIN_LIMIT_S)
 
 
-def _take_once(ask: Ask, store: Store, earlier: list[str], may_delete: bool) -> Manifest:
+def _take_once(
+    ask: Ask,
+    store: Store,
+    earlier: list[str],
+    may_delete: bool,
+    damaged: set[int],
+    say: Callable[[str], None],
+) -> Manifest:
+    """`damaged` collects the partitions that later tries read from followers too."""
     started = time.time_ns()
-    with contextlib.closing(LiveCut(ask)) as live:
+    with contextlib.closing(LiveCut(ask, damaged)) as live:
         cut = live.cut
         backup = backup_id(cut.mesh, started)
         if earlier and earlier[-1] > backup:
@@ -70,6 +79,13 @@ def _take_once(ask: Ask, store: Store, earlier: list[str], may_delete: bool) -> 
             )
         missed = _missed_peers(store, earlier, cut)
         live.wait_until_spooled()
+        if unreadable := live.unreadable():
+            damaged.update(unreadable)
+            text = (
+                f"the leader's copy of {named(unreadable)} is damaged, so a follower must be read"
+            )
+            raise Refused("Unavailable", f"{text}. If none can, `mesh doctor` says what to do")
+        gaps = _gaps_in_board(live, say)
         if may_delete:
             delete_abandoned(store, cut.mesh, started)
         writer = BackupWriter(store, backup)
@@ -92,7 +108,7 @@ def _take_once(ask: Ask, store: Store, earlier: list[str], may_delete: bool) -> 
                 replicas=cut.replicas,
                 generations=generations,
                 peers={text_id(each.peer): each.name for each in cut.sources},
-                absent=sorted([*cut.absent.values(), *missed.difference(cut.absent)]),
+                absent=sorted([*cut.absent.values(), *missed.difference(cut.absent), *gaps]),
                 sections=writer.sections,
                 missing_blobs=missing_blobs,
                 expected=sorted(missed.union(with_data)),
@@ -118,12 +134,24 @@ def _missed_peers(store: Store, earlier: list[str], cut: Cut) -> set[str]:
     return set()
 
 
+def _gaps_in_board(live: LiveCut, say: Callable[[str], None]) -> list[str]:
+    """Return the peers whose blackboard is damaged, and may have writes that no other has."""
+    sources = live.cut.sources
+    sound = {it.captured.board for it in sources if it.may_hold_replicas and live.has(it, BOARD)}
+    if not sound:
+        raise BackupError("no peer with replicas can read its blackboard. Check their disks")
+    damaged = [each for each in sources if not live.has(each, BOARD)]
+    for each in damaged:
+        say(f"{each.name} cannot read its blackboard, so the others' are used. Check its disk")
+    return [each.name for each in damaged if each.captured.board not in sound]
+
+
 def _add_partitions(live: LiveCut, writer: BackupWriter) -> list[int]:
     generations = {}
     for source in live.cut.sources:
         for partition, generation in source.captured.generations:
             generations[partition] = generation
-            writer.add(layout.partition_section(partition), live.rows(source, str(partition)))
+            writer.add(layout.partition_section(partition), live.partition(source, partition))
     return [generations[partition] for partition in sorted(generations)]
 
 
@@ -134,9 +162,9 @@ def _add_machines(live: LiveCut, writer: BackupWriter) -> None:
     boards: set[bytes] = set()
     for source in live.cut.sources:
         writer.add(_section(TASKS, source), live.rows(source, TASKS))
-        is_known = source.captured.board in boards
-        writer.add(_section(BOARD, source), () if is_known else live.rows(source, BOARD))
-        if source.may_hold_replicas:
+        is_wanted = source.captured.board not in boards and live.has(source, BOARD)
+        writer.add(_section(BOARD, source), live.rows(source, BOARD) if is_wanted else ())
+        if is_wanted and source.may_hold_replicas:
             boards.add(source.captured.board)
 
 

@@ -20,9 +20,18 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.refusals import UNAVAILABLE
 from mesh.runtime.membership.absentees import absentees, departed, known_electors
-from protocols.backups import Action, BackupReceived, BackupReply, BackupRequest, SendBackup
+from protocols.backups import (
+    FROM_FOLLOWERS,
+    Action,
+    BackupReceived,
+    BackupReply,
+    BackupRequest,
+    SendBackup,
+)
 from protocols.errors import Refused
 from protocols.identity import text_id
+from protocols.partitions.parameters import PARTITIONS_LIMIT
+from protocols.partitions.routes import PartitionField
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.wire import CountField, PeerIdField
 
@@ -38,6 +47,10 @@ class _Read(msgspec.Struct, frozen=True):
     action: Literal["status", "read"]
     offset: CountField = 0
     blob: Annotated[bytes, msgspec.Meta(max_length=32)] = b""
+
+
+class _Wanted(msgspec.Struct, frozen=True):
+    damaged: frozenset[PartitionField] = frozenset()
 
 
 class _OfCut(msgspec.Struct, frozen=True):
@@ -80,6 +93,9 @@ class BackupCoordinator:
     async def _cut(self, arguments: Any) -> Cut:
         core, cut = self._core, _new_number()
         require_right(core, core.peer)
+        bits = b""
+        if (damaged := checked(arguments, _Wanted).damaged) and core.version.allows(FROM_FOLLOWERS):
+            bits = sum(1 << each for each in damaged).to_bytes(PARTITIONS_LIMIT // 8, "big")
         peers = [core.peer, *core.gossip.alive()]
         electors = known_electors(core)
         if electors and set(electors).isdisjoint(peers):
@@ -90,7 +106,7 @@ class BackupCoordinator:
             if core.gossip.may_hold_replicas(peer) and not seen.issubset(peers):
                 raise Refused(UNAVAILABLE, "the peers do not agree on which of them are up")
         try:
-            bodies = await self._ask(peers, cut, "capture")
+            bodies = await self._ask(peers, cut, "capture", blob=bits)
             await self._ask(peers, cut, "release")
             sources = [self._source(peer, body, peer in electors) for peer, body in bodies.items()]
             self._require_one_leader_each(sources)

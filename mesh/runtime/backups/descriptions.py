@@ -7,6 +7,8 @@ from protocols.wire import PeerIdField
 Boots = dict[PeerIdField, int]
 """Peers, each with the number of the boot in which it was last seen."""
 LEDGER = "ledger"
+TAIL = "tail/{}"
+"""The section with a partition's last changes. Each value is encoded, and nil deletes a row."""
 NO_ANSWER = "NoAnswer"
 """The refusal for a request or a reply that was lost."""
 LENGTH_BYTES = 8
@@ -56,11 +58,22 @@ class Cut(msgspec.Struct, frozen=True):
     departed: list[str]
 
 
-class SpoolStatus(msgspec.Struct, frozen=True):
+class Tail(msgspec.Struct, frozen=True):
+    """A leader's last changes complete any of its `replicas` whose applied index is in a range."""
+
+    first: int
+    last: int
+    replicas: tuple[bytes, ...]
+
+
+class SpoolStatus(msgspec.Struct, frozen=True, omit_defaults=True):
     """How much of a spool is written, and once that is all, where each section starts and ends.
 
-    A section is named after a state machine, `LEDGER` or the number of a partition.
+    A section is named after a state machine, `LEDGER` or the number of a partition. One that is
+    damaged is left out. `copies` has the id and the applied index of each follower that was copied.
     """
 
     size: int
     sections: dict[str, tuple[int, int]] | None
+    tails: dict[int, Tail] = {}
+    copies: dict[int, tuple[bytes, int]] = {}

@@ -99,7 +99,7 @@ class BackupSource:
             case "members":
                 return encode(self._core.gossip.alive())
             case "capture":
-                captured = self._capture(request.cut, nursery).captured
+                captured = self._capture(request, nursery).captured
                 return encode(msgspec.structs.replace(captured, known=self._known.refresh()))
             case "release":
                 self._driver.submit(ReleaseMessages(request.cut))
@@ -112,14 +112,16 @@ class BackupSource:
                 self._end(request.cut)
         return b""
 
-    def _capture(self, cut: int, nursery: trio.Nursery) -> Spool:
+    def _capture(self, request: BackupRequest, nursery: trio.Nursery) -> Spool:
+        cut, bits = request.cut, int.from_bytes(request.blob, "big")
+        damaged = {each for each in range(bits.bit_length()) if bits >> each & 1}
         if cut in self._spools:
             raise Refused(FAILED, "this peer has already captured its state for this backup")
         self._driver.submit(HoldMessages(cut))
         if len(self._spools) >= SPOOLS_LIMIT:
             self._end(min(self._spools, key=lambda each: self._spools[each][1].deadline))
         self._spools[cut] = (
-            Spool(self._core, self._place, self._store, self._board, cut),
+            Spool(self._core, self._place, self._store, self._board, cut, damaged),
             trio.CancelScope(),
         )
         nursery.start_soon(self._keep, cut, *self._spools[cut])

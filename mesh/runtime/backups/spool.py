@@ -18,7 +18,15 @@ from mesh.core.peer import PeerCore
 from mesh.core.records import encode_entries
 from mesh.core.routing import BLOBS, BOARD, TASKS
 from mesh.local.requests.partition_status import named
-from mesh.runtime.backups.descriptions import LEDGER, LENGTH_BYTES, Captured, SpoolStatus
+from mesh.runtime.backups.descriptions import (
+    LEDGER,
+    LENGTH_BYTES,
+    TAIL,
+    Captured,
+    SpoolStatus,
+    Tail,
+)
+from mesh.runtime.backups.log_tail import read_tail
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.leaders import LeaderClient
 from mesh.runtime.local_server.refusals import UNAVAILABLE
@@ -27,9 +35,10 @@ from mesh.storage.board_file import BoardFile
 from mesh.storage.capture import Capture
 from mesh.storage.files import make_private_folder
 from mesh.storage.folder import PeerFolder
-from protocols.backups import PIECE_BYTES
+from protocols.backups import FROM_FOLLOWERS, PIECE_BYTES
 from protocols.errors import MeshError, Refused, StorageCorrupt
 from protocols.partitions.commands import CompareReplicas
+from protocols.partitions.storage.layout import ReplicaRecord, read_replicas
 from protocols.partitions.storage.leader_rows import LeaderRows
 from protocols.partitions.storage.store import LAST_KEY, Row
 from protocols.tasks.handlers.leader_check import ConfirmedLeader, ConfirmLeader
@@ -47,8 +56,18 @@ class Spool:
     """The state of a peer as it was when this object was made. `fill` must be called next."""
 
     def __init__(
-        self, core: PeerCore, place: PeerFolder, store: PeerStore, board_file: BoardFile, cut: int
+        self,
+        core: PeerCore,
+        place: PeerFolder,
+        store: PeerStore,
+        board_file: BoardFile,
+        cut: int,
+        damaged: set[int],
     ) -> None:
+        """`damaged` has the partitions that their leaders could not read in an earlier try."""
+        self._damaged = damaged
+        self._tails: dict[int, Tail] = {}
+        self._copies: dict[int, tuple[bytes, int]] = {}
         self._core = core
         self._blobs = place.blobs
         self._folder = place.path / FOLDER / str(cut)
@@ -58,6 +77,7 @@ class Spool:
         self._failure: Refused | None = None
         self._led = _led_rows(core)
         routes = [route for each in self._led if (route := core.partitions.route(each))]
+        self._routes = {route.partition: route for route in routes}
         roll, board = core.log.electorate, core.board.digest()
         self.captured = Captured(
             [(route.partition, route.generation.number) for route in routes],
@@ -66,7 +86,7 @@ class Spool:
             core.version.number,
         )
         with contextlib.ExitStack() as opened:
-            snapshot = opened.enter_context(store.snapshot())
+            snapshot = self._snapshot = opened.enter_context(store.snapshot())
             self._rows = {number: rows.copy_onto(snapshot) for number, rows in self._led.items()}
             self._board = core.board.export(opened.enter_context(board_file.snapshot()))
             self._capture = opened.enter_context(contextlib.closing(Capture(self._serialise)))
@@ -82,9 +102,7 @@ class Spool:
                     section, rows = msgspec.msgpack.decode(page, type=tuple[str, msgspec.Raw])
                     await trio.to_thread.run_sync(self._append, section, bytes(rows))
                 await self._copy_partitions(driver)
-                records, self._board = self._board, iter(())
-                for entries in _pages(BOARD, records):
-                    await trio.to_thread.run_sync(self._append, BOARD, encode(entries))
+                await self._copy_board()
             self._is_filled = True
         except (MeshError, OSError) as error:
             self._failure = refusal_of(error)
@@ -94,7 +112,8 @@ class Spool:
         """Return how far the copy is, or raise `Refused` with the reason why it has failed."""
         if self._failure is not None:
             raise self._failure
-        return SpoolStatus(self._size, self._sections if self._is_filled else None)
+        sections = self._sections if self._is_filled else None
+        return SpoolStatus(self._size, sections, self._tails, self._copies)
 
     def read(self, offset: int, blob: bytes) -> bytes:
         """Return a piece of the rows or of a blob, or no bytes if there is none. It blocks."""
@@ -120,6 +139,10 @@ class Spool:
 
     async def _copy_partitions(self, driver: CommandSink) -> None:
         """Copy them all, even after damage, so that one try finds every replica that has some."""
+        for record in read_replicas(self._snapshot) if self._damaged else ():
+            if record.partition in self._damaged and record.applied.index and not record.is_retired:
+                copy = self._copy_tail if record.partition in self._led else self._copy_follower
+                await copy(record)
         damaged = []
         while self._rows:
             partition, rows = self._rows.popitem()
@@ -127,13 +150,36 @@ class Spool:
                 await self._copy_partition(partition, rows)
             except StorageCorrupt:
                 damaged.append(partition)
-                # The comparison makes an intact replica the leader, which the next try reads.
+                self._sections.pop(str(partition), None)
+                # The comparison has the replica rebuilt, if the others can do without it.
                 with contextlib.suppress(Refused):
                     driver.submit(CompareReplicas(partition))
                     driver.flush()
-        if damaged:
+        if damaged and not self._core.version.allows(FROM_FOLLOWERS):
             text = f"its copy of {named(sorted(damaged))} is damaged, so another replica must lead"
             raise Refused(UNAVAILABLE, f"{text}. If none does, `mesh doctor` says what to do")
+
+    async def _copy_tail(self, record: ReplicaRecord) -> None:
+        partition = record.partition
+        indexes, values = await read_tail(self._snapshot, record, self._rows[partition])
+        page = encode([Row(key, encode(value)) for key, value in values.items()])
+        await trio.to_thread.run_sync(self._append, TAIL.format(partition), page)
+        self._tails[partition] = Tail(indexes[0], indexes[-1], self._routes[partition].replicas)
+
+    async def _copy_follower(self, record: ReplicaRecord) -> None:
+        with contextlib.suppress(StorageCorrupt):
+            await self._copy_partition(
+                record.partition, LeaderRows(self._snapshot, record.rows_space)
+            )
+            self._copies[record.partition] = (record.replica, record.applied.index)
+
+    async def _copy_board(self) -> None:
+        records, self._board = self._board, iter(())
+        try:
+            for entries in _pages(BOARD, records):
+                await trio.to_thread.run_sync(self._append, BOARD, encode(entries))
+        except StorageCorrupt:
+            self._sections.pop(BOARD, None)
 
     async def _copy_partition(self, partition: int, rows: LeaderRows) -> None:
         start = b""

@@ -63,8 +63,12 @@ class LeaderRows:
     def copy_onto(self, snapshot: Store) -> "LeaderRows":
         """Return rows that stay as these are now, given a snapshot of the store as it is now."""
         copy = LeaderRows(snapshot, self._space)
-        copy.add(self.last_commit, [self._pending[key] for key in self._keys])
+        copy.add(self.last_commit, self.pending())
         return copy
+
+    def pending(self) -> list[Change]:
+        """Return the changes that the store may lack, in the order of their keys."""
+        return [self._pending[key] for key in self._keys]
 
     def add(self, number: int, changes: Iterable[Change]) -> None:
         """Show the changes of a commit."""

@@ -3,6 +3,7 @@
 import itertools
 import json
 import random
+import re
 from collections.abc import Iterator
 from contextlib import closing
 from datetime import datetime
@@ -200,3 +201,32 @@ def test_cuts_are_consistent_under_load_and_need_only_majorities(tmp_path: Path)
         refused = mesh.cli("backup", target, "--timeout", "0", expect=None)
         assert "no backup was taken" in refused.err
         assert backup_ids(store)[-1] == backup.manifest.backup
+
+
+@pytest.mark.slow
+def test_a_learner_is_read_if_the_only_voter_is_damaged(tmp_path):
+    with local_mesh(tmp_path / "mesh", 2) as mesh, mesh.client() as client:
+        client.options(key="old").call("echo", text="MARKED")
+        client.board.put("note", "MARKED")
+        place = mesh.folder.peer_folder(
+            max(mesh.cli("peers").rows, key=lambda r: r["leads"])["name"]
+        )
+
+        def damage(path):
+            for each in path.parent.glob(f"{path.name}*"):
+                with each.open("r+b") as file:
+                    for found in re.finditer(b"MARKED", file.read()):
+                        file.seek(found.start())
+                        file.write(b"B")
+
+        until(place.board.exists, "the blackboard's store")
+        mesh.cli("backup", str(tmp_path / "before"))
+        damage(place.store)
+        damage(place.board)
+        said, target = [], str(tmp_path / "after")
+        take_backup(client.ask, backup_store(target), 60, said.append)
+        assert "a follower must be read" in said[0]
+        assert "cannot read its blackboard" in said[-1]
+        mesh.cli("backup", target, "--verify")
+        for prefix in ("partition/", "board/"):
+            assert b"MARKED" in text_of(open_backup(target), prefix)

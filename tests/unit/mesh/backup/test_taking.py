@@ -28,7 +28,8 @@ def test_a_forgotten_peer_stays_absent_and_its_last_backup_is_kept(tmp_path, mon
         sources = [Source(peer, "", peer != GATEWAY, captured) for peer in peers]
         cut = Cut(1, MESH, 3, sources, {}, [text_id(peer) for peer in departed])
         live = SimpleNamespace(cut=cut, rows=lambda *_: (), wait_until_spooled=list, close=list)
-        monkeypatch.setattr(taking, "LiveCut", lambda _: live)
+        live.unreadable, live.has = list, lambda *_: True
+        monkeypatch.setattr(taking, "LiveCut", lambda *_: live)
         return taking.take_backup(None, store, 0, print)
 
     whole = take(ANNA, BERT, GATEWAY)
