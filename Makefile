@@ -63,6 +63,15 @@ check: lint ## lint, then run every test, including the slow ones
 browser: $(STAMP) ## test the web UI in a headless Chromium, which has to be installed
 	$(BIN)/python -m pytest tests/system/browser $(PYTEST_ARGS)
 
+.PHONY: docs
+docs: $(STAMP) ## build the manual as a site in build/site, and fail on a broken link
+	NO_MKDOCS_2_WARNING=1 $(BIN)/python -m mkdocs build
+	@echo "To read it: python3 -m http.server --bind 127.0.0.1 --directory build/site"
+
+.PHONY: reference
+reference: $(STAMP) ## generate the reference pages from the code
+	$(BIN)/python -m docs.tools.reference
+
 .PHONY: pictures
 pictures: $(STAMP) ## retake the manual's screenshots; PICTURES_ARGS="--all FOLDER" for all views
 	PYTHONPATH=docs/examples $(BIN)/python -m tests.system.browser.screenshots $(PICTURES_ARGS)

@@ -1,7 +1,18 @@
 """The command line: one module for each group of commands, and the reporting of errors.
 
-Exit status: 0 done; 1 the task or check failed; 2 usage; 3 no peer reachable;
-4 timed out, or a partition is unavailable.
+A command exits with one of these statuses:
+
+- 0: success.
+- 1: the task, vote or check failed or was refused, or the requested item does not exist. It is also
+  the status of `OutcomeUnknown`, after which the request may have taken effect, except that `mesh
+  board strong` then has status 4.
+- 2: a usage error: the arguments, the files or the folder are not valid.
+- 3: no peer can be reached.
+- 4: timed out; or refused as `Busy`, or as `Unavailable` because a partition has no leader. Trying
+  again later can succeed.
+
+If a command is waiting, Ctrl-C ends it with status 130, and SIGTERM with status 143. The work
+continues, and the command prints which work that is and how to stop it.
 """
 
 import atexit

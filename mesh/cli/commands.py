@@ -4,6 +4,7 @@ Inspecting the signatures of all commands takes longer than most commands take t
 importing rich, which is why the help is plain text.
 """
 
+import inspect
 from collections.abc import Iterator, Mapping
 from typing import Annotated, Any
 
@@ -46,7 +47,9 @@ def _command(name: str, wanted: Verb | Group) -> Any:
 
 def _register(to: typer.Typer, name: str, verb: Verb) -> None:
     command = addressing(verb.load(), remote=verb.remote)
-    to.command(name, cls=TakesNumbers if verb.takes_numbers else None)(command)
+    text, _, notes = (inspect.getdoc(command) or "").partition("\n\nNotes:")
+    kind = TakesNumbers if verb.takes_numbers else None
+    to.command(name, cls=kind, help=text, epilog=inspect.cleandoc(notes))(command)
 
 
 def _without_verbs(name: str, group: Group) -> typer.Typer:

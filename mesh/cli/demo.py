@@ -120,6 +120,13 @@ def demo(
     With --ask, agents use a small language model to write a report on a question instead.
 
     Exits with status 1 if a task was lost or failed, or if --verify found a difference.
+
+    Notes:
+        With --ask, --json prints `{"question", "model", "text", "report", "sources", "asked",
+        "spent", "spent_by", "peers_killed", "seconds"}`; `report` is the file's path, and `text` is
+        its content.
+
+        See docs/start/demo.md.
     """
     if ui:
         need_ui()

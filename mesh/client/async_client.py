@@ -23,6 +23,9 @@ class AsyncClient(AsyncCalls):
     close it. Cancelling a `call` also cancels its task in the mesh. Use `submit` if the task should
     keep running.
 
+    A cancelled ``await handle`` leaves its task alone. To leave a map's loop early, use
+    `contextlib.aclosing` or close the client.
+
     Args:
         dir: The mesh folder, as for `Client`.
         address: Local sockets to use instead of a folder, as for `Client`.

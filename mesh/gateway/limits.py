@@ -1,4 +1,4 @@
-"""The limits of one gateway, which docs/reference/http.md lists for users."""
+"""The limits of one gateway, which docs/reference/limits.md lists for users."""
 
 from mesh.limits import VALUE_LIMIT
 

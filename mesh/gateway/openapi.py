@@ -29,26 +29,47 @@ from mesh.gateway.routes import (
 from mesh.local.values.sensitive import is_internal
 
 TEXT = {"type": "string"}
+DESCRIPTION = (
+    "Every route except `/health` needs `Authorization: Bearer TOKEN`. Bodies other than "
+    "blobs are read as JSON whatever their `Content-Type`, and an empty body means `{}`. "
+    "Unknown query parameters are refused. Responses may gain more keys. A refused retry "
+    "says nothing about an earlier try whose outcome was unknown. Keep the key until you "
+    "have a result."
+)
 HEADERS = {
-    KEY: "Requests with the same key take effect once, whichever gateway gets them.",
-    PREFER: f"`respond-async`, or `wait=SECONDS` up to {limits.WAIT_LIMIT_S}.",
-    TRACE: "The W3C trace context that the work belongs to.",
-    LAST_EVENT: "The id of the last event that you have.",
+    KEY: "Requests with the same key take effect once, whichever gateway gets them. "
+    "Quotes around the key are ignored. Cancelling and storing a blob are safe to repeat "
+    "without one. A redrive with a key is refused with 400, because repeating it runs the "
+    "task again if it has failed again.",
+    PREFER: "`respond-async` answers a call with 202 once the task is stored, even if its key "
+    "belongs to a task that has ended. `wait=SECONDS` says how long to wait for the task's "
+    "end,"
+    f" up to {limits.WAIT_LIMIT_S}. The default is {limits.WAIT_S}, but 0 for a task's details. "
+    "Storing the task can take longer during a failover.",
+    TRACE: "The W3C trace context that the work belongs to. An invalid one is ignored. "
+    "A call also takes `tracestate`.",
+    LAST_EVENT: "The id of the last event that you have. It overrides `start`.",
 }
 READ_ERRORS = (400, 401, 403, 404, 408, 413, 422, 429, 431, 503)
 WRITE_ERRORS = (*READ_ERRORS, 409, 415, 504, 507)
 MEANINGS = {
     202: "The task was accepted, and has not ended yet.",
-    424: "The task has ended without a result.",
+    401: "The token is missing, invalid, expired or revoked.",
+    404: "Not found. Another caller's tasks, questions and blobs get the same answer.",
+    422: "Any other refusal, such as `InvalidInput`, `InvalidAnswer` or `KeyConflict`.",
+    424: "`TaskFailed`: the task has ended without a result. See `task`, `state` and `error`.",
     429: "Overload. Nothing has happened: retry after Retry-After seconds.",
-    503: "The mesh is unavailable. Nothing has happened: retry after Retry-After seconds.",
-    504: "The request may have taken effect: retry only with the same Idempotency-Key.",
+    500: "`InternalError`, which is a bug. The request may have taken effect.",
+    503: "The mesh is unavailable, or has no majority to confirm the token. "
+    "Nothing has happened: retry after Retry-After seconds.",
+    504: "The request may have taken effect: retry only with the same Idempotency-Key. "
+    "The kind is `OutcomeUnknown` or whatever interrupted it, and `task` is set if it is known.",
 }
 _schema_of = functools.cache(msgspec.json.schema)
 
 
 async def get_openapi(caller: Caller) -> Response:
-    """Returns this document."""
+    """Returns the OpenAPI 3.1 document, with the skills that the token may call."""
     offered = await skills.skills_of(caller.client)
     return json_response(document(offered, caller.gateway.settings.public_url))
 
@@ -84,7 +105,7 @@ def document(offered: list[dict[str, Any]], public_url: str) -> dict[str, Any]:
             }
     return {
         "openapi": "3.1.0",
-        "info": {"title": "stigmesh", "version": "1"},
+        "info": {"title": "stigmesh", "version": "1", "description": DESCRIPTION},
         "servers": [{"url": public_url or "/"}],
         "security": [{"token": []}],
         "paths": paths,
@@ -158,7 +179,8 @@ def _health(components: Components) -> dict[str, Any]:
     return {
         "operationId": "get_health",
         "tags": ["gateway"],
-        "description": "Says whether this gateway reaches a peer that is not drained.",
+        "description": "Says whether this gateway reaches a peer that is not drained. "
+        "If not, the status is 503. It does not check the partitions.",
         "security": [],
         "responses": _responses({200: shapes.HealthStatus}, (503,), components),
     }

@@ -9,6 +9,9 @@ class MeshError(Exception):
 
     These errors can be pickled and copied, as process pools require. Two errors are equal if they
     have the same class, arguments and attributes.
+
+    Invalid arguments raise `TypeError` or `ValueError` instead. A wait that runs out raises
+    `TimeoutError`, and its task continues.
     """
 
     def __reduce__(self) -> tuple[Any, ...]:
@@ -33,7 +36,12 @@ def _again(kind: type[BaseException], arguments: tuple[Any, ...]) -> BaseExcepti
 
 
 class NoPeer(MeshError):
-    """No peer of the mesh can be reached."""
+    """No peer of the mesh can be reached.
+
+    No mesh was found, no peer answered when the client was opened, or none has answered for ten
+    seconds. Check `mesh peers`, and run `mesh up`. An open client then reconnects by itself. Give
+    idempotency keys to tasks that must not run twice.
+    """
 
 
 NOBODY_ANSWERS = (
@@ -72,7 +80,10 @@ def nobody_answers(problems: Iterable[tuple[str, str]]) -> str:
 
 
 class ConnectionLost(MeshError):
-    """The client's connection is closed, for example because the client itself was closed."""
+    """The client's connection is closed, for example because the client itself was closed.
+
+    The tasks continue, and a new client can find them by id.
+    """
 
 
 OUTCOME_UNKNOWN = ("OutcomeUnknown", "Unknown", "Stopped", "Superseded")
@@ -81,6 +92,22 @@ OUTCOME_UNKNOWN = ("OutcomeUnknown", "Unknown", "Stopped", "Superseded")
 
 class Refused(MeshError):
     """The mesh rejected a request. Nothing has changed, unless `outcome_unknown` is true.
+
+    These are the usual kinds. `Context`, `Memory`, `Board` and `StrongBoard` list their own.
+
+    - `UnknownSkill`, `UnknownPeer`, `UnknownStrategy`: the skill, peer or strategy is not known.
+    - `InvalidInput`: the inputs do not fit the skill, or an option is out of range.
+    - `TooLarge`, `TooDeep`: over a limit, which the message names.
+    - `KeyConflict`: the key belongs to a task of another skill or input, to a run that was erased
+      in the last 24 hours, or to another message.
+    - `Unavailable`: the client's peer cannot reach a leader of the task's partition; nothing has
+      happened, and `retry_after` says when to try again.
+    - `NoSpace`: a peer that would store the task is out of disk space; nothing has happened.
+    - `OutcomeUnknown`: the request may have been accepted; a retry with the same key is safe.
+    - `UnknownActor`: the actor has no memory and no unfinished turn.
+    - `UnknownTask`, `UnknownVerb`: there is no such task; the peer does not know that command.
+    - `Stopped`, `Superseded`: a handler's attempt has ended, and its pending request may have taken
+      effect.
 
     Attributes:
         kind: A stable CamelCase error code that scripts may match on, such as ``UnknownSkill``.
@@ -249,6 +276,35 @@ def counted(count: int, what: str) -> str:
 
 class TaskFailed(MeshError):
     """A task ended without a result.
+
+    Its `state` is `failed` (no retry was allowed or could help), `expired` (its deadline passed),
+    `cancelled`, `dead` (its retries are used up, it crashed the workers that ran it, or the peer
+    that it named is gone), or `done` if the task succeeded but its result could not be read. Its
+    `kind` is the name of the exception that the handler raised, or one of these:
+
+    - `InvalidInput`, `InvalidOutput`: inputs or value do not fit the handler's hints; not retried.
+    - `NoRetry`: the handler said that trying again cannot help.
+    - `Timeout`, `Expired`: an attempt exceeded its timeout; the task exceeded its deadline.
+    - `QueueTimeout`: the task did not start within its skill's `max_queue_age`.
+    - `Cancelled`: somebody cancelled it, or the task that called it.
+    - `WorkerCrashed`, `Killed`, `OutOfMemory`: the worker process crashed; was killed because a
+      handler did not stop; exceeded its memory limit.
+    - `NotStopped`: an attempt was told to stop, and its worker did not confirm that in time, so the
+      handler may still be running.
+    - `WorkflowChanged`: a replay differs from the run's history, and the message names both sides.
+      Fix the code, and redrive it.
+    - `PoisonTask`: the task crashed workers at two peers, so it is not run again.
+    - `ExclusiveKeyLost`: a strict workflow lost its exclusive key in an outage, and another task
+      may have had it since.
+    - `NoBidder`: every host has abstained, or is outside `max_cost` or `min_confidence`.
+    - `TooManyHops`: a reaction or a delivery is beyond the limit of its chain.
+    - `PeerGone`: the peer given with `to` has been away for 30 s. A strict workflow's call ends
+      like this only if that peer was revoked.
+
+    If the client has no outcome one second after a task's deadline, it stops waiting and raises
+    `TaskFailed` as `expired`, even from `submit`. Then `outcome_unknown` is true if a peer may have
+    the task, which may even have succeeded. `task` is empty if no peer has confirmed it, and the
+    message names the key with which a retry is safe.
 
     Attributes:
         task: The task's id.

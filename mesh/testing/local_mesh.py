@@ -45,6 +45,10 @@ class LocalMesh(Faults):
     clock. Entering a ``with`` block starts them. Leaving it heals every fault, lets accepted tasks
     end, and checks the mesh's invariants.
 
+    `takes` and `recorded` may name step functions as well as skills. The attribute `seed`
+    reproduces a run. The mesh can raise `ForeignAwait`, `NotRecorded`, `BadRecording` and
+    `Violation`.
+
     Args:
         peers: The number of peers, which are named ``peer-1``, ``peer-2`` and so on.
         agents: One agent or several, which every peer runs, or a dict from peer names to agents.
@@ -59,7 +63,7 @@ class LocalMesh(Faults):
             than their context.
         patience: The longest wait, in virtual seconds, of a call without a timeout. Days in which
             workflows only wait are not counted.
-        settings: Protocol parameters to use instead of the production defaults.
+        settings: A `mesh.core.settings.CoreSettings`, to use instead of the production defaults.
         liars: The dishonest peers by name, each with a `FalseVoter` or the name of an adversary,
             such as ``"turncoat"``. They run agents and vote, but store no tasks and serve no
             clients.
@@ -121,7 +125,7 @@ class LocalMesh(Faults):
         """What ended the test from within. A test that catches it gets it again at the end."""
         self._is_finished = False
         self.digest = ""
-        """Names all that the peers did; known when the mesh has come to its end."""
+        """A hash of everything that the peers did, which is known once the mesh has ended."""
 
     def __enter__(self) -> Self:
         try:

@@ -54,6 +54,22 @@ class Memory:
     Each method is a workflow step: a change is applied exactly once, and a replay reads what the
     first run read. A name holds either a value or a list. Values come back as plain data, unless
     ``type`` says what to convert them to. A method that raises `Refused` has changed nothing.
+
+    A stored value that does not fit `type` raises `StepFailed` after its step has been applied. The
+    memory and `Turn` raise `Refused` with these kinds:
+
+    - `NoActor`: `ctx.memory` is used in a skill that has no actor.
+    - `InvalidMemory`: a query or a turn that has released its key writes, a value is used as a list
+      or a list as a value, a name is invalid, or a value holds a secret.
+    - `InvalidInput`: `set` or `append` is given a value that cannot be encoded, such as an integer
+      beyond 64 bits.
+    - `TooLarge`: a value or a batch is over its limit.
+    - `MemoryChanged`: a list was shortened or deleted while a long `read` was under way, or an undo
+      step would overwrite a memory that other turns have changed.
+    - `InvalidRelease`: a query uses `released()`.
+    - `InRace`: a branch of `ctx.first` or `fail_fast` uses `released()` or `steering()`, or a turn
+      goes on after a timeout has ended its wait for the key.
+    - `InvalidOption`: a handler without `busy="steer"` uses `steering()`.
     """
 
     def __init__(self, steps: TurnSteps) -> None:

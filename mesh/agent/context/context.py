@@ -131,6 +131,31 @@ class Context(Publishing):
     A handler uses it to call other skills, ask people, report progress and share state. A workflow
     also uses it to run durable steps.
 
+    A handler gets its context as its first parameter, if that is annotated as `Context`, or is
+    named `ctx` and has no hint.
+
+    While a handler awaits other skills, its slot is free, so nested calls cannot deadlock even if
+    every peer has only one slot. The same is true for calls through a `Client` that the handler
+    opens. In a thread that the handler starts itself, that works only if the thread inherits the
+    context: `Thread(target=contextvars.copy_context().run, args=(work,))`. Children belong to their
+    parent's trace, never have a later deadline than their parent, and are cancelled with it.
+
+    In a workflow, the outcomes of the awaited members are recorded as steps. A workflow's context
+    raises `Refused` with these kinds:
+
+    - `Concurrent`: the workflow starts a step while another is still running, outside the separate
+      branches of `ctx.gather`, `ctx.first` or asyncio tasks. Use `ctx.gather`, or give each a
+      `name`.
+    - `InStep`: a step begins inside the function of another step. Start it in the handler.
+    - `KeyConflict`: a step's `name` is used twice, or a `key` is used for two different steps, or a
+      `key` is used again after its step was withdrawn. Give each step its own name or key.
+    - `ContextNotRecorded`: a replay cannot restore what a framework's tool changed in its context.
+      Store plain data, or list the attribute in `__mesh_unrecorded__`.
+    - `LoopTimeout`: a timeout of the event loop is around a step. Use the step's `timeout`, or
+      `ctx.first`.
+    - `TooLong`: the history is full. Continue as new earlier.
+    - `NoSteps`: the worker's peer is too old for this feature. Upgrade it.
+
     Attributes:
         task: The task's id.
         attempt: The number of this attempt, starting at 1.
@@ -243,7 +268,7 @@ class Context(Publishing):
         return bool(self._stops)
 
     def stop(self, reason: str) -> None:
-        """Marks this attempt as cancelled. The worker calls this; handlers do not."""
+        """Marks this attempt as cancelled. The worker calls this; handlers do not. Internal."""
         self._stops.append(reason)
         if self._step_runner is not None:
             self._step_runner.scheduler.close(
@@ -859,7 +884,10 @@ class Context(Publishing):
         return [_value_or_error(child) for child in children]
 
     def cancel_child(self, child: "Child") -> None:
-        """Requests the cancellation of a child task. Handlers use `ChildHandle.cancel`."""
+        """Requests the cancellation of a child task. Handlers use `ChildHandle.cancel`.
+
+        Internal.
+        """
         step_runner = self._step_runner
         if step_runner is None:
             self._port.children.cancel(child)

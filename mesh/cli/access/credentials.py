@@ -85,6 +85,19 @@ def revoke(
 
     Its connections are closed immediately, and every peer is notified. The command waits a few
     seconds for another member to store the revocation, and warns if none has.
+
+    Notes:
+        Without --force, the status is 1 if a partition would lose its majority.
+
+        --json prints `{"id", "serial", "reason", "elector", "left", "by", "issuer", "told",
+        "replicated", "stored_by"}`.
+
+        `left` is true if the peer was first removed from the electors, and `elector` is true if it
+        is still one. `stored_by` names the peers that are known to have it. `replicated` is false
+        if that is only the peer `told`, and null if that peer could not ask the others. In both
+        cases there is a warning on stderr, and the status is still 0.
+
+        See docs/operate/credentials.md.
     """
     from mesh.storage import authorities
     from protocols.identity import peer_of_text, text_id
@@ -246,6 +259,12 @@ def renew(
     With --role, the peers also get that role, signed with the issuer's key in this folder. With
     --no-replicas, which needs that key too, their replicas are first moved to other peers.
     --skills does the same, and sets or replaces their hosting limit.
+
+    Notes:
+        Exits with status 1 if no issuer is running, no issuer grants the requested role, or the
+        replicas cannot move within 30 s.
+
+        --json prints lines of `{"name", "serial", "ends", "by", "roles", "hosting_limit"}`.
     """
     from protocols.credentials import ROLE_NO_REPLICAS
 
@@ -279,7 +298,11 @@ def add_issuer(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Make a peer an issuer, so that it can renew, invite and revoke peers with its own key."""
+    """Make a peer an issuer, so that it can renew, invite and revoke peers with its own key.
+
+    Notes:
+        --json prints `{"id", "ends", "told"}`.
+    """
     from mesh.storage import authorities
     from protocols.identity import peer_of_text
 
@@ -302,7 +325,13 @@ def add_issuer(
 
 
 def list_issuers(at: DirOption = None, as_json: JsonOption = False) -> None:
-    """List the issuers, including revoked ones, and the root keys."""
+    """List the issuers, including revoked ones, and the root keys.
+
+    Notes:
+        --json prints lines of `{"id", "name", "ends", "state"}`.
+
+        `state` is issuer, retired (revoked as a member only), revoked or root.
+    """
     folder = open_folder(at)
     entry, told = some_peer(folder)
     names = {row["id"]: row["name"] for row in ask_peer(entry, "peers", None)}
@@ -375,7 +404,17 @@ def rotate(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Replace the root key. The old key signs the new one, and expires after a grace period."""
+    """Replace the root key. The old key signs the new one, and expires after a grace period.
+
+    Notes:
+        --json prints `{"root", "predecessor", "retires", "issuers": [id], "renewed": [peer],
+        "old_key", "told", "electors_named_anew"}`.
+
+        `electors_named_anew` is false if the current electors have not yet committed their list
+        under the new root.
+
+        See docs/operate/credentials.md.
+    """
     from mesh.storage import authorities, succession
     from protocols.errors import ConfigurationError
     from protocols.identity import text_id

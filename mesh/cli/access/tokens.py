@@ -79,7 +79,16 @@ def create(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Create an access token, and print it. It is a secret, and cannot be shown again."""
+    """Create an access token, and print it. It is a secret, and cannot be shown again.
+
+    Notes:
+        It needs a running local peer that is an issuer. Skills, topics and both halves of an actor
+        may end in `*`.
+
+        --json prints `{"name", "token", "id", "principal", "person", "skills", "topics", "actors",
+        "roles", "budget", "budget_asks", "rate", "expiry", "read_only", "all_runs"}`, `expiry` in
+        seconds since 1970.
+    """
     from mesh.local.grants import ANY, DEFAULT_LIFETIME
 
     limits = budget_given(budget)
@@ -103,6 +112,10 @@ def ls(which: WhichArgument = None, folder: DirOption = None, as_json: JsonOptio
     """List the tokens with their states and permissions, but not their secret texts.
 
     If a partition did not answer, the exit status is 4.
+
+    Notes:
+        --json prints lines with the keys of `token create` without `"token"`, and with `"state",
+        "created", "issuer", "created_by", "revoked_by"`.
     """
     with client_of(folder) as client:
         rows = client.tokens.list(which)
@@ -119,6 +132,9 @@ def revoke(
     """Revoke one token, or all tokens of a name, within seconds at every peer.
 
     The runs that they have started go on.
+
+    Notes:
+        --json prints the keys of `token ls`, without `"revoked_by"`.
     """
     with client_of(folder) as client:
         rows = client.tokens.revoke(which)
@@ -134,6 +150,9 @@ def resume(
     """Accept tokens again that were suspended because the mesh was recovered or restored.
 
     The lost data may have included revocations, so repeat recent ones first.
+
+    Notes:
+        --json prints the keys of `token revoke`.
     """
     if everything == (which is not None):
         fail("give either the id or name of a token, or --all", USAGE)

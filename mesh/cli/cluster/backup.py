@@ -68,6 +68,18 @@ def backup(
 
     A backup has everything that was acknowledged before it began. It has no private keys, but it is
     not encrypted. `mesh restore` brings up a mesh from it.
+
+    Notes:
+        With --list or --verify, the status is 1 if it finds damage, or if the newest backup that
+        lacks nothing is older than --max-age.
+
+        --json prints `{"backup", "taken", "seconds", "bytes", "mesh", "release", "partitions",
+        "peers", "absent", "missing_blobs", "deleted"}`.
+
+        `taken` is when it began. --list prints a line for each complete backup, oldest first,
+        without `deleted`, and --verify adds `"verified"`.
+
+        See docs/operate/back-up.md.
     """
     from mesh.archive.errors import ArchiveError, StoreUnavailable
     from mesh.backup.format import BackupError

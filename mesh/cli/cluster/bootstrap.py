@@ -82,7 +82,15 @@ def prepare(
     at: NewDirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Found the mesh or join it, whichever is needed. Run it before every `mesh serve`."""
+    """Found the mesh or join it, whichever is needed. Run it before every `mesh serve`.
+
+    Notes:
+        --json prints `{"outcome", "mesh", "name", "id"}`.
+
+        `outcome` is founded, joined or unchanged.
+
+        See docs/operate/kubernetes.md.
+    """
     from mesh.bootstrap import preparation
     from mesh.bootstrap.store import NotYet
     from mesh.local.options import labels
@@ -140,6 +148,13 @@ def maintain(
     """Make new peers electors and issuers, and revoke the peers that they replace.
 
     It runs beside the admin's peer until it is stopped, and creates tokens that are missing.
+
+    Notes:
+        It repeats a revocation until another member has stored it.
+
+        --json prints a line for each step: `{"done", "subject"}`.
+
+        `done` is appointed, revoked or published.
     """
     import signal
 
@@ -173,6 +188,11 @@ def roll(
     """Replace outdated pods of peers on Kubernetes, each only while all the others are ready.
 
     It runs in a pod of the same namespace until it is stopped.
+
+    Notes:
+        --json prints a line for each pod that it stops: `{"done", "subject"}`.
+
+        See docs/operate/kubernetes.md.
     """
     import signal
 

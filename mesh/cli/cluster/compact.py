@@ -20,6 +20,13 @@ def compact(
     """Return the space of deleted tasks and entries to the file system.
 
     Stop the peer first. Its disk needs room for twice the data that remains.
+
+    Notes:
+        Exits with status 1 if one of the peers is running.
+
+        --json prints `{"peer", "before_bytes", "after_bytes"}` for each peer.
+
+        See docs/operate/limit-disk-space.md.
     """
     from mesh.local.ipc.discovery import running_pid
     from mesh.storage.board_file import BOARD_STORE

@@ -57,6 +57,17 @@ def remove(
     """Drain and stop peers, and remove them from the mesh folder.
 
     Their own folders stay on disk, and `mesh up -n` with a higher number adds the peers back.
+
+    Notes:
+        Like `drain`, it warns of a single copy or only one voter. Exits with status 1 if the peer
+        is neither running nor revoked, has the only copy of dead letters, has blobs that no other
+        peer takes, is needed for a partition's majority, or cannot be removed from the electors.
+        --force overrides all of these except the last. The other electors need a quorum without the
+        peer, so if it is one of two, run `mesh electors remove PEER` first. A peer that becomes the
+        last one while it drains stays in the folder, drained, and the status is 1 unless --force is
+        given.
+
+        --json prints lines of `{"name", "id", "folder"}`.
     """
     from mesh.local.wording.drain_warnings import ONLY_COPY
     from mesh.runtime.process import launcher
@@ -256,6 +267,21 @@ def drain(
     """Have a peer finish its work, hand over its replicas and blobs, and leave the mesh.
 
     Afterwards, stop it with `mesh down PEER`.
+
+    Notes:
+        Exits with status 1 if a partition would lose its majority. It warns if the electors have no
+        quorum without the peer, or if tasks are left with a single copy or only one voter, which
+        --wait names.
+
+        --json prints `{"name", "state": "draining" or "left", "idle", "undecided", "keeps",
+        "blocked", "only_copy"}`.
+
+        `undecided` counts the unfinished tasks that only this peer has, and `keeps` says whether
+        replicas, tasks or blobs still have to move. `blocked` says why they cannot move now, or is
+        empty. `only_copy` is true for the last peer of a mesh, whose data stays in its folder.
+        `blobs_left` is present if blobs stay there because no peer took them, and counts them.
+
+        See docs/operate/many-hosts.md.
     """
     from mesh.local.wording.drain_warnings import drain_notice, quorum_warning
 

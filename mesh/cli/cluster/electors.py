@@ -48,7 +48,13 @@ Peers = Annotated[
 
 
 def list_electors(at: DirOption = None, as_json: JsonOption = False) -> None:
-    """List the current electors, and show how many faulty ones they tolerate."""
+    """List the current electors, and show how many faulty ones they tolerate.
+
+    Notes:
+        --json prints lines of `{"id", "name", "state", "epoch", "height"}`.
+
+        `height` is the length of the electors' log at the peer that was asked.
+    """
     folder = open_folder(at)
     entry, _ = some_peer(folder)
     told = ask_peer(entry, "electorate", None)
@@ -81,14 +87,26 @@ def list_electors(at: DirOption = None, as_json: JsonOption = False) -> None:
 def add(
     peers: Peers, root_key: RootKey = None, at: DirOption = None, as_json: JsonOption = False
 ) -> None:
-    """Make members electors. A quorum of the current electors must commit the change."""
+    """Make members electors. A quorum of the current electors must commit the change.
+
+    Notes:
+        Exits with status 4 if no quorum has committed the change within 30 s.
+
+        --json prints `{"epoch", "electors": [id], "quorum", "tolerates", "added", "removed", "by",
+        "before"}`: `before` is the previous number of electors, and `by` is how many of them had to
+        agree.
+    """
     _change(at, root_key, as_json, added=peers)
 
 
 def remove(
     peers: Peers, root_key: RootKey = None, at: DirOption = None, as_json: JsonOption = False
 ) -> None:
-    """Remove electors, even lost or revoked ones. This does not remove them from the mesh."""
+    """Remove electors, even lost or revoked ones. This does not remove them from the mesh.
+
+    Notes:
+        --json prints the keys of `electors add`.
+    """
     _change(at, root_key, as_json, removed=peers)
 
 
@@ -99,7 +117,11 @@ def replace(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Replace a permanently lost elector with another member."""
+    """Replace a permanently lost elector with another member.
+
+    Notes:
+        --json prints the keys of `electors add`.
+    """
     _change(at, root_key, as_json, added=[new], removed=[lost])
 
 
@@ -121,7 +143,14 @@ def recover(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Appoint new electors when so many are permanently lost that there is no quorum."""
+    """Appoint new electors when so many are permanently lost that there is no quorum.
+
+    Notes:
+        --json prints `{"epoch", "electors": [id], "quorum", "tolerates", "height", "lost": [id],
+        "before"}`.
+
+        See docs/build/decide.md.
+    """
     folder = open_folder(at)
     row = recover_electorate(folder, root_key, peers, allow_empty, ignore_clocks)
     if as_json:

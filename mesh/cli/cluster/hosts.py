@@ -79,7 +79,18 @@ def init(
     at: NewDirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Create a mesh with a root key, an issuer and this host's peer, without starting the peer."""
+    """Create a mesh with a root key, an issuer and this host's peer, without starting the peer.
+
+    Notes:
+        All partitions start on this peer. The replicas spread as other peers join. Repeating it
+        with the same names finishes an interrupted run, and otherwise changes nothing.
+
+        It uses --dir, $MESH_DIR or ./.mesh as the folder, and does not search for one.
+
+        --json prints `{"mesh", "name", "id", "dir"}`.
+
+        See docs/operate/many-hosts.md.
+    """
     from mesh.runtime.process.launcher import PROBE, discard, place_agents
     from mesh.storage.authority import create_mesh, enrol
     from mesh.storage.electorate import found_electorate
@@ -178,7 +189,19 @@ def invite(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Print a short-lived, single-use token that lets a new peer join the mesh."""
+    """Print a short-lived, single-use token that lets a new peer join the mesh.
+
+    Notes:
+        It needs a running local peer that is an issuer. `mesh token ls` lists the tokens of
+        workers, and `mesh token revoke` revokes them.
+
+        --json prints `{"token", "mesh", "doors", "not_after", "peer", "may_hold_replicas",
+        "hosting_limit", "elector", "issuer"}`, `not_after` in seconds since 1970.
+
+        With --workers it also has `"name"` and `"id"`.
+
+        See docs/operate/many-hosts.md.
+    """
     from mesh.cli.terminal.options import parse_seconds
     from protocols.credentials import ROLE_NO_REPLICAS
     from protocols.identity import peer_of_text
@@ -272,6 +295,16 @@ def join(
     """Join a mesh with a token from `mesh invite`, without starting the peer.
 
     This generates the keys of this host's peer, and obtains a credential for them.
+
+    Notes:
+        It also readmits a peer whose credential has expired. If the folder already has this peer
+        with a valid credential, it succeeds without using the token.
+
+        It uses --dir, $MESH_DIR or ./.mesh as the folder, and does not search for one.
+
+        --json prints `{"mesh", "name", "id", "dir"}`.
+
+        See docs/operate/many-hosts.md.
     """
     import trio
 
@@ -402,7 +435,17 @@ def serve(
     retention: RetentionOption = None,
     at: DirOption = None,
 ) -> None:
-    """Run one peer in the foreground, under systemd, in a container or in a terminal."""
+    """Run one peer in the foreground, under systemd, in a container or in a terminal.
+
+    Notes:
+        The options override the keys of the configuration file, of which docs/deploy/mesh.toml is
+        an example. Its exit status says whether a restart can help.
+
+        --json prints one line when it is up, `{"name", "id", "address", "pid", "dir"}`, and
+        `"monitor_port"` with --monitor.
+
+        See docs/operate/monitor.md.
+    """
     import msgspec
 
     from mesh.local.parsing.durations import retention_ms_of
@@ -524,7 +567,13 @@ def connect(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Connect to a member at its new address. One member is enough to find all the others."""
+    """Connect to a member at its new address. One member is enough to find all the others.
+
+    Notes:
+        --json prints `{"by", "id", "name", "address", "state"}`.
+
+        See docs/operate/many-hosts.md.
+    """
     (door,) = addresses_of([address], "HOST:PORT")
     entry, _ = some_peer(open_folder(at))
     row = {"by": entry.name, **ask_peer(entry, "connect", {"address": door}, CONNECT_S)}

@@ -44,6 +44,19 @@ def migrate(
 
     `mesh up` does this by itself for a folder that holds the whole mesh. With several hosts, run
     `mesh migrate --export FILE` on all but one, and `mesh migrate FILE...` on that one.
+
+    Notes:
+        Exits with status 2 while peers run or a member's state is missing.
+
+        --json prints `{"migrated", "peers": [names], "founders": [names], "partitions", "tasks",
+        "undecided", "registers", "duplicates": [{"task", "renamed", "peer", "skill", "state"}],
+        "paused": [task], "without": [names], "without_majority": [names], "skipped", "backup",
+        "export"}`.
+
+        `migrated` is false if nothing had to change; `registers` counts budgets, rate limits and
+        schedule names; `skipped` counts unreadable records.
+
+        See docs/operate/migrate.md.
     """
     import msgspec
 

@@ -27,6 +27,23 @@ def recover(
     """Restart partitions that have permanently lost their majority, from the best replicas left.
 
     First start every peer that still has its disk. Data that only the missing peers had is lost.
+
+    Notes:
+        Exits with status 1 if no running local peer may hold replicas, or, except with --dry-run,
+        if a partition stays lost.
+
+        --json prints `{"recovered": [numbers], "partitions": [{"partition", "state", "source",
+        "last_index", "missing", "absent", "damaged", "separate", "unwritable"}], "may_be_lost":
+        [sentences]}`.
+
+        For each partition, `state` is `recovered` or `lost`, and `source` is the peer with the most
+        up-to-date undamaged replica, or null. `missing` lists the peers whose voting replicas are
+        gone, and `damaged` those whose replicas are more up to date but damaged. `absent` lists the
+        missing peers that are neither running nor revoked. `separate` lists the members whose
+        replicas are ignored because they are on the other side of a split mesh. `unwritable` gives
+        the reason for each local peer in whose folder the recovery could not be recorded.
+
+        See docs/operate/recover.md.
     """
     entry, _ = some_peer(open_folder(at))
     wanted = {"dry_run": dry_run, "allow_empty": allow_empty}

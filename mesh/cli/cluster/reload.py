@@ -63,6 +63,11 @@ def reload(
 
     If a file cannot be loaded, its old agent keeps running, and the remaining peers are not
     reloaded.
+
+    Notes:
+        --json prints a line per peer and file: `{"peer", "target", "replaced", "error", "kept"}`.
+
+        See docs/operate/run-agents.md.
     """
     from mesh.local.ipc.discovery import find_folder
     from mesh.runtime.process import launcher

@@ -49,6 +49,19 @@ def restore(
     """Create a new mesh with the data of a backup, without starting its peer.
 
     The mesh gets new keys, so the old peers, workers and tokens cannot use it.
+
+    Notes:
+        With --resume, the status is 1 if a partition did not answer, and it is safe to repeat.
+
+        --json prints `{"backup", "taken", "old_mesh", "absent", "missing_blobs", "paused", "tasks",
+        "actors", "topics", "subscriptions", "schedules", "board_keys", "board_rejected",
+        "strong_keys", "blobs", "may_run_again", "running": [{"task", "skill", "key"}],
+        "for_old_peers", "mesh", "name", "id", "dir"}`.
+
+        `may_run_again` counts the unfinished tasks by skill. A dry run lacks the last four keys.
+        --resume prints `{"resumed": [partition], "missing": [partition]}`.
+
+        See docs/operate/restore.md.
     """
     if resume:
         if any((source, backup, paused, dry_run, name, mesh_name, agents)):

@@ -90,7 +90,32 @@ def up(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Start a mesh on this machine, or start those of its peers that are not running."""
+    """Start a mesh on this machine, or start those of its peers that are not running.
+
+    Notes:
+        Without --agents, new peers run the agents that all the others run. Of the skills of
+        `probe`, `echo` returns its input, `sleep` waits for `seconds`, `fail` raises an error,
+        `hang` blocks its worker and ignores cancellation, and `crash` ends its worker process.
+
+        If `up` is killed in the foreground, the peers keep running. The options are saved, and take
+        effect at a peer's next start. By default --recording is 128 MiB, --blobs is 4 GiB, and
+        --memory has no limit. MB is a million bytes, and MiB is 1024 × 1024.
+
+        Whatever --retention says, runs are kept for at least a minute, and keys for 24 hours. Each
+        peer applies its own value to the partitions that it leads, so give all peers the same one.
+
+        --partitions and --replicas cannot be changed later. `up` returns when the peers see each
+        other and their partitions are ready, which means that each has a leader and all its
+        replicas. It waits only for partitions in which the folder's peers hold a majority of the
+        replicas. `up` also recovers a copied folder that holds the whole mesh.
+
+        If a peer ends while it starts, `up` exits with status 2 and stops the peers that it
+        started. The exception is a peer that ends on damaged data: the status is 2 too, but the
+        other peers keep running, with or without --detach.
+
+        --json prints `{"peers": [{"name", "id", "address", "pid"}], "converged", "seconds", "dir",
+        "tolerates"}`.
+    """
     from mesh.runtime.process import launcher
     from protocols.errors import ConfigurationError
 
@@ -304,7 +329,14 @@ def down(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Drain and stop the peers of the mesh folder, including paused ones."""
+    """Drain and stop the peers of the mesh folder, including paused ones.
+
+    Notes:
+        Each peer first hands the partitions that it leads over to other peers, and keeps its
+        replicas on disk.
+
+        --json prints `{"stopped": [names], "killed": [names]}`.
+    """
     from mesh.local.ipc.discovery import note_restart
     from mesh.runtime.process import launcher
 
@@ -352,6 +384,48 @@ def peers(
     that it leads and that it has a replica of. LAG is how many committed entries its slowest
     replica lacks. COPIES is the number of copies of the least replicated partition, and so is the
     same in every row. CODE is a digest of the source that the peer's agents were loaded from.
+
+    Notes:
+        --json prints lines of `{"name", "id", "address", "pid", "state", "alive", "skills", "sick",
+        "ailing": [{"agent", "reason"}], "breakers", "labels", "standing": {"state",
+        "silent_ballots", "silent_to_height"}, "credential_ends": seconds since 1970 or null,
+        "may_hold_replicas", "hosting_limit", "forbidden_skills", "release", "agents_digest",
+        "mesh_version", "copies", "kept_by", "holders": [names], "copies_why", "leads", "replicas",
+        "lag"}`.
+
+        `state`: alive, suspect, dead, draining, left, paused, silent, down or revoked.
+
+        `alive`: how many members this peer sees alive, including itself.
+
+        `standing.state`: whether the peer takes part in voting. It is normally `signs`. An elector
+        reports `waits` or `restored` instead if its disk may be an older copy.
+
+        `release`, `agents_digest`, `mesh_version`: what the peer runs, or null if that is unknown.
+        The digest is also null without agent files.
+
+        `leads`, `replicas`: the number of partitions that the peer leads, and of those that it has
+        a replica of.
+
+        `lag`: how many committed log entries the peer's slowest replica lacks.
+
+        `copies`, `copies_why`: `copies` is the number of copies of the partition that has the
+        fewest, because a task may be stored in any partition. It is therefore the same in every
+        row, also for a peer that is down. A peer that was stopped does not count as a copy, but one
+        that crashed counts for a few seconds, until its leaders miss it. `copies_why` says why
+        there are too few, or is null. `copies` is 0 while a partition has no leader.
+
+        `hosting_limit`, `forbidden_skills`: the entries of its hosting limit, or null; and, for a
+        local peer, why each skill outside that limit is not offered.
+
+        `may_hold_replicas`: false if its credential was issued with --no-replicas.
+
+        `holders`: all peers that have replicas.
+
+        `kept_by`: normally null. For a peer that is away, it names the peer that leads the most
+        partitions.
+
+        With --suspects, each line is `{"name", "id", "offence", "since": seconds since 1970 or
+        null, "known_to"}`.
     """
     from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
     from mesh.local.requests.partition_status import AWAY, ask_partitions, kept, share_of
@@ -468,17 +542,29 @@ def _for_people(row: dict[str, Any]) -> dict[str, Any]:
 
 
 def kill(peer: PeerArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Kill a peer immediately (SIGKILL), to simulate a crash."""
+    """Kill a peer immediately (SIGKILL), to simulate a crash.
+
+    Notes:
+        --json prints `{"name", "pid", "signal"}`.
+    """
     _send(peer, signal.SIGKILL, "killed", at, as_json)
 
 
 def pause(peer: PeerArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Freeze a peer's process (SIGSTOP) until `mesh resume`."""
+    """Freeze a peer's process (SIGSTOP) until `mesh resume`.
+
+    Notes:
+        --json prints `{"name", "pid", "signal"}`.
+    """
     _send(peer, signal.SIGSTOP, "paused", at, as_json)
 
 
 def resume(peer: PeerArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Resume a paused peer (SIGCONT)."""
+    """Resume a paused peer (SIGCONT).
+
+    Notes:
+        --json prints `{"name", "pid", "signal"}`.
+    """
     _send(peer, signal.SIGCONT, "resumed", at, as_json)
 
 

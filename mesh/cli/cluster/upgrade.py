@@ -36,7 +36,17 @@ def status(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Show the mesh version, each peer's release, and whether an upgrade can be finalised."""
+    """Show the mesh version, each peer's release, and whether an upgrade can be finalised.
+
+    Notes:
+        --json prints `{"state", "mesh_version", "target", "peers": [{"name", "id", "state",
+        "may_hold_replicas", "release", "agents_digest", "mesh_version", "supports": [oldest,
+        newest], "blocks"}]}`.
+
+        `blocks` says why a peer prevents finalising, or is null.
+
+        See docs/operate/upgrade.md.
+    """
     entry, _ = some_peer(open_folder(at, guess=True))
     if wait:
         _wait(lambda: _why_not_healthy(entry), timeout, "do not stop another host yet")
@@ -60,6 +70,13 @@ def finalize(
 
     Every peer must be running the new release. The command returns once every live peer has stored
     the new mesh version, and it can be repeated. A peer that fails meanwhile does so on its return.
+
+    Notes:
+        Exits with status 1 if a peer is not ready.
+
+        --json prints the keys of `upgrade status`.
+
+        See docs/operate/upgrade.md.
     """
     entry, _ = some_peer(open_folder(at))
     ask_peer(entry, "upgrade.finalize", {"without": without or []})

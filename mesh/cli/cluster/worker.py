@@ -80,7 +80,15 @@ def worker(
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Run agents for a mesh without becoming a peer. It opens no port, and stores nothing."""
+    """Run agents for a mesh without becoming a peer. It opens no port, and stores nothing.
+
+    Notes:
+        It exits with 78 if the token or the agents are refused.
+
+        --json prints `{"name", "peer", "pid"}` once it takes work.
+
+        See docs/operate/run-workers.md.
+    """
     import gc
 
     from mesh.cli.cluster.settings import checked_secrets

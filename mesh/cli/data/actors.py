@@ -53,6 +53,16 @@ def ls(
     """List the actors that have memory or unfinished turns, sorted by type and key.
 
     Partitions that did not answer are named on stderr. With --all, the exit status is then 4.
+
+    Notes:
+        --json prints lines of `{"actor", "key", "busy", "queued", "space", "holder", "released",
+        "bytes", "used", "expire", "expires"}`.
+
+        `busy` is true while a turn, the `holder`, has the key. `queued` and `released` count the
+        other unfinished turns. `bytes` is the size of the memory, and `expire` is how many seconds
+        the actor may be idle. `used` and `expires` are in seconds since 1970.
+
+        See docs/operate/manage-actors.md.
     """
     limit = limit or (LONG_PAGE if every else PAGE)
     with connect(folder) as client:
@@ -99,6 +109,11 @@ def show(
     """Show an actor's turns, its expiry and a preview of its memory.
 
     Sensitive values are masked. Exits with status 1 if there is no such actor.
+
+    Notes:
+        --json prints the keys of `actors`, and `"partition"`, `"queue"` (ids), `"next"` (for
+        --after, or null) and `"memory"`: a list of `{"name", "kind": "value", "bytes", "value"}`
+        and `{"name", "kind": "list", "bytes", "length", "tail"}`.
     """
     with connect(folder) as client:
         actor = client.actor(kind, key, after=after)
@@ -149,6 +164,9 @@ def rm(
 
     On a terminal this asks first, unless you pass --yes. Exits with status 1 if there is no such
     actor, or if it has unfinished turns.
+
+    Notes:
+        --json prints the keys of `actors`, before the deletion.
     """
     with connect(folder) as client:
         if sys.stdin.isatty() and not yes:

@@ -48,7 +48,13 @@ def put(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Store a file of up to 64 MiB as a blob, and print its name. It stays until you remove it."""
+    """Store a file of up to 64 MiB as a blob, and print its name. It stays until you remove it.
+
+    Notes:
+        --json prints `{"blob", "size", "at": id of the peer}`, which can be passed as an input.
+
+        See docs/build/share-state.md.
+    """
     content = _content(file)
     with _client(at, peer) as client:
         try:
@@ -92,7 +98,13 @@ def get(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Fetch a blob from whichever peer has it. An interrupted transfer resumes on the next try."""
+    """Fetch a blob from whichever peer has it. An interrupted transfer resumes on the next try.
+
+    Notes:
+        --json needs --output.
+
+        --json prints `{"blob", "size", "file"}`.
+    """
     wanted = _ref(ref)
     if as_json and output is None:
         raise typer.BadParameter(
@@ -118,7 +130,13 @@ def get(
 
 
 def ls(peer: PeerOption = "", at: DirOption = None, as_json: JsonOption = False) -> None:
-    """List the blobs on the local peers, and the disk space that they use."""
+    """List the blobs on the local peers, and the disk space that they use.
+
+    Notes:
+        --json prints lines of `{"peer", "blob", "size", "kept": bool}`.
+
+        `kept` is false for a temporary copy that was fetched from another peer.
+    """
     rows, uses = [], []
     for name, client in _running(at, peer):
         with client:
@@ -144,6 +162,9 @@ def rm(
     """Remove a blob from the disks of all local peers, or of the one given by --peer.
 
     Exits with status 1 if none of them has the blob, or only as a copy for another member.
+
+    Notes:
+        --json prints `{"blob", "removed": [peer]}`.
     """
     from mesh.client import Refused
 

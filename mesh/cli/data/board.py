@@ -97,6 +97,11 @@ def put(
     """Set the value of a key.
 
     If another peer is alive, the command waits for the value to be stored on a second disk.
+
+    Notes:
+        --json prints `{"replicated"}`.
+
+        `replicated` says whether another peer also has the write on its disk.
     """
     given = value_given(value, parse)
     vector = vector_given(embedding, "--embedding") if embedding else None
@@ -124,6 +129,10 @@ def get(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> 
     """Print the value of a key.
 
     Exits with status 1 if the key does not exist.
+
+    Notes:
+        --json prints `{"key", "type", "value", "writer", "updated", "expires", "conflicts",
+        "embedding", "half_life"}`; `type` is null if the key is absent.
     """
     entry = _asked(at, lambda board: board.entry(key))
     if as_json:
@@ -145,7 +154,11 @@ def get(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> 
 
 
 def delete(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Delete a key of any type."""
+    """Delete a key of any type.
+
+    Notes:
+        --json prints `{"replicated"}`.
+    """
     _write(at, as_json, lambda board: board.delete(key))
 
 
@@ -160,7 +173,11 @@ def ls(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """List entries, sorted by key."""
+    """List entries, sorted by key.
+
+    Notes:
+        --json prints lines with the keys of `get`, without embeddings.
+    """
     for entry in _asked(at, lambda board: list(board.ls(prefix, limit=limit))):
         if as_json:
             print_json(_line(entry))
@@ -176,7 +193,16 @@ def export(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Print complete entries, including embeddings, as JSON Lines for `mesh board import`."""
+    """Print complete entries, including embeddings, as JSON Lines for `mesh board import`.
+
+    Notes:
+        --json prints lines with the keys of `get`.
+
+        Export adds `not_finite`, the paths to NaN and the infinities in a value, so that import
+        makes them numbers again.
+
+        See docs/build/share-state.md.
+    """
     from mesh.cli.data.board_files import exported
 
     def show(board: "Board") -> None:
@@ -204,6 +230,14 @@ def import_entries(
 
     Each line replaces the entry at its key. A line needs `key` and `value`, and may have `type`,
     `ttl` or `expires`, `embedding` and `half_life`. All lines are checked before any is written.
+
+    Notes:
+        `ttl` is seconds or a duration, and counts from when the line is read. A policy, a quota or
+        an outage can still stop an import halfway, and it is safe to repeat or to resume.
+
+        --json prints `{"written"}`, and with --resume also `"skipped"`.
+
+        See docs/build/share-state.md.
     """
     from mesh.cli.data.board_import import BoardImport
     from mesh.cli.inputs.input_files import BadInput
@@ -241,6 +275,11 @@ def copy(
     """Copy an entry to another key, including its embedding and expiry time.
 
     Exits with status 1 if the source key does not exist.
+
+    Notes:
+        --json prints `{"replicated"}`.
+
+        See docs/build/share-state.md.
     """
     _write(at, as_json, lambda board: board.copy(key, to))
 
@@ -269,6 +308,9 @@ def watch(
 
     With --json, each change includes a cursor. Pass it to --since to resume from there, on any
     peer.
+
+    Notes:
+        --json prints lines with the keys of `get` and `"cursor", "reset"`.
     """
     from mesh.client import Refused
 
@@ -300,7 +342,11 @@ def increment(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Increment a counter, or decrement it with a negative number."""
+    """Increment a counter, or decrement it with a negative number.
+
+    Notes:
+        --json prints `{"replicated"}`.
+    """
     _write(at, as_json, lambda board: board.increment(key, by))
 
 
@@ -311,7 +357,11 @@ def add(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Add an element to a set."""
+    """Add an element to a set.
+
+    Notes:
+        --json prints `{"replicated"}`.
+    """
     given = value_given(value, parse)
     _write(at, as_json, lambda board: board.add(key, given))
 
@@ -323,7 +373,11 @@ def remove(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Remove an element from a set."""
+    """Remove an element from a set.
+
+    Notes:
+        --json prints `{"replicated"}`.
+    """
     given = value_given(value, parse)
     _write(at, as_json, lambda board: board.remove(key, given))
 
@@ -336,7 +390,11 @@ def set_field(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Set a field of a map."""
+    """Set a field of a map.
+
+    Notes:
+        --json prints `{"replicated"}`.
+    """
     given = value_given(value, parse)
     _write(at, as_json, lambda board: board.set(key, field, given))
 
@@ -347,7 +405,11 @@ def unset(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Remove a field of a map."""
+    """Remove a field of a map.
+
+    Notes:
+        --json prints `{"replicated"}`.
+    """
     _write(at, as_json, lambda board: board.unset(key, field))
 
 
@@ -359,7 +421,11 @@ def append(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Append an item to a log."""
+    """Append an item to a log.
+
+    Notes:
+        --json prints `{"replicated"}`.
+    """
     given = value_given(value, parse)
     _write(at, as_json, lambda board: board.append(key, given, ttl=ttl))
 
@@ -378,12 +444,20 @@ def deposit(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Add to a pheromone, an amount that decays over time."""
+    """Add to a pheromone, an amount that decays over time.
+
+    Notes:
+        --json prints `{"replicated"}`.
+    """
     _write(at, as_json, lambda board: board.deposit(key, amount, half_life=half_life))
 
 
 def sense(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> None:
-    """Print what is left of all deposits at a pheromone, or 0 if there are none."""
+    """Print what is left of all deposits at a pheromone, or 0 if there are none.
+
+    Notes:
+        --json prints `{"key", "type", "value"}`.
+    """
     left = _asked(at, lambda board: board.sense(key))
     if as_json:
         print_json({"key": _whole(key), "type": "pheromone", "value": left})
@@ -469,6 +543,11 @@ def sql(
     """Run a read-only SQL query on entries, strong keys, search results, tasks and events.
 
     Exits with status 2 if the statement is not a valid read-only query, and 4 if it timed out.
+
+    Notes:
+        --json prints a line for each row, with the columns as keys.
+
+        See docs/operate/ask-in-sql.md.
     """
     from mesh.cli.inputs.arguments import parse_inputs
     from mesh.client import Refused
@@ -539,6 +618,11 @@ def search(
 
     To search by the meaning of TEXT, set $MESH_EMBEDDER to a function that turns text into a
     vector, written as package.module:function. --text needs no such function.
+
+    Notes:
+        --json prints lines of `{"key", "score", "type", "value"}`.
+
+        See docs/build/search.md.
     """
     from mesh.client import Refused
     from mesh.where import InvalidWhere
@@ -595,6 +679,9 @@ def events(
     """Print one peer's events in order, each with its cursor.
 
     If events after the given cursor are no longer stored, a log.gap event reports that.
+
+    Notes:
+        --json prints lines of `{"cursor", "time", "peer", "event", …}`.
     """
     from mesh.client import Refused
 

@@ -94,6 +94,12 @@ def decide(
 
     Exits with status 1 if the result is undecided or the ballot ended without a decision, and 4 if
     no answer came in time.
+
+    Notes:
+        --json prints `{"outcome", "status": "certified" or "leaning" or "undecided", "margin",
+        "needed", "votes": [{"peer", "id", "answer", "confidence", "abstains", "contradicts",
+        "reason"}], "dissent", "missing", "rule", "tolerates", "honest_majority", "compared",
+        "look_alikes": [{"answers", "difference"}], "ballot", "certificate": path, "error"}`.
     """
     from mesh.client import Client, Refused
     from mesh.local.ipc.discovery import find_folder
@@ -141,6 +147,10 @@ def verify(
     """Verify a decision's certificate offline, using only the mesh's public root key.
 
     Exits with status 1, and prints the reason, if the certificate is not valid.
+
+    Notes:
+        --json prints `{"valid": bool, "outcome", "reason"}`, and for a valid certificate also its
+        status, margin, votes, `signers`, `skill`, `input`, `epoch` and more.
     """
     from mesh.local.parsing.texts import read_at_most
     from mesh.runtime.local_server.views.certificates import read_decision

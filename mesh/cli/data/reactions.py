@@ -15,6 +15,13 @@ def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
     """List the reactions, with the keys that they have yet to handle and their failed runs.
 
     If a partition did not answer, the exit status is 4.
+
+    Notes:
+        --json prints lines of `{"reaction", "prefix", "pending", "failed", "skill", "in_flight",
+        "done", "scanning", "stalled"}`.
+
+        `pending` counts the keys that are yet to be handled, including those in flight, and
+        `failed` its dead letters.
     """
     with client_of(folder) as client:
         rows = client.reactions()
@@ -41,7 +48,13 @@ def rm(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Remove a reaction that no running agent declares, and forget what it has handled."""
+    """Remove a reaction that no running agent declares, and forget what it has handled.
+
+    Notes:
+        Exits with status 1 while a running agent declares it.
+
+        --json prints the keys of `reactions`, before the removal.
+    """
     with client_of(folder) as client:
         row = client.remove_reaction(name)
     if as_json:

@@ -55,6 +55,11 @@ def get(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> 
     """Print the value of a key. The read reflects every write that was committed before it.
 
     Exits with status 1 if the key does not exist.
+
+    Notes:
+        --json prints `{"key", "value"}`.
+
+        See docs/build/decide.md.
     """
     value = _asked(at, lambda board: board.get(key))
     if as_json:
@@ -83,6 +88,9 @@ def set_key(
     """Set a key, optionally only if it has an expected value.
 
     Exits with status 1 if the condition of --expected or --absent is not met.
+
+    Notes:
+        --json prints `{"done", "reason", "version", "values"}`.
     """
     if absent and expected is not None:
         raise typer.BadParameter(
@@ -103,6 +111,9 @@ def delete(
     """Delete a key, optionally only if it has an expected value.
 
     Exits with status 1 if the key does not have the --expected value.
+
+    Notes:
+        --json prints `{"done", "reason", "version", "values"}`.
     """
     checks = _checks(key, expected, parse)
     _tell(_asked(at, lambda board: board.transaction(checks=checks, writes={key: None})), as_json)
@@ -119,6 +130,9 @@ def transact(
 
     A value of null stands for a key that does not exist. If a check fails, nothing is changed and
     the command exits with status 1.
+
+    Notes:
+        --json prints `{"done", "reason", "version", "values"}`.
     """
     wanted = json_given(parts, "JSON")
     known = {"checks": dict, "writes": dict, "reads": list}
@@ -144,6 +158,10 @@ def lease(
     """Acquire a lease, and print its fencing token.
 
     Exits with status 1 if the lease is already held.
+
+    Notes:
+        --json prints `{"name", "token", "seconds", "held": null or {"holder", "token", "seconds",
+        "until"}}`, and `"stale": true` for a stale grant.
     """
 
     def take(board: "StrongBoard") -> "tuple[Grant | None, Holding | None]":
@@ -159,6 +177,9 @@ def held(name: NameArgument, at: DirOption = None, as_json: JsonOption = False) 
     """Print who holds a lease, and until when.
 
     Exits with status 1 if nobody holds it.
+
+    Notes:
+        --json prints `{"name", "held"}`.
     """
     holding = _asked(at, lambda board: board.held(name))
     if as_json:
@@ -181,6 +202,10 @@ def renew(
     """Extend a lease.
 
     Exits with status 1 if the lease has already ended.
+
+    Notes:
+        --json prints `{"name", "token", "seconds", "held": null or {"holder", "token", "seconds",
+        "until"}}`, and `"stale": true` for a stale grant.
     """
     grant = _asked(at, lambda board: board.renew(_grant(name, token), ttl=ttl))
     _tell_grant(name, grant, f"that lease of {name} has ended", as_json)
@@ -192,6 +217,9 @@ def release(
     """Release a lease.
 
     Exits with status 1 if the lease has already ended.
+
+    Notes:
+        --json prints `{"name", "done"}`.
     """
     done = _asked(at, lambda board: board.release(_grant(name, token)))
     if as_json:

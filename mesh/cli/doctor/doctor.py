@@ -24,6 +24,33 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
 
     This also compares the replicas of each partition by checksum. It works when the mesh is not
     running, and even without a mesh folder. Exits with status 1 if it finds a problem.
+
+    Notes:
+        The checks `partitions`, `copies` and `checksums` look at leaders, at lag, and at whether
+        replicas are undamaged and equal. The check `split` finds members that have a separate set
+        of partitions, as after restoring an old backup, and `recovery` names the partitions that
+        were recovered in the last hour.
+
+        The check `imports` warns of tasks that cannot move from a local peer's store into their
+        partition: it watches them for 6 s, and reports them if some remain throughout, and either
+        their number does not change or a partition has no leader.
+
+        The check `single-host` warns if the electors or the issuers depend on one host, and
+        `appointment` if a newcomer is not yet what its invitation promised. The check `clone` names
+        a peer that runs at two addresses. The check `space` shows the disk space that partitions
+        use. The checks `version` and `code` compare the releases and the agents' code of all hosts.
+
+        The check `slots` names skills whose tasks queue for slots at idle local peers, and
+        `overload` names local peers that are starved. The check `workflows` shows the warnings of
+        workflows. The check `skills` warns of queued tasks whose skill or version has no live host,
+        unless the skill waits for workers and is scaled to zero. To find versions it reads up to
+        200 of a skill's newest and oldest queued tasks, so it can miss some in a longer queue. It
+        is left out while a partition has no leader.
+
+        --json prints lines of `{"check", "subject", "level": "ok" or "warning" or "problem",
+        "found", "why", "remedy"}`.
+
+        See docs/operate/limit-disk-space.md.
     """
     import msgspec
 

@@ -63,6 +63,13 @@ def logs(
     """Show the logs of the local peers and their workers, merged by time.
 
     With -f and without --since, only new entries are shown.
+
+    Notes:
+        It works without a running mesh. A kind is an event's name, its group (such as `tasks`),
+        `peer.log` or `worker.output`. Workers' output has no timestamps, so past lines all get the
+        time of the last one.
+
+        --json prints lines of `{"time", "writer", "level", "event", …}`.
     """
     from mesh.local.ipc.discovery import find_folder, read_mesh
     from mesh.telemetry import reading

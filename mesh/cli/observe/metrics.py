@@ -37,7 +37,11 @@ def metrics(
     with_mesh: WithMeshOption = False,
     at: DirOption = None,
 ) -> None:
-    """Print the Prometheus metrics of the local peers once, or serve them on a port."""
+    """Print the Prometheus metrics of the local peers once, or serve them on a port.
+
+    Notes:
+        It needs the extra `telemetry`.
+    """
     prometheus = _needed("mesh.telemetry.prometheus")
     from mesh.local.ipc.discovery import find_folder
 
@@ -75,6 +79,12 @@ def spans(
     """Send the local peers' spans to an OpenTelemetry collector, until you press Ctrl-C.
 
     With --json, the spans are printed instead of sent.
+
+    Notes:
+        Without --json, it needs the extra `telemetry`.
+
+        --json prints lines of `{"trace", "span", "parent", "name", "kind", "peer", "start_us",
+        "end_us", "attributes", "error", "tracestate"}`.
     """
     from mesh.local.ipc.discovery import find_folder, read_mesh
     from mesh.telemetry.reading import Following

@@ -14,6 +14,46 @@ def partitions(at: DirOption = None, as_json: JsonOption = False) -> None:
     """Show each partition: its leader, term, replicas, lag and health.
 
     LAG is how many committed entries the slowest replica lacks. A learner has a copy and no vote.
+
+    Notes:
+        The exit status is 0 even if partitions are unhealthy. Use `mesh doctor` for a check that
+        fails.
+
+        --json prints lines of `{"partition", "leader", "term", "replicas", "healthy", "why",
+        "voters", "copies", "lag", "silent", "behind", "generation", "commit_index", "checksums",
+        "damaged", "revoked", "names", "separate"}`.
+
+        `leader`: a peer's name, or null if no leader with a majority answered within 2 s.
+
+        `replicas`, `voters`: the names of the peers that hold a replica, and of those that vote.
+        The others are learners.
+
+        `lag`: by name, how many committed log entries a replica is not known to have.
+
+        `silent`, `behind`: the replicas that do not answer, and those that answer but are empty or
+        lack more than 1,000 entries.
+
+        `copies`: the number of voters that are neither silent nor behind. If there is only one
+        voter, its learner counts too. It is 0 without a leader.
+
+        `healthy`, `why`: a partition is healthy if it has a leader, all its copies are up to date,
+        its leader's last comparison found no damage or difference, and it has as many voters as is
+        possible with the live peers that may hold replicas. Otherwise `why` says what is missing.
+
+        `checksums`: each replica's checksum, by peer name, from the last comparison that the
+        current leader ran, or null. `mesh doctor` starts a comparison.
+
+        `damaged`: the peers that could not read their rows in that comparison. They have no
+        checksum, and the partition is not healthy.
+
+        `revoked`: the replicas whose peers have been revoked. They appear under their ids, and stay
+        until another peer takes their place.
+
+        `names`: by peer id, the name under which each replica appears in the other keys. If live
+        peers or peers with replicas share a name, each of them appears under its id instead.
+
+        `separate`: the members that have a different set of partitions than this peer, as after
+        restoring an old backup. If there are any, the mesh is split.
     """
     from mesh.local.requests.partition_status import ask_partitions
 

@@ -23,7 +23,13 @@ def live(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Exit with status 0 if the peer runs and answers, and with 1 if it needs a restart."""
+    """Exit with status 0 if the peer runs and answers, and with 1 if it needs a restart.
+
+    Notes:
+        --json prints lines of `{"name", "probe", "ok", "why"}`.
+
+        See docs/operate/monitor.md.
+    """
     _probe("live", name, timeout, at, as_json)
 
 
@@ -33,7 +39,13 @@ def ready(
     at: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Exit with status 0 if the peer serves, with agents loaded and replicas caught up."""
+    """Exit with status 0 if the peer serves, with agents loaded and replicas caught up.
+
+    Notes:
+        --json prints lines of `{"name", "probe", "ok", "why"}`.
+
+        See docs/operate/monitor.md.
+    """
     _probe("ready", name, timeout, at, as_json)
 
 

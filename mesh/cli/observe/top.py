@@ -58,6 +58,14 @@ def top(
 
     A wide terminal also shows how many partitions the peer LEADS, how many REPLICAS it has, and
     their largest LAG in log entries.
+
+    Notes:
+        --json prints a line for each peer at each interval: `{"name", "id", "state", "load_ms",
+        "slots", "running", "waiting", "queued", "open", "done_per_s", "p50_ms", "memory_mb",
+        "cpu_percent", "leads", "replicas", "lag"}`.
+
+        `queued` counts the due tasks in the queues that the peer leads, also on disk, and `waiting`
+        the jobs that wait for its own slots. The column QUEUE is their sum.
     """
     from mesh.local.ipc.discovery import find_folder
 

@@ -38,6 +38,16 @@ def trace(
 
     With a blackboard key such as incidents/7, it asks the running mesh instead, and shows what led
     to that entry, the runs that it caused, and the entries that they wrote.
+
+    Notes:
+        It also takes a traceparent. With a key, the status is 1 if no run is found, and 4 if a
+        partition did not answer.
+
+        --json prints a line for each task: `{"task", "skill", "trace", "parent", "depth",
+        "submitted_by", "custodian", "state", "at_ms", "ms", "attempts", "steps"}`.
+
+        With a key, it prints a line for each node: `{"kind", "name", "depth"}`, and for a run
+        `{"task", "hop", "state", "error"}` too.
     """
     from mesh.cli.observe.entry_trace import trace_entry
     from mesh.local.ipc.discovery import find_folder

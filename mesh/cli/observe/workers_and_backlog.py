@@ -32,6 +32,13 @@ def workers(folder: DirOption = None, as_json: JsonOption = False) -> None:
     """List the remote workers of the whole mesh, with their peers, slots, skills and labels.
 
     If a peer did not answer, the exit status is 4.
+
+    Notes:
+        --json prints lines of `{"name", "peer", "state", "skills", "labels", "slots", "running",
+        "agents_digest", "why"}`.
+
+        `state` is `starting`, `ready`, `sick` (with `why`) or `draining`. `slots` and `running` are
+        added up over a worker's skills.
     """
     with client_of(folder) as client:
         answer = client.ask("workers")
@@ -56,6 +63,12 @@ def backlog(
     """Show each skill's queued and running tasks in the whole mesh, and the age of the oldest.
 
     If a partition did not answer, the exit status is 4.
+
+    Notes:
+        --json prints lines of `{"skill", "backlog", "queued", "running", "paused",
+        "oldest_seconds", "wait_for_workers", "complete"}`.
+
+        See docs/operate/scale-workers.md.
     """
     if forget and not skill:
         fail("--forget needs the name of a skill", USAGE)

@@ -61,6 +61,11 @@ def gateway(
 
     Run it on the host of any peer. It keeps no state, so several gateways can stand behind one load
     balancer. `mesh token create` makes tokens.
+
+    Notes:
+        It needs the extra `gateway`, and the extra `a2a` to serve skills as an A2A agent.
+
+        --json prints `{"url"}` once it serves, then nothing.
     """
     if not all(map(find_spec, PACKAGES)):
         fail("the gateway needs the extra `gateway`: pip install 'stigmesh[gateway]'", USAGE)

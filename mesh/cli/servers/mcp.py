@@ -88,6 +88,16 @@ def mcp(
 
     Tokens from `mesh token create` are accepted too. Their holders get the skills, the principal
     and the budget of the token, and see only their own runs.
+
+    Notes:
+        It needs the extra `mcp`.
+
+        --json prints `{"url", "token"}` once it serves HTTP.
+
+        A generated token is included in `url`. A token from `$MESH_MCP_TOKEN` is never printed, and
+        `token` is then null.
+
+        See docs/build/mcp.md.
     """
     import anyio
 

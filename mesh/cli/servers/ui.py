@@ -44,6 +44,15 @@ def ui(
 
     Tokens from `mesh token create` are accepted too. Their holders see and do only what the token
     allows.
+
+    Notes:
+        It needs the extra `ui`.
+
+        --json prints `{"url", "token"}` once it serves, then nothing.
+
+        A generated token is included in `url`. One from $MESH_UI_TOKEN is never printed.
+
+        See docs/operate/look-and-steer.md.
     """
     need_ui()
     import asyncio

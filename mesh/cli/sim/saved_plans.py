@@ -79,6 +79,10 @@ def replay(
     and world.
 
     Exits with status 1 if the run violates an invariant.
+
+    Notes:
+        --json prints lines of `{"at", "peer", "kind", "what", "text"}`, then an object with the
+        keys of `run` and `"entries"`.
     """
     from protocols.machine import SECOND_NS
     from simulations.world.trace import Wanted
@@ -231,6 +235,9 @@ def shrink(
     This removes faults until each remaining one is needed, and then shortens the run and reduces
     the number of peers. Ctrl-C saves the smallest plan found so far. Exits with status 2 if the
     plan violates no invariant.
+
+    Notes:
+        --json prints `{"scenario", "seed", "plan", "violations", "faults", "tries", …}`.
     """
     from simulations.shrink import NothingToShrink, Shrinker
 
@@ -318,6 +325,9 @@ def report(
 
     The report is a single page that needs no network or JavaScript. FILE is a plan, such as one
     saved by `mesh sim run SCENARIO --save FILE`.
+
+    Notes:
+        --json prints the keys of `run` and `"report"`.
     """
     from simulations.report.page import Facts, page
     from simulations.report.story import tell

@@ -60,7 +60,11 @@ FolderOption = Annotated[
 
 
 def list_scenarios(as_json: JsonOption = False) -> None:
-    """List the built-in scenarios."""
+    """List the built-in scenarios.
+
+    Notes:
+        --json prints lines of `{"scenario", "peers", "duration", "liars", "summary"}`.
+    """
     from simulations.scenario import SCENARIOS
 
     rows = [
@@ -86,7 +90,11 @@ def list_invariants(
     ] = None,
     as_json: JsonOption = False,
 ) -> None:
-    """List the invariants that the assertions and checkers enforce."""
+    """List the invariants that the assertions and checkers enforce.
+
+    Notes:
+        --json prints lines of `{"invariant", "statement", "module"}`.
+    """
     from msgspec.structs import asdict
 
     from simulations.invariants import invariants
@@ -144,6 +152,10 @@ def run(
 
     If an invariant is violated, this saves the plan of the run, prints the command that replays it,
     and exits with status 1.
+
+    Notes:
+        --json prints `{"scenario", "seed", "digest", "virtual_seconds", "events", "violations":
+        [{"invariant", "message", "at"}], "plan", …}`.
     """
     from simulations.outcome import execute
     from simulations.plan import draw
@@ -184,6 +196,13 @@ def sweep(
 
     Exits with status 1 if a seed failed, or if the runs did not reach the coverage that the
     scenario requires. Ctrl-C or SIGTERM stops the sweep and prints the results so far.
+
+    Notes:
+        --json prints `{"scenario", "seeds": count, "failed": [seeds], "coverage", "unmet",
+        "events_per_second", "interrupted", …}`.
+
+        `unmet` lists the situations that the scenario is meant to test (`must_meet`) and that no
+        run of the sweep reached. It is null if there are too few seeds to tell.
     """
     from simulations.plan import draw
     from simulations.sweep import Tally, WorkerDied
@@ -382,6 +401,9 @@ def experiment(
 
     There is also a grid of experiments for Lifeguard, the extensions to the failure detector. Each
     row is printed as soon as it is ready.
+
+    Notes:
+        --json prints a line for each row, with keys that depend on the experiment.
     """
     from msgspec import to_builtins
 

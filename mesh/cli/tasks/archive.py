@@ -49,6 +49,15 @@ def archive(
 
     It continues where the archive ends, so it is safe to kill it or to run two at once. The mesh
     does not wait for it: a run whose retention passes before it is archived is lost.
+
+    Notes:
+        It needs the extra `archive`. Without --follow, the status is 1 if the store fails, 2 if the
+        target cannot be continued safely, and 4 if a partition was left for later.
+
+        --json prints `{"runs", "redriven", "files", "missed", "unavailable"}`; with --follow, a
+        line for each pass that found something.
+
+        See docs/operate/archive-runs.md.
     """
     _require_extra()
     from mesh.archive.archiver import Archiver
@@ -149,6 +158,13 @@ def sql(
     """Query the live and the archived runs together in SQL.
 
     The table runs has one row for each run. Exits with status 2 if the query is not valid.
+
+    Notes:
+        It needs the extra `archive`. Exits with status 4 if a partition does not answer.
+
+        --json prints a line for each row.
+
+        See docs/operate/archive-runs.md.
     """
     _require_extra()
     from mesh.archive.files import Archive

@@ -61,6 +61,13 @@ def budget(
     """Show how much of its budget a principal has spent.
 
     To see what a single run has spent, use `mesh task`.
+
+    Notes:
+        With --reset, it shows the amounts from before the reset.
+
+        --json prints `{"principal", "spent", "reserved", "raised"}`.
+
+        See docs/build/keep-within-bounds.md.
     """
     with connect(folder) as client:
         told = client.budget(principal, reset=reset)

@@ -180,6 +180,20 @@ def call(
 
     Exits with status 1 if the task failed. Exits with status 4 if --wait ran out (the task
     continues), or if no peer had room for the task in time.
+
+    Notes:
+        --json prints `{"task", "state", "result", "error", "attempts", "incomplete", "producer"}`.
+
+        An unfinished task is `accepted`, `running` or `waiting` (for a retry, its steps or its
+        start time). It ends as `done`, `failed`, `dead` (its retries are used up), `cancelled` or
+        `expired` (its deadline passed). With --json, a refused request is printed with `task` null
+        and the state `refused`. That describes the request, and `error.kind` says what it means for
+        the task. After a lookup that is `Unavailable` (status 4), the task may exist in any state.
+        After a submission that ends as `OutcomeUnknown` (status 1), the task may have been
+        accepted, so retry with the key that the message names. Any other refused submission was
+        never accepted.
+
+        See docs/build/stream-results.md.
     """
     values, alone = parse_inputs(inputs or []), exclusive_of(exclusive)
     begun = time.monotonic()
@@ -223,6 +237,12 @@ def read_stream(
     """Print the parts that a task yields, from any point, until it ends.
 
     Exits with status 1 if the task failed, and with status 4 if --wait ran out.
+
+    Notes:
+        --json prints lines of `{"part", "number", "position"}` or `{"rewind", "position"}`, and
+        last the line of `call`.
+
+        See docs/build/stream-results.md.
     """
     from mesh.local.requests.resumed_streams import parse_start
 
@@ -322,6 +342,19 @@ def submit(
     With --from, submit a task for each input in a file, in batches, and print their ids in order.
     If a file of up to 64 MiB has an invalid input, nothing is submitted. The tasks get the keys
     KEY/0, KEY/1 and so on, so you can repeat the command with the same --key after an interruption.
+
+    Notes:
+        The id is printed once the task is committed in its partition. If no partition is reachable,
+        a task without an idempotency key is still accepted, but is stored on one disk only
+        (`"copies": 1`).
+
+        --from reads the same files as `mesh map`. An input whose task was erased is named on stderr
+        and skipped. Exits with status 2 if the file is malformed, or if the check of a file of up
+        to 64 MiB finds an invalid input; status 1 if an input is refused later.
+
+        --json prints the keys of `task`.
+
+        With --from, each line is `{"index", "task", "key"}`.
     """
     if file is not None and inputs:
         raise typer.BadParameter("give the inputs either as arguments or with --from, not both")
@@ -393,6 +426,27 @@ def map_inputs(
 
     If a file of up to 64 MiB is malformed, nothing runs. With a larger file or a pipe, the inputs
     before the malformed line do run. Exits with status 1 if any task failed.
+
+    Notes:
+        The file may be in UTF-8 or UTF-16, and a JSON object may span several lines. A table may be
+        separated by commas, semicolons, tabs or bars. Case and spaces in its header are ignored.
+
+        Cells are converted to numbers, booleans, lists or objects if the skill's schema requires
+        that. An empty cell is omitted if the parameter has a default, or becomes null if the
+        parameter allows null. Columns that the skill does not take are reported and ignored, and so
+        are the unnamed first columns in which pandas and R write an index.
+
+        A number with one comma or point before three digits, such as `1.234`, is ambiguous. It is
+        refused unless --decimal names the decimal mark. The exception is a comma-separated file, in
+        which a point is always taken as the decimal mark. An integer is read exactly, also if it
+        ends in `.0`. One of twelve digits or more that a spreadsheet may have shortened, such as
+        `1.23457E+15`, is refused.
+
+        An input that does not match the skill's schema is refused while the others run, but with
+        --check nothing runs in that case. In all JSON input, duplicate keys in an object, NaN,
+        infinity and numbers beyond the range of a double are refused.
+
+        --json prints lines with the keys of `call` and `"index"`.
     """
     from mesh.cli.inputs.input_files import can_be_checked
     from mesh.local.errors import counted

@@ -32,6 +32,15 @@ def erase(
     and those of its descendants become free. On a terminal this asks first, unless you pass --yes.
 
     Exits with status 1 if the run has not ended.
+
+    Notes:
+        --json prints `{"task", "erased", "tasks", "kept", "key", "keys", "wait_s"}`.
+
+        `tasks` counts what is erased, `kept` lists shared children that stay, `key` is the run's
+        idempotency key, and `keys` counts it together with those of its descendants. After
+        --dry-run, `erased` is false, and `wait_s` is how long the command would wait.
+
+        See docs/operate/erase-a-run.md.
     """
     from mesh.client import Client, Refused
 

@@ -32,6 +32,13 @@ def export(
 
     The file holds the run's input and the value of every step, and only you can read it.
     `mesh.testing.replay(FILE, agent)` replays it.
+
+    Notes:
+        Exits with status 1 if the history holds sensitive values, unless you pass --sensitive.
+
+        --json prints `{"task", "skill", "version", "state", "steps", "blobs", "file"}`.
+
+        See docs/build/change-a-workflow.md.
     """
     from mesh.client import Refused
 
@@ -81,6 +88,12 @@ def move(
     or are currently running, are not moved and are listed with the reason.
 
     Exits with status 1 if a run was not moved, or if a peer or partition did not list its runs.
+
+    Notes:
+        --json prints `moved` (ids), `refused` (`task`, `kind`, `reason`), `silent`, `unavailable`
+        (partitions), `dry_run`.
+
+        See docs/build/change-a-workflow.md.
     """
     from mesh.local.requests.partition_status import unheard
 

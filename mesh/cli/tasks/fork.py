@@ -43,6 +43,15 @@ def fork(
     Prints the id of the new run, and on stderr what happens to the children. The original is not
     changed. If a step with repeatable=False would run again, this asks first, or exits with status
     1 if there is no terminal.
+
+    Notes:
+        --json prints `{"task", "version", "inherited", "inherited_calls", "repeated_calls",
+        "keyed_calls", "unrepeatable", "original_open", "undo_steps"}`.
+
+        Each --key forks a run once; if it is used again, only `task` and `version` are filled in.
+        `task` is null after --dry-run.
+
+        See docs/build/change-a-workflow.md.
     """
     from mesh.client import Refused
     from mesh.local.wording.fork_preview import consequences

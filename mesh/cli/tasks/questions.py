@@ -37,7 +37,19 @@ def questions(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """List the open questions that agents have asked people, in the whole mesh, oldest first."""
+    """List the open questions that agents have asked people, in the whole mesh, oldest first.
+
+    Notes:
+        It lists up to 1,000 questions. Exits with status 1 if the id is unknown.
+
+        --json prints lines of `{"id", "question", "options", "about", "principal", "actor", "run",
+        "skill", "asked", "until", "who", "about_bytes", "schema", "default", "task", "place",
+        "state"}`. In the list, `about` is null if it is larger than 4 KiB. With ID also `"answer"`,
+        `"by"` and `"signed": {"peer", "user", "time", "domain", "body", "signature"}` once it is
+        answered.
+
+        Times are seconds since 1970, or null.
+    """
     from mesh.client import Refused
     from mesh.local.requests.partition_status import unheard
 
@@ -112,6 +124,12 @@ def answer(
 
     Only the first answer is accepted. Exits with status 1 if the question has ended or was already
     answered. In the latter case it prints who answered, and what.
+
+    Notes:
+        The status is also 1 if the question is unknown, or its leader cannot be reached. Exits with
+        status 2 if the answer is not valid for the question.
+
+        --json prints `{"id", "answer", "by": "user@peer"}`.
     """
     from mesh.client import Refused
 

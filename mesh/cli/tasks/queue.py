@@ -43,7 +43,14 @@ CHOICES = (
 
 
 def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
-    """List what is paused, by whom and why."""
+    """List what is paused, by whom and why.
+
+    Notes:
+        --json prints lines of `{"kind", "by", "reason", "since"}`, with `"task"`, `"skill"`,
+        `"actor"` and `"key"`, or `"topic"` and `"subscription"`.
+
+        See docs/operate/pause-and-prioritise.md.
+    """
     with connect(folder) as client:
         rows = client.paused()
     if as_json:
@@ -77,6 +84,10 @@ def pause(
 
     Tasks are still accepted, but do not start. Running functions finish, and running workflows are
     suspended after at most one more step. Exits with status 1 if a partition has not confirmed it.
+
+    Notes:
+        --json prints the keys of `queue ls`, and `"paused"`, `"changed"`, `"missing"` (partitions)
+        and `"missing_peers"`.
     """
     target = _target(task, skill, actor, key, topic, subscription, reaction)
     with connect(folder) as client:
@@ -98,6 +109,9 @@ def resume(
     """End a pause, named as `mesh queue` lists it.
 
     Exits with status 1 if a partition has not confirmed it.
+
+    Notes:
+        --json prints the keys of `queue pause`.
     """
     target = _target(task, skill, actor, key, topic, subscription, reaction)
     with connect(folder) as client:
@@ -111,7 +125,11 @@ def priority(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Change the priority of an open run, and of its descendants that had the same priority."""
+    """Change the priority of an open run, and of its descendants that had the same priority.
+
+    Notes:
+        --json prints `{"task", "priority", "previous"}`.
+    """
     with connect(folder) as client:
         row = client.set_priority(task, value)
     if as_json:

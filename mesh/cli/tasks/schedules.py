@@ -63,7 +63,13 @@ def add(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Add a schedule that submits a task at the times given by a cron expression."""
+    """Add a schedule that submits a task at the times given by a cron expression.
+
+    Notes:
+        --json prints the keys of `schedule ls`.
+
+        See docs/build/later-and-again.md.
+    """
     from mesh.client import Client
 
     values, limits = parse_inputs(inputs or []), budget_given(budget)
@@ -88,7 +94,17 @@ def add(
 
 
 def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
-    """List the schedules of the whole mesh."""
+    """List the schedules of the whole mesh.
+
+    Notes:
+        --json prints lines of `{"name", "next", "cron", "zone", "skill", "version", "missed",
+        "overlap", "paused", "fired", "queued", "skipped", "last_task", "task", "custodian",
+        "copies", "waits_for"}`.
+
+        `next` is in seconds since 1970.
+
+        See docs/build/later-and-again.md.
+    """
     from mesh.local.requests.schedules import LISTED, schedule_row
 
     rows = [schedule_row(task) for task in TaskListing(folder, LISTED) if task.get("schedule")]
@@ -96,7 +112,13 @@ def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
 
 
 def pause(name: NameArgument, folder: DirOption = None, as_json: JsonOption = False) -> None:
-    """Pause a schedule. Tasks that it has already submitted continue."""
+    """Pause a schedule. Tasks that it has already submitted continue.
+
+    Notes:
+        --json prints the keys of `schedule ls`.
+
+        See docs/build/later-and-again.md.
+    """
     from mesh.client import Client
 
     with Client(dir=folder) as client:
@@ -104,7 +126,13 @@ def pause(name: NameArgument, folder: DirOption = None, as_json: JsonOption = Fa
 
 
 def resume(name: NameArgument, folder: DirOption = None, as_json: JsonOption = False) -> None:
-    """Resume a paused schedule, starting with its next scheduled time."""
+    """Resume a paused schedule, starting with its next scheduled time.
+
+    Notes:
+        --json prints the keys of `schedule ls`.
+
+        See docs/build/later-and-again.md.
+    """
     from mesh.client import Client
 
     with Client(dir=folder) as client:
@@ -125,6 +153,11 @@ def trigger(
     """Fire a schedule once now, even if it is paused.
 
     Exit status 1 if its overlap policy is skip and the previous run has not ended.
+
+    Notes:
+        --json prints the keys of `schedule ls`.
+
+        See docs/build/later-and-again.md.
     """
     from mesh.client import Client
 
@@ -163,6 +196,9 @@ def edit(
     """Change the given settings of a schedule, and keep the rest.
 
     If you give any inputs, they replace all of the old ones.
+
+    Notes:
+        --json prints the keys of `schedule ls`.
     """
     from mesh.client import Client
 
@@ -192,7 +228,13 @@ def rm(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Remove a schedule. Tasks that it has already submitted continue."""
+    """Remove a schedule. Tasks that it has already submitted continue.
+
+    Notes:
+        --json prints `{"name", "next"}`.
+
+        See docs/build/later-and-again.md.
+    """
     from mesh.client import Client
 
     with Client(dir=folder) as client:

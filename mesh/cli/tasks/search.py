@@ -80,6 +80,13 @@ def tasks(
     A task must match all the filters that you give. If there may be more tasks than were listed,
     a line on stderr says how to continue. With --all, exits with status 4 if a partition is
     unavailable, because its tasks are missing.
+
+    Notes:
+        Partitions without a leader, and peers that did not answer within 2 s, are named on stderr.
+
+        --json prints lines with the keys of `task` except `"result"`.
+
+        See docs/build/find-tasks.md.
     """
     from mesh.local.requests.task_search import selection
 

@@ -30,6 +30,20 @@ def steps(
     """Show the steps of a workflow, with their arguments, values, errors and timing.
 
     The steps are listed in the order in which they began. Sensitive values are masked.
+
+    Notes:
+        --json prints lines of `{"place", "kind", "name", "state", "value", "arguments", "error",
+        "begun", "ended", "seconds", "until", "task", "attempts", "by", "role", "withdrawn",
+        "inherited"}`.
+
+        `kind` is `call`, `note` (a function), `begin` (an unfinished function that is not
+        repeatable, or write that counts once), `sleep`, `ask`, `receive` or `close`. `arguments` is
+        text, and `by` says who answered a question.
+
+        With --unread, which a token may not use, each line is `{"key", "name", "value", "sent",
+        "by"}`.
+
+        See docs/operate/see-what-happens.md.
     """
     from mesh.client import Refused
     from mesh.telemetry.step_titles import ALL_MASKED

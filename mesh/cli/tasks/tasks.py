@@ -71,6 +71,25 @@ def task(
     """Show a task's state, or its result if it is done.
 
     Exits with status 1 if the task ended without a result, and 4 if --timeout ran out.
+
+    Notes:
+        Exits with status 4 while its partition is unavailable; --wait waits for that too.
+
+        --json prints the same keys as `call`, and `"key"` (its idempotency key), `"tags"` (an
+        object), `"actor"` (`{"type", "key"}`, or null), `"stands_for"` (the turn or shared task
+        that this child stands in for, or null), `"inside"` (like `"actor"`, and also set for a
+        principal's tasks below a turn), `"called_by"` (the child or delivery that has started this
+        turn of an actor, or null), `"custodian"` (the peer that leads it now), `"partition"` (null
+        while it is only in that peer's local store), `"copies"` (the number of disks that have it),
+        `"peer"` (where it runs now, or null), `"accepted_by"` (the peer at which its run was
+        submitted), `"submitted_by"` (the person and token, or null), `"cancelled_by"` and
+        `"redriven_by"` (`user@peer`, or null), `"waits_for"`, `"workflow"`, `"steps"`,
+        `"steps_bytes"`, `"budget"`, `"spent"`, `"spent_by"` (by skill), `"limited_ms"`,
+        `"not_before"`, `"cached"`, `"warnings"` (a list of texts), `"ends_as"` (the state that a
+        workflow will end in while its undo steps run, else null), `"holds_key"` (it is suspended
+        and keeps its exclusive key), `"undo_left"` (it has ended with undo steps that a redrive
+        would run), `"undo_spent"` (the part of `"spent"` that undo steps caused under a budget),
+        `"unread"` (the number of unread messages), `"mailbox_closed"` and more.
     """
     if timeout is not None and not wait:
         raise typer.BadParameter("--timeout can only be used with --wait")
@@ -156,6 +175,14 @@ def cancel(
 
     Exits with status 1 if a task is unknown or had already ended, and 4 if a partition that may
     have some of the tasks is unavailable.
+
+    Notes:
+        --key needs --actor if several actors have a turn with that key. The peer signs a record of
+        who cancelled.
+
+        --json prints a line for each task.
+
+        See docs/build/steer-a-task.md.
     """
     from mesh.client import Refused
     from mesh.client.generated.calls import COMPENSATING
@@ -242,6 +269,53 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
 
     Given a ballot's id, show the outcome of the vote, and how each voter on this machine reached
     its answer.
+
+    Notes:
+        Through a gateway, `mesh why` shows neither ballots nor where a task's time went, because it
+        reads those from the mesh folder.
+
+        For a task, `why --json` prints the task's keys and these:
+
+        `input`: the input, with sensitive values masked. It is null if it is large or has been
+        dropped.
+
+        `requires`, `exclusive`, `waits_for`: its labels, its exclusive key, and what it is waiting
+        for, or null.
+
+        `priority`, `paused`: its priority, and whether a pause applies to it.
+
+        `awaited`: the task at the end of its oldest open calls, as `{"task", "skill", "state",
+        "waits_for"}`, or null.
+
+        `inherits_sensitive`: `true` if its input holds a sensitive value of its parent. Otherwise
+        the key is absent.
+
+        `history`: its attempts. An exclusive attempt has a `"fencing_token"`.
+
+        `lots`, `children`: its auctions, and the tasks that it called.
+
+        `claims`: with the strategy `board`: `[{"lot", "claims": [{"peer", "places", "load_ms",
+        "given"}]}]`.
+
+        `journal`: its newest 256 steps: `[{"place", "kind", "label", "state", "begun", "ended",
+        "until", "bytes", "task", "attempts", "error", "by", "withdrawn", "role", "question"}]`.
+        `"question"` is the id of the step's open question, or null. `"role"` is `"undo"`, `"retry"`
+        for the pause before a retry, `"timeout"` for a timeout of asyncio, or null. The mesh's
+        internal bookkeeping records are included in the count `"steps"`, but are not listed here.
+
+        `target_ms`, `latency_ms`: its latency target, or null, and its latency.
+
+        `late`: the tasks below it that missed their targets: `[{"task", "skill", "target_ms",
+        "latency_ms"}]`.
+
+        `whole_ms`, `costs`, `path`: the total time, its breakdown as `{step: ms}`, and the critical
+        path as `[{"step", "at_ms", "ms", "task", "skill", "peer", "attempt", "depth"}]`.
+
+        For a ballot, it prints `{"ballot", "skill", "outcome", "status", "margin", "needed",
+        "rule", "certificate", "voters": [{"peer", "answer", "confidence", "contradicts", "reason",
+        "story"}], "missing", "look_alikes"}`.
+
+        See docs/operate/see-what-happens.md.
     """
     from mesh.client import Client
     from mesh.local.ipc.discovery import find_folder
@@ -382,6 +456,14 @@ def redrive(
     and their attempt counts are reset. A workflow repeats only the step whose failure ended it.
 
     Exits with status 1, and prints the reason, if a task was not redriven.
+
+    Notes:
+        --json prints `redriven` (ids), `refused` (`task`, `reason`, and `outcome_unknown`, which is
+        true if a peer that did not answer may have redriven it), `more` (true, with status 1, if
+        there are more tasks than the 10,000 or so that one command takes), `unavailable` (the
+        partitions that did not answer, for which --all and --skill exit with status 4).
+
+        See docs/build/when-tasks-fail.md.
     """
     from mesh.local.requests.redrives import after_lost_answer, with_nonce
 

@@ -32,7 +32,14 @@ def workflows(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """List the workflows of the whole mesh, and what each is waiting for."""
+    """List the workflows of the whole mesh, and what each is waiting for.
+
+    Notes:
+        --json prints lines of `{"task", "skill", "version", "state", "waits_for", "steps",
+        "custodian", "steps_bytes"}`.
+
+        See docs/build/write-workflows.md.
+    """
     for word in state or []:
         if word not in STATES:
             raise typer.BadParameter(f"{word!r} is not a state; choose from {', '.join(STATES)}")
@@ -75,6 +82,11 @@ def send(
 
     The message is stored until the workflow reads it. Exits with status 1 if the workflow has
     ended.
+
+    Notes:
+        --json prints `{"task", "name"}`.
+
+        See docs/build/ask-people.md.
     """
     from mesh.client import Refused
 

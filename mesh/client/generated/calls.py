@@ -280,6 +280,11 @@ class Calls(TopicCalls, QueueCalls):
         The view shares this client's connection. None leaves an option unchanged. For `timeout`,
         `deadline` and `patience`, 0 removes a limit that an earlier call of `options` has set.
 
+        A child has its parent's `priority` by default. Without a deadline or `patience`, the client
+        waits indefinitely, also for the restart of a host's only peer. A client with a `url` is not
+        `awaited` by default, and a task with a `key` is always replicated. `exclusive` needs a mesh
+        with electors.
+
         Args:
             timeout: The number of seconds that one attempt may run.
             deadline: The number of seconds that a task may take, counted from its submission.
@@ -402,6 +407,8 @@ class Calls(TopicCalls, QueueCalls):
 
     def call(self, skill: SkillLike, /, *args: Any, **inputs: Any) -> Any:
         """Runs a skill anywhere in the mesh and returns its result.
+
+        A result that does not match the type raises `TaskFailed` with the kind `InvalidOutput`.
 
         Args:
             skill: The skill's name, ``name@version``, or the decorated function. If you pass the
@@ -654,6 +661,8 @@ class Calls(TopicCalls, QueueCalls):
 
         `inputs` is read lazily, at most `window` items ahead of the results that you have consumed.
         Leaving the loop early leaves the submitted tasks running.
+
+        At most 64 MiB of inputs are read ahead.
 
         Raises:
             TaskFailed, Refused: A task ended without a result or was not accepted. The error is
@@ -1145,6 +1154,8 @@ class Calls(TopicCalls, QueueCalls):
     def steps(self, task: str, place: str = "") -> StepList:
         """Lists the steps of a workflow run in the order in which they began, as `mesh steps` does.
 
+        The list's attribute `all_masked` is true if all values had to be masked.
+
         Args:
             task: The run's task id. It does not matter which peer manages the task.
             place: Lists only the step at this place.
@@ -1510,6 +1521,8 @@ class Calls(TopicCalls, QueueCalls):
     def wait_for(self, entry: ClientTask, timeout: float | None = None) -> SettledTask | Refused:
         """Waits for a task to end and returns its final record or its refusal. Used by `Handle`.
 
+        Internal.
+
         Raises:
             TimeoutError: The task did not end within `timeout` seconds.
         """
@@ -1530,13 +1543,15 @@ class Calls(TopicCalls, QueueCalls):
         """Yields the values that a task streams, as they arrive. This implements `Handle.parts`.
 
         Values that had not arrived when the task ended are taken from its result.
+
+        Internal.
         """
         yield from self._read_stream(entry, StreamReader(entry.id, entry.order.read), timeout)
 
     def stream_of(
         self, entry: ClientTask, start: int | str, timeout: float | None
     ) -> Iterator[StreamEvent]:
-        """Yields a task's stream from a given point. This implements `Handle.stream`."""
+        """Yields a task's stream from a given point. This implements `Handle.stream`. Internal."""
         reader = ResumingReader(entry.id, entry.order.read, start)
         try:
             for event in self._read_stream(entry, reader, timeout):
@@ -1596,13 +1611,16 @@ class Calls(TopicCalls, QueueCalls):
                 yield part
 
     def attach(self, entry: ClientTask) -> None:
-        """Asks the peer to report a task's outcome, unless already asked. Used by `Handle`."""
+        """Asks the peer to report a task's outcome, unless already asked. Used by `Handle`.
+
+        Internal.
+        """
         if entry.neighbours is not None:
             with contextlib.suppress(ConnectionLost, NoPeer):  # The waiting calls raise it.
                 self._transport.do(partial(self._core.attach, entry))
 
     def give_up(self, entry: ClientTask) -> None:
-        """Stops waiting for a task. This implements `Handle.give_up`."""
+        """Stops waiting for a task. This implements `Handle.give_up`. Internal."""
         with contextlib.suppress(ConnectionLost, NoPeer):  # then there is nobody to tell
             self._transport.do(partial(self._core.give_up, entry))
 

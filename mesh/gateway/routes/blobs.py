@@ -31,7 +31,10 @@ class BlobQuery(Fields):
 
 
 async def put_blob(caller: Caller) -> Response:
-    """Stores up to 64 MiB, and returns a reference that can be passed to skills."""
+    """Stores up to 64 MiB, and returns a reference that can be passed to skills.
+
+    The blob is on two lasting disks, or on one if no second peer can take it.
+    """
     content = await caller.body(BLOB_LIMIT)
     async with asyncio.timeout(limits.ANSWER_S):
         ref = await caller.client.blobs.put(content)

@@ -129,7 +129,11 @@ class _Reading(Authenticated):
 
 
 async def list_entries(caller: Caller, query: EntriesQuery) -> Response:
-    """Lists the entries under a prefix that the token may read."""
+    """Lists the entries under a prefix that the token may read.
+
+    The blackboard's routes need a token with prefixes. A gateway reads its own peer's copy, so a
+    write may show a moment later at another one.
+    """
     asked = page_asked(query.prefix, query.after, query.limit, query.embeddings)
     entries, is_more = await caller.client.ask_board(asked)
     return json_response(EntryPage(entries, entries[-1].key if is_more else None))
@@ -180,7 +184,12 @@ async def delete_entry(caller: Caller, key: str) -> Response:
 
 
 async def edit_entries(caller: Caller, body: BoardEdits) -> Response:
-    """Changes keys atomically. With an Idempotency-Key, what it adds counts once for 24 hours."""
+    """Changes keys atomically. With an Idempotency-Key, what it adds counts once for 24 hours.
+
+    Each increment, append or deposit then takes about 250 bytes of the blackboard for that long.
+    Use a new key for each request, because a different body is not refused and may be skipped as a
+    repeat. Other edits may be made again by a retry, and then replace what was written in between.
+    """
     edits = Edits()
     for number, edit in enumerate(body.edits):
         try:

@@ -17,7 +17,10 @@ class Answer(Fields):
 
 
 async def list_questions(caller: Caller) -> Response:
-    """Lists the open questions that the token may see."""
+    """Lists the open questions that the token may see.
+
+    The list has the oldest 1,000.
+    """
     questions = await caller.client.questions()
     return json_response({"questions": list(questions), "unanswered": questions.unanswered})
 

@@ -66,12 +66,18 @@ class PriorityChange(NewPriority, forbid_unknown_fields=False):
 
 
 async def list_pauses(caller: Caller) -> Response:
-    """Lists what is paused."""
+    """Lists what is paused.
+
+    The routes of the queue need a token for all runs.
+    """
     return json_response({"pauses": await caller.client.paused()})
 
 
 async def pause_work(caller: Caller, body: NewPause) -> Response:
-    """Pauses a run, a skill, an actor, a subscription or a reaction in the whole mesh."""
+    """Pauses a run, a skill, an actor, a subscription or a reaction in the whole mesh.
+
+    The response has the keys of `mesh queue pause --json`.
+    """
     with checking_arguments():
         return json_response(await caller.client.pause(**asdict(body)))
 

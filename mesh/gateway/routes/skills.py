@@ -54,7 +54,15 @@ async def list_skills(caller: Caller) -> Response:
 
 
 async def call(caller: Caller, skill: str, query: CallQuery, body: dict[str, Any]) -> Response:
-    """Calls any skill, as NAME or NAME@VERSION, and waits for its result."""
+    """Calls any skill, as NAME or NAME@VERSION, and waits for its result.
+
+    The body has the inputs. The status is 200 if the task is done, or 202 with a `Location` if the
+    wait ended first. A partial result has `"incomplete": true`.
+
+    Every call is committed in a partition before its id is given out, with or without a key. It
+    never takes the fast path. A 202 has the task's last known state, which may be `done`: read the
+    result from `/v1/tasks/{task}/result`.
+    """
     wait_s = wait_of(caller.request)
     until = time.monotonic() + wait_s
     with checking_arguments():

@@ -68,8 +68,17 @@ async def _events(caller: Caller, task: str, start: str) -> AsyncIterator[bytes]
 async def stream_task(caller: Caller, task: str, query: StreamQuery) -> Response:
     """Streams what a task yields, as server-sent events.
 
-    `part` has a `number` and a `part`. `rewind` says to keep only the first `number` parts. `end`
-    has the task's `state` and `error`. Without an `end`, reconnect with Last-Event-ID.
+    - `part` has a `part` and its `number`, counted from 0. A skill that is not a generator streams
+      its result, item by item if that is a list.
+    - `rewind` says to keep only the first `number` parts, because a retry has replaced the others.
+    - `end` has the `task`, its `state` and its `error`. Resuming after this event is answered with
+      204, which stops an `EventSource`.
+    - `problem` has an error. The stream closes, for example because the token was revoked.
+      Reconnect if its status is 429 or 503.
+
+    Without an `end`, reconnect with Last-Event-ID. A comment is sent every 15 seconds to keep it
+    open. A request with `access_token` gets a 429 or 503 as a `problem` event under the status 200,
+    so that browsers retry.
     """
     caller.count_stream()
     await look_up(caller, task)

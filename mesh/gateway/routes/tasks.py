@@ -101,7 +101,11 @@ async def _outcome(caller: Caller, task: str, wait_s: float) -> Outcome | None:
 
 
 async def list_tasks(caller: Caller, query: TaskFilter) -> Response:
-    """Lists one page of the tasks that match all filters."""
+    """Lists one page of the tasks that match all filters.
+
+    Pass `next` as `before` until it is null. `unanswered` names partitions and peers whose tasks
+    are missing.
+    """
     names = ("skill", "key", "principal", "text", "since", "until", "before")
     filters: dict[str, Any] = {name: getattr(query, name) or None for name in names}
     with checking_arguments():
@@ -113,7 +117,10 @@ async def list_tasks(caller: Caller, query: TaskFilter) -> Response:
 
 
 async def get_task(caller: Caller, task: str) -> Response:
-    """Returns the details of a task. With `Prefer: wait=SECONDS`, it first waits for its end."""
+    """Returns the details of a task. With `Prefer: wait=SECONDS`, it first waits for its end.
+
+    The response has all keys of `mesh task --json`, but no traceback.
+    """
     row = await look_up(caller, task)
     if row["state"] in shapes.UNFINISHED and (wait_s := wait_of(caller.request, 0)):
         await _outcome(caller, task, wait_s)
@@ -132,7 +139,10 @@ async def get_result(caller: Caller, task: str) -> Response:
 
 
 async def cancel_task(caller: Caller, task: str, body: Cancellation) -> Response:
-    """Cancels a task. If it has already ended, the state says how."""
+    """Cancels a task. If it has already ended, the state says how.
+
+    Otherwise the state is `cancelled`, or `compensating` while undo steps run.
+    """
     state = await caller.client.cancel(_checked(task), body.reason)
     if not state:
         raise _unknown(task)

@@ -29,6 +29,39 @@ class AsyncStrongBoard:
     """A strongly consistent key-value store, for coroutines.
 
     It offers compare-and-set, transactions and leases.
+
+    It is ``board.strong``. A quorum of the electors commits every call before it returns.
+
+    These calls, `decide` and changes of the electorate can be `Refused` with the following kinds.
+    Nothing has changed, except with `OutcomeUnknown` and `Unknown`.
+
+    - `NoQuorum` (`strong`, `decide`): too few electors are alive, or the request was not committed
+      within 15 s and has been withdrawn.
+    - `OutcomeUnknown` (`strong`): too few electors answered within 15 s, and the request may still
+      be committed. Read the value back, as docs/build/decide.md shows. `mesh board strong` has
+      status 4.
+    - `Unknown` (`strong`): the request has either been applied or never will be. The electors that
+      knew its outcome have since restarted or caught up from a snapshot. Read the value back.
+    - `Full` (`strong`): there is no room for another lease: delete what is not needed. A
+      transaction reports this in its `reason` instead.
+    - `Reserved` (`strong`): the lease's name starts with `tasks/`, which is reserved for exclusive
+      tasks.
+    - `TooLarge` (`strong`, `decide`): a value over 8 KiB, a request over 16 KiB or 64 parts; an
+      input over 48 KiB.
+    - `InvalidInput` (`strong`, `decide`, `electors`): a name, a duration or an input is not valid.
+    - `InvalidBallot` (`decide`): the rule, the number of voters or the options are not valid, or
+      the voters are not `distinct`.
+    - `UnknownSkill` (`decide`): no live peer hosts the skill.
+    - `NoHost` (`decide`): only in a workflow: the skill is known, but the peers that host it did
+      not come back before the `deadline`.
+    - `NoDecision` (`decide`): the vote's deadline passed, or too many electors died during the
+      vote, so there is no certificate.
+    - `Busy` (`strong`, `decide`): too many requests are in progress, or the peer has not caught up;
+      `retry_after` says when to ask again.
+    - `NoElectorate` (`strong`, `decide`, `electors`): this mesh has no electors yet, this peer has
+      not heard of them, or the proposed list of electors is not signed by the root key.
+    - `StaleElectorate` (`electors`): another change of the electorate was committed after this list
+      was signed.
     """
 
     def __init__(self, ask: Callable[[BoardAsked], Awaitable[Any]]) -> None:

@@ -52,6 +52,25 @@ class Board:
     register (a single value), a multivalue, a counter, a set, a map, a log or a pheromone (a number
     that decays over time). When a write returns, it is on the peer's disk, and also on another
     peer's if one is alive.
+
+    It is ``client.board``, ``ctx.board`` (whose calls are awaited) and ``ctx.board_sync``. Keys
+    have the form `space/name`, and a name without a slash is in the space `default`.
+
+    `Refused` has the following kinds. Except for the last one, they mean that nothing has changed.
+
+    - `WrongType`: the key has another type. Delete it first, or use another key.
+    - `BadKey`, `BadValue`, `InvalidInput`: the key is not valid, or the value is not valid for this
+      operation.
+    - `TooLarge`: a value, a key or a request is over its limit, which the message names.
+    - `OverQuota`: the peer has used up its quota under the prefix's policy, or the blackboard is
+      full.
+    - `NotAllowed`, `SchemaMismatch`: the prefix's policy requires a role that the peer lacks, or
+      the value does not match the policy's schema.
+    - `BadCursor`, `InvalidSql`, `BadVector`, `NoEmbedder`, `NotInstalled`: errors of `watch` and of
+      queries.
+    - `OutcomeUnknown`: the connection broke before an `increment`, `append` or `deposit` was
+      answered, so it may have been applied. Read the value before you repeat it. The client retries
+      other writes by itself.
     """
 
     def __init__(self, ask: Callable[[BoardAsked], Any]) -> None:
@@ -219,7 +238,7 @@ class Board:
             follow: Whether to keep waiting for new events indefinitely.
 
         Yields:
-            Events as the manual's reference describes them. ``log.gap`` means that the events
+            Events as docs/reference/events.md describes them. ``log.gap`` means that the events
             after the cursor are no longer retained.
         """
         while True:

@@ -499,7 +499,7 @@ class Edits:
         return self
 
     def asked(self, durable: bool) -> BoardAsked:
-        """Returns the write request for these edits. Used by `Board.write`."""
+        """Returns the write request for these edits. Used by `Board.write`. Internal."""
         return _write(*self.edits, durable=durable, is_repeatable=self.is_repeatable)
 
 

@@ -1,25 +1,26 @@
-"""The pages of reference name all there is: verbs and options, and the blackboard's calls."""
+"""The generated pages are up to date, and leave out nothing that the running code offers."""
 
+import inspect
 import re
 from collections.abc import Iterator
-from inspect import getmembers, isfunction, signature
+from functools import cache
 
 import pytest
 import typer.main
 from typer.core import TyperCommand, TyperGroup
 
+import mesh
+from docs.tools import reference
 from mesh.agent import rules
 from mesh.cli.app import app
-from mesh.client import Client
-from mesh.local.api.async_board import AsyncBoard
 from mesh.local.generated.board import Board
-from tests.support.paths import ROOT
 
-PAGE = (ROOT / "docs" / "reference" / "cli.md").read_text()
-EVERYWHERE = {"--json", "--dir", "--url", "--help"}
-"""What the page says once, for all verbs."""
-_CODE = re.compile(r"`([^`]+)`")
-_OPTION = re.compile(r"(?<![\w-])--[a-z][a-z0-9-]*")
+pages = cache(reference.pages)
+
+
+def section(page, heading):
+    text = pages()[reference.FOLDER / page]
+    return text.split(f"# {heading}\n")[1].partition("\n#")[0]
 
 
 def verbs(group: TyperGroup, before: str = "") -> Iterator[tuple[str, TyperCommand]]:
@@ -32,88 +33,62 @@ def verbs(group: TyperGroup, before: str = "") -> Iterator[tuple[str, TyperComma
             yield f"{before}{name}", command
 
 
-def options(command: TyperCommand) -> set[str]:
-    """The long names of a verb's options; of those that are on, the one that turns them off."""
-    named = [each.secondary_opts or each.opts for each in command.params]
-    return {name for names in named for name in names if name.startswith("--")}
+VERBS = dict(verbs(typer.main.get_command(app)))
 
 
-def entries(page: str, verb: str) -> list[str]:
-    """What the page shows of how to type a verb: spans of code that begin with it, or go on."""
-    found = []
-    for line in page.splitlines():
-        if not line.startswith(("| `", "`")):
-            continue
-        cell = line.partition(" | ")[0] if line.startswith("|") else line.partition(": ")[0]
-        is_its = False
-        for code in _CODE.findall(cell):
-            is_its = is_its if code.startswith(("[", "-")) else f"{code} ".startswith(f"{verb} ")
-            found += [code] if is_its else []
-    return found
+def test_the_generated_pages_are_up_to_date():
+    stored = {path: path.read_text("utf-8") for path in reference.FOLDER.rglob("*.md")}
+    generated = {*pages(), *(path for path in stored if reference.NOTICE in stored[path])}
+    stale = sorted(path.name for path in generated if stored.get(path) != pages().get(path))
+    assert not stale, "run `make reference`"
 
 
-def shared(page: str, verb: str) -> str:
-    """The paragraphs that speak of a verb among others."""
-    return "\n".join(
-        paragraph
-        for paragraph in page.split("\n\n")
-        if not paragraph.startswith("|") and f"`{verb.split()[-1]}`" in paragraph
-    )
+def test_every_command_is_shown_with_its_options():
+    for verb, command in VERBS.items():
+        options = {name for it in command.params if not it.hidden for name in it.opts}
+        shown = re.findall(r"--[\w-]+", section("cli.md", f"mesh {verb}"))
+        assert {name for name in options if name.startswith("--")} <= set(shown), verb
 
 
-def wrong(page: str, verb: str, has: set[str]) -> list[str]:
-    """What the page leaves out of a verb, or makes up."""
-    found = entries(page, verb)
-    if not found:
-        return [f"{verb} is not there"]
-    named = {option for cell in found for option in _OPTION.findall(cell)}
-    told = named | set(_OPTION.findall(shared(page, verb)))
-    missing = [f"{verb} {option} is not told" for option in sorted(has - told - EVERYWHERE)]
-    return missing + [f"{verb} has no {option}" for option in sorted(named - has)]
-
-
-def found() -> list[tuple[str, TyperCommand]]:
-    group = typer.main.get_command(app)
-    assert isinstance(group, TyperGroup)
-    return list(verbs(group))
-
-
-@pytest.mark.parametrize(("verb", "command"), found(), ids=[verb for verb, _ in found()])
-def test_the_page_tells_of_a_verb_all_that_it_takes(verb: str, command: TyperCommand) -> None:
-    assert not wrong(PAGE, verb, options(command))
+def test_every_exported_name_is_in_the_index():
+    index = pages()[reference.FOLDER / "python-api.md"]
+    names = [*mesh.__all__, *dict(inspect.getmembers(rules, inspect.isfunction))]
+    assert [name for name in names if name[0] != "_" and f"[`{name}`]" not in index] == []
 
 
 @pytest.mark.parametrize(
-    "names",
-    [dir(Board), dir(AsyncBoard), [name for name, _ in getmembers(rules, isfunction)]],
-    ids=["board", "async", "rules"],
+    ("page", "cls"),
+    [("agents", mesh.Agent), ("clients", mesh.Client), ("context", mesh.Context), ("data", Board)],
 )
-def test_the_page_tells_of_every_call_of_the_blackboard_and_of_every_rule(names: list[str]) -> None:
-    page = (ROOT / "docs" / "reference" / "python-api.md").read_text()
-    section = page.partition("## Blackboard")[2].partition("## LocalMesh")[0]
-    told = {code.partition("(")[0] for code in _CODE.findall(section)}
-    assert [name for name in names if name[0] != "_" and name not in told] == []
+def test_every_public_method_is_shown_with_its_real_signature(page, cls):
+    def shape(function):
+        parameters = inspect.signature(function).parameters.values()
+        return [
+            (it.name, it.kind, it.default is it.empty) for it in parameters if it.name != "self"
+        ]
+
+    for name, method in inspect.getmembers(cls, inspect.isfunction):
+        if name[0] != "_" and "Internal." not in method.__doc__:
+            text = section(f"python/{page}.md", f"{cls.__name__}.{name}")
+            code = text.partition("```python\n")[2].partition("\n```")[0]
+            scope = dict(inspect.unwrap(method).__globals__)
+            exec(f"from __future__ import annotations\n{code}: ...", scope)
+            assert shape(scope[name]) == shape(method), name
 
 
-def test_the_page_names_every_option_of_a_client() -> None:
-    page = (ROOT / "docs" / "reference" / "python-api.md").read_text()
-    section = page.partition("## Client\n")[2].partition("### AsyncClient")[0]
-    (told,) = re.findall(r"`options\(([^)]*)\)`", section)
-    has = [f"{name}=" for name in signature(Client.options).parameters if name != "self"]
-    assert told.split(", ") == has
+def test_a_limit_follows_its_constant(monkeypatch):
+    monkeypatch.setattr("mesh.limits.VALUE_LIMIT", 1536 * 1024)
+    assert "input or result | 1,536 KiB |" in reference.pages()[reference.FOLDER / "limits.md"]
 
 
-def test_what_the_page_lacks_would_be_found() -> None:
-    page = "| verb |\n|---|\n| `call SKILL [--key TEXT]` | calls |\n\n`call` takes `--to`.\n"
-    assert wrong(page, "call", {"--key", "--to", "--dir"}) == []
-    assert wrong(page, "call", {"--to", "--wait"}) == [
-        "call --wait is not told",
-        "call has no --key",
-    ]
-    assert wrong(page, "cal", set()) == ["cal is not there"]
+def test_the_notes_of_a_command_come_below_its_options():
+    command = VERBS["down"]
+    above, below = command.get_help(typer.Context(command)).split("Options:")
+    assert '"stopped"' not in above
+    assert '"stopped"' in below
 
 
-@pytest.mark.parametrize(("verb", "command"), found(), ids=[verb for verb, _ in found()])
+@pytest.mark.parametrize(("verb", "command"), VERBS.items(), ids=list(VERBS))
 def test_the_help_of_a_verb_fits_a_terminal_of_80_columns(verb: str, command: TyperCommand) -> None:
     text = command.get_help(typer.Context(command, info_name=verb, terminal_width=78))
     assert [line for line in text.splitlines() if len(line) > 80] == [], verb

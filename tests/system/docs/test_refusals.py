@@ -3,6 +3,7 @@
 import ast
 import re
 
+from mesh.local.generated.strong import StrongBoard
 from tests.support.paths import ROOT
 
 STRONG, DECIDE, ELECTORS = "strong", "decide", "electors"
@@ -37,11 +38,8 @@ def raised():
 
 
 def told():
-    """The same of the table."""
-    page = (ROOT / "docs" / "reference" / "python-api.md").read_text("utf-8")
-    section = page.partition("### Strongly consistent keys and leases\n")[2].partition("\n### ")[0]
-    table = section.partition("| kind | of | meaning |")[2]
-    for row in re.findall(r"^\| `(\w+)` \| ([^|]+) \|", table, re.MULTILINE):
+    """The same of the docstring from which the reference is generated."""
+    for row in re.findall(r"- `(\w+)` \((.+?)\):", StrongBoard.__doc__):
         for what in re.findall(r"`(\w+)`", row[1]):
             yield row[0], what
 

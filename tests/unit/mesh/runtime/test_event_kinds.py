@@ -4,18 +4,30 @@ import re
 
 import pytest
 
-from mesh.runtime.event_kinds import GROUPS, KINDS, check_kind
+from mesh.runtime.event_kinds import GROUPS, KINDS, MODULES, PUBLIC, check_kind
 from protocols.errors import Refused
-from tests.support.paths import ROOT
+from tests.support.tree import modules
 
-PAGE = ROOT / "docs" / "reference" / "events.md"
+
+def test_the_source_has_every_public_event_and_the_keys_of_those_that_are_structs() -> None:
+    sources = dict(modules("mesh"))
+    del sources["mesh/runtime/event_kinds.py"]
+    added = re.findall(r'"(\w+)"', sources["mesh/runtime/event_log.py"])
+    fields = {
+        each.__struct_config__.tag: each.__struct_fields__
+        for module in MODULES
+        for each in vars(module).values()
+        if hasattr(each, "__struct_fields__")
+    }
+    for name, event in PUBLIC.items():
+        if name in fields:
+            assert set(event.keys.split()) <= {*fields[name], *added}, name
+        else:
+            assert any(f'"{name}"' in text for text in sources.values()), name
 
 
 def test_every_event_of_the_reference_may_be_asked_for() -> None:
-    told = re.findall(r"`([a-z]+\.[a-z-]+)`", PAGE.read_text())
-    assert len(told) > 40
-    assert [each for each in told if each not in KINDS and each != "events.jsonl"] == []
-    for each in (*KINDS, *GROUPS):
+    for each in (*PUBLIC, *KINDS, *GROUPS):
         check_kind(each)
 
 
