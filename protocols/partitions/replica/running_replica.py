@@ -28,10 +28,15 @@ from protocols.raft.replica import Replica, Role
 from protocols.raft.settings import RaftSettings
 from protocols.raft.storage import Entry, Snapshot
 
+FOUNDING_TERM = 1
+"""The term of a new partition, which has no leader."""
 EARLY_VOTES = 5
 """How often a replica asks for pre-votes before its election timeout, after gossip's news."""
 EARLY_VOTE_NS = 40 * MILLISECOND_NS
 """The voters ask one after the other, this far apart. The pauses between tries double."""
+VOTING_NS = 200 * MILLISECOND_NS
+"""A replica that has voted makes no early try for this long, times its place among the voters. An
+election needs two syncs, and a try in the meantime would abandon it or depose its winner."""
 SPARE_DELAY_NS = 100 * MILLISECOND_NS
 """A voter that commits do not need writes this often under load, instead of once for each commit.
 It is also the longest that a commit waits if the voter that they did need stalls."""
@@ -91,6 +96,9 @@ class RunningReplica:
         self._last_leader: bytes | None = None
         self._early_votes = 0
         self._early_vote_at = NEVER
+        self._voted_term, self._voted_at = self.raft.term, now
+        self._open_elections = 0
+        """In how many terms it has voted since it last knew a leader."""
         self._marked_at, self._marked = now, record.applied.index
         """When the applied index was last noted, and what it was."""
         self._old = 0
@@ -146,6 +154,11 @@ class RunningReplica:
                 break
             for event in output.events:
                 self._on_event(event, now)
+        if raft.leader is not None:
+            self._voted_term, self._open_elections = raft.term, 0
+        elif raft.term != self._voted_term and raft.vote is not None:
+            self._voted_term, self._voted_at = raft.term, now
+            self._open_elections += 1
         deadline = raft.deadline()
         self.due = self._early_vote_at if deadline is None else min(deadline, self._early_vote_at)
 
@@ -155,6 +168,11 @@ class RunningReplica:
         raft.wake(now)
         if self._early_vote_at > now:
             return
+        if self._open_elections:
+            turns = self._open_elections * (1 + (self._place() or 0))
+            self._early_vote_at = self._voted_at + turns * VOTING_NS
+            if self._early_vote_at > now:
+                return
         self._early_vote_at = NEVER
         if raft.leader is None or peer_of(raft.leader) not in self._context.members.up:
             raft.forget_leader()
@@ -192,12 +210,20 @@ class RunningReplica:
         Pre-votes change no term, and replicas that hear a leader ignore them. So gossip can speed
         an election up, and can never disturb a healthy leader or affect safety.
         """
+        raft = self.raft
+        is_preferred = leader_order(self.partition, raft.configuration.voters)[:1] == [raft.id]
+        if raft.term == FOUNDING_TERM and not is_preferred:
+            return  # All logs are equal, and the preferred voter is being started too.
+        if (place := self._place()) is not None:
+            self._early_votes = 0
+            self._early_vote_at = now + place * EARLY_VOTE_NS
+
+    def _place(self) -> int | None:
+        """Return how many voters that are up are preferred to it, or None if it is no voter."""
         up = self._context.members.up
         order = leader_order(self.partition, self.raft.configuration.voters)
         order = [voter for voter in order if voter == self.raft.id or peer_of(voter) in up]
-        if self.raft.id in order:
-            self._early_votes = 0
-            self._early_vote_at = now + order.index(self.raft.id) * EARLY_VOTE_NS
+        return order.index(self.raft.id) if self.raft.id in order else None
 
     def receive(self, sender: bytes, message: RaftMessage, now: Instant) -> None:
         """Give a message to Raft. Entries are dropped while too many wait to be applied."""
