@@ -15,6 +15,7 @@ from tests.benchmarks.figures import Figure
 BENCHMARKS = (
     "command_line",
     "start_up",
+    "first_result",
     "small_starts",
     "worker_starts",
     "one_task",
@@ -55,6 +56,7 @@ OPTIONS = (
     ("beside", Path, "replication, streams: another checkout with a .venv, to compare with"),
     ("rounds", int, "replication: turns for each row; rivals, worker_starts: runs of each"),
     ("rivals", Path, "rivals: the folder of the harness that measures other systems"),
+    ("dbos", Path, "first_result: a Python that has DBOS"),
     ("takeovers", int, "replication: how often a leader is killed, and how often one is stopped"),
     ("peers", int, "page: how many peers, else 20"),
     ("tasks", int, "page, backlog, batches, text_search: how many tasks they keep, else 100,000"),
@@ -71,7 +73,7 @@ OPTIONS = (
 def main() -> None:
     """See the module."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks", description=__doc__)
-    known = (*BENCHMARKS, *SOAKS, "rival_workers")
+    known = (*BENCHMARKS, *SOAKS, "rival_workers", "rival_starts")
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(known))
     parser.add_argument("--json", action="store_true", help="one object per figure")
     for flag, kind, text in OPTIONS:

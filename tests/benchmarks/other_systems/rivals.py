@@ -58,7 +58,7 @@ def run(rivals: Path | None = None, rounds: int = ROUNDS) -> list[Figure]:
     figures = []
     for name, workload, figure, unit, reach in ROWS:
         ours, jetstream, ray = (
-            _median(lines, rival, workload, figure) for rival in (MESH, JETSTREAM, RAY)
+            median_of(lines, rival, workload, figure) for rival in (MESH, JETSTREAM, RAY)
         )
         note = f"JetStream {jetstream:,.2f}: {ours / jetstream:.2f} x; Ray {ray:,.2f}"
         figures.append(Figure(name, ours, unit, reach, note))
@@ -69,7 +69,9 @@ def workers_figures(lines: list[Line]) -> list[Figure]:
     """Return the figures of one peer with four workers."""
     figures = []
     for name, workload, figure, unit, reach in WORKERS_ROWS:
-        ours, jetstream = (_median(lines, each, workload, figure) for each in (WORKERS, JETSTREAM))
+        ours, jetstream = (
+            median_of(lines, each, workload, figure) for each in (WORKERS, JETSTREAM)
+        )
         note = f"JetStream {jetstream:,.2f}: {ours / jetstream:.2f} x"
         figures.append(Figure(f"one peer, four workers: {name}", ours, unit, reach, note))
     return figures
@@ -112,7 +114,10 @@ def _copy_with_adapter(harness: Path, copy: Path) -> None:
         configs.write(f"TASKS += [(*t[:4], [['E4']]) for t in TASKS if t[0] == {JETSTREAM!r}]\n")
 
 
-def _median(lines: list[Line], rival: str, workload: str, figure: Callable[[Line], float]) -> float:
+def median_of(
+    lines: list[Line], rival: str, workload: str, figure: Callable[[Line], float]
+) -> float:
+    """Return the median of a figure, of the undisturbed runs if there are any."""
     mine = [line for line in lines if line["rival"] == rival]
     good = [line for line in mine if line["workload"] == workload and "error" not in line]
     if not good:
