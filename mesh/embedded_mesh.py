@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from mesh.agent.declaration.agent import Agent
-from mesh.agent.embedded_worker import HostedAgent
+from mesh.agent.embedded_worker import HostedAgent, prepare_loop
 from mesh.agent.vault import name_sources
 from mesh.agent.worker import check_skills
 from mesh.client.client import Client
@@ -177,6 +177,8 @@ class _Session:
             check_skills(agents)
         except BadAgentFile as error:
             raise ValueError(str(error)) from None
+        for agent in agents:
+            prepare_loop(agent)
         with self._lock:
             if self._is_closed:
                 return

@@ -37,9 +37,16 @@ def _shared_loop(backend: Loop, pid: int) -> LoopHost:
 
     It lasts as long as the process, because global objects such as HTTP clients are bound to it.
     """
-    loop = LoopHost(backend, LOOP_SLOTS)
+    # A web server may have chosen uvloop, whose timers a workflow cannot make durable.
+    loop = LoopHost(backend, LOOP_SLOTS, ignores_policy=True)
     threading.Thread(target=loop.run, name=f"mesh-{backend}", daemon=True).start()
     return loop
+
+
+def prepare_loop(agent: Agent) -> None:
+    """Start the loop that an agent will need, so that it imports while the peer starts."""
+    if any(skill.is_async for skill in agent.skills.values()):
+        _shared_loop(agent.loop, os.getpid()).prepare()
 
 
 class EmbeddedWorker(Worker):

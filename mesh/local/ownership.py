@@ -29,6 +29,7 @@ from typing import Self
 from mesh.local.errors import NoPeer
 from mesh.local.ipc.discovery import (
     disk_fault,
+    is_restarting,
     is_running,
     note_restart,
     read_mesh,
@@ -55,6 +56,7 @@ class Ownership:
     def __init__(self, folder: Path) -> None:
         self.folder = folder.absolute()
         self._share: FileIO | None = None
+        self._is_supervised = False
 
     def __enter__(self) -> Self:
         """Return once a peer answers.
@@ -67,8 +69,12 @@ class Ownership:
             with self._turn() as turn:
                 self._share = open_lock(self.folder / OWNERS_LOCK)
                 fcntl.flock(self._share, fcntl.LOCK_SH)
+                while is_restarting(self.folder):  # A service manager is about to start it.
+                    time.sleep(POLL_S)
                 if not self._has_peer():
                     self._start(turn)
+                with open_lock(self.folder / SUPERVISOR_LOCK) as supervisor:
+                    self._is_supervised = not _can_lock(supervisor, fcntl.LOCK_EX)
         except BaseException as error:
             if self._share is not None:
                 self._share.close()
@@ -102,7 +108,9 @@ class Ownership:
         raise NoPeer(f"no peer runs in {self.folder}: start them with `mesh up`")
 
     def revive(self) -> bool:
-        """Start the peers again if they have crashed. Return False if somebody has stopped them.
+        """Start the peers again if they have crashed. Return whether they run.
+
+        Peers that somebody has stopped, or that no owner had started, are left alone.
 
         Raises:
             NoPeer: They did not start.
@@ -115,10 +123,14 @@ class Ownership:
                 return True
             pids = [self.folder / peer.pid_file for peer in read_mesh(self.folder).peers]
             crashed = [pid.parent for pid in pids if pid.exists() or disk_fault(pid.parent)]
-            if crashed:
-                note_restart(crashed[0], is_expected=True)
+            if not (crashed and self._is_supervised):
+                return False
+            note_restart(crashed[0], is_expected=True)
+            try:
                 self._start(turn)
-            return bool(crashed)
+            finally:
+                note_restart(crashed[0], is_expected=False)
+            return True
 
     @contextlib.contextmanager
     def _turn(self) -> Iterator[FileIO]:

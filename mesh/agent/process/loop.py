@@ -29,8 +29,12 @@ executor, as LangGraph's entrypoints do for their tasks, take every thread and w
 class LoopHost:
     """Runs the loop, and takes calls for it from other threads."""
 
-    def __init__(self, backend: Loop, slots: int = 0) -> None:
-        """Takes the kind of loop, and the slots for which its executor needs further threads."""
+    def __init__(self, backend: Loop, slots: int = 0, *, ignores_policy: bool = False) -> None:
+        """Takes the kind of loop, and the slots for which its executor needs further threads.
+
+        With `ignores_policy`, it is asyncio's own loop even if the process has chosen another.
+        """
+        self._ignores_policy = ignores_policy
         self._threads = EXECUTOR_THREADS + slots
         self._backend = backend
         self._wanted = threading.Event()
@@ -102,6 +106,10 @@ class LoopHost:
 
             trio.run(self._run_trio)
 
+    def prepare(self) -> None:
+        """Have the loop start, without waiting for it."""
+        self._wanted.set()
+
     def want(self) -> None:
         """Makes sure that the loop runs; returns when it does."""
         if not self._ready.is_set():
@@ -145,7 +153,7 @@ class LoopHost:
     def _run_asyncio(self) -> None:
         import asyncio
 
-        loop = asyncio.new_event_loop()
+        loop = asyncio.SelectorEventLoop() if self._ignores_policy else asyncio.new_event_loop()
         asyncio.set_event_loop(loop)
         loop.set_default_executor(CountedExecutor(self._threads, "asyncio"))
         tasks: set[asyncio.Task[Any]] = set()

@@ -39,6 +39,7 @@ from mesh.core.peer import PeerCore
 from mesh.core.recorded_core import RecordedEntropy, RecordedKeyring, Tape
 from mesh.core.schemas import compile_schema
 from mesh.core.settings import CoreSettings
+from mesh.local.ipc.codec import for_local, for_peer
 from mesh.local.ipc.discovery import running_pid
 from mesh.runtime import builtin_agent
 from mesh.runtime.installed import installed_version
@@ -106,6 +107,8 @@ def warm_up() -> None:
     """Does once what each child would else do for itself: at its first key, word and step."""
     backend.openssl_version_text()
     installed_version()
+    for_peer()
+    for_local()
     for skill in builtin_agent.agent.skills.values():
         skill.declaration()
     tape = Tape()

@@ -19,6 +19,7 @@ import pytest
 import mesh
 from mesh import Agent, Context
 from mesh.local.ipc.discovery import is_running, running_pid
+from mesh.local.ownership import Ownership
 from tests.support.processes.rig import PATIENCE_S, until
 
 SHOP = """
@@ -325,7 +326,11 @@ def test_the_folder_and_its_agent_move_to_several_peers_and_back(folder, python)
     try:
         with mesh.embedded(dir=folder) as client:
             assert client.options(key="order-1").call("order") == DONE
-        assert is_running(folder)
+        with Ownership(folder) as guest:
+            for number in "123":
+                os.kill(running_pid(folder / f"peers/peer-{number}"), signal.SIGKILL)
+            until(lambda: not is_running(folder), "the peers to end")
+            assert not guest.revive()
     finally:
         command(folder, "down")
     with mesh.embedded(echoing(), dir=folder) as client:
