@@ -29,7 +29,7 @@ class Commit(msgspec.Struct, frozen=True, tag="partitions.commit", gc=False):
 
 
 class ProposeCommits(msgspec.Struct, frozen=True, tag="partitions.propose-commits", gc=False):
-    """Proposes the commits that are ready, which the next wake-up would otherwise do.
+    """Proposes the commits that are ready and starts the next write, as the next wake-up would.
 
     A driver gives it after a batch of inputs, to save the turn of its loop that a wake-up takes.
     """

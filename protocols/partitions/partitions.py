@@ -300,6 +300,7 @@ class Partitions:
                     replica = self._addressed(link, envelope.partition, envelope.receiver, at)
                     if replica is not None:
                         replica.receive(link + envelope.sender, envelope.message, at)
+                return self._end_step(at, expects_more=True)
             case messages.SnapshotChunk() | messages.ChunkQuery():
                 replica = self._addressed(link, message.partition, message.receiver, at)
                 if replica is not None:
@@ -698,7 +699,9 @@ class Partitions:
             )
         return leadership, leadership.commits
 
-    def _end_step(self, now: Instant, should_propose: bool = False) -> tuple[Effect, ...]:
+    def _end_step(
+        self, now: Instant, should_propose: bool = False, expects_more: bool = False
+    ) -> tuple[Effect, ...]:
         replicas = self._replicas
         if replicas is not None:
             routes = replicas.process(now, should_propose)
@@ -707,5 +710,5 @@ class Partitions:
                 replicas.follow(route, now)
             if changed:
                 self._outbox.broadcast(messages.Announcement(replicas.founding, changed))
-            replicas.write(now)
+            replicas.write(now, expects_more)
         return self._outbox.take()

@@ -37,6 +37,9 @@ TURN_S = 0.015
 TURN_MOST_S = 0.25
 """Once frames have waited long, a turn takes twice as long as the work before it, up to this. They
 carry Raft and gossip, and their senders, unlike clients and workers, do not slow down."""
+LONE_BATCHES = 8
+"""Frames count as coming one at a time after this many batches of one. Until then they are
+answered together, which lets them share a write."""
 NOBLOCK = int(zmq.NOBLOCK)
 SRCFD = int(zmq.SRCFD)
 """A frame's property: ZeroMQ's descriptor of the connection it came by."""
@@ -74,7 +77,7 @@ class Inbound:
             sockets, self._socket, SOCKET_MESSAGE_LIMIT, self._wake, self._dismiss
         )
         self._port = 0
-        self._last_batch_frames = 0
+        self._lone_batches = 0
 
     def bind(self, host: str, port: int) -> int:
         """Listens, and returns the port.
@@ -134,7 +137,7 @@ class Inbound:
         """Takes a batch of frames; whether there were no more."""
         counters, receive, limits = self._counters, self._receiver.receive, self._limits
         hear, ends = limits.hear, time.monotonic() + self._turn_s
-        expects_one, self._last_batch_frames = self._last_batch_frames == 1, 0
+        expects_one = self._lone_batches >= LONE_BATCHES
         for taken in range(1, FRAMES_PER_TURN + 1):
             try:
                 frame = recv(NOBLOCK, copy=False)
@@ -159,7 +162,7 @@ class Inbound:
             counters.frames += 1
             counters.bytes += len(data)
             receive(peer, data)
-            self._last_batch_frames = taken
+            self._lone_batches = self._lone_batches + 1 if taken == 1 else 0
             if expects_one and taken == 1:
                 self._receiver.flush()
             if time.monotonic() >= ends:

@@ -44,7 +44,7 @@ class LocalReplicas:
     Attributes:
         stored: All of them, by id.
         running: Those that take part, by partition.
-        propose_at: Since when commits have been ready to be proposed, or `NEVER`.
+        propose_at: Since when commits or a write have awaited the proposing step, or `NEVER`.
     """
 
     def __init__(self, founding: Founding, context: ReplicaContext, now: Instant) -> None:
@@ -260,12 +260,18 @@ class LocalReplicas:
                 routes.append(replica.leadership.route)
         return routes
 
-    def write(self, now: Instant) -> None:
-        """Start the next write, if one is wanted and none is under way."""
+    def write(self, now: Instant, expects_more: bool) -> None:
+        """Start the next write, if one is wanted and none is under way.
+
+        With `expects_more` it is left to the step that proposes, which is due at once. So the
+        appends in one batch of inputs share a sync, with each other and with this peer's commits.
+        """
         writes = self._context.writes
         if writes.is_writing or not (writes.is_wanted or self._apply_at <= now):
             return
-        if self._proposing:
+        if expects_more:
+            self.propose_at = min(self.propose_at, now)
+        if self.propose_at != NEVER:
             return  # The step that proposes starts the write, with the new entries in it.
         should_apply = self._apply_at <= now + APPLY_DELAY_NS // 2
         if should_apply:

@@ -157,6 +157,26 @@ def test_all_partitions_of_a_peer_share_one_sync():
     assert [write.sync for write in cluster["a"].writes[before:]] == [True]
 
 
+def test_appends_that_come_together_share_a_sync_with_the_followers_own_commits():
+    cluster = Cluster("abc", partitions=6)
+    cluster.run(30)
+    cluster.isolate("a")
+    cluster.sent.clear()
+    for partition in sorted(cluster["b"].leads):
+        cluster.propose("b", {b"key": b""}, partition)
+    cluster.submit("b", ProposeCommits())
+    peer, before = cluster["a"], len(cluster["a"].writes)
+    for message in [each for _, to, each in cluster.sent if to == "a"]:
+        cluster.receive("a", "b", message)
+    assert peer.machine.deadline() == cluster.now
+    cluster.propose("a", {b"key": b""}, min(peer.leads))
+    cluster.submit("a", ProposeCommits())
+    (write,) = peer.writes[before:]
+    logs = {record.log.space for record in read_replicas(peer.store)}
+    assert write.sync
+    assert sum(each.space in logs for each in write.operations) == 3
+
+
 def test_commits_that_come_together_or_during_a_write_share_one_entry():
     cluster = Cluster("abc")
     cluster.run(1)
