@@ -800,16 +800,35 @@ class Replica:
                     continue
                 progress.is_spare = True
                 if self._spares_due_ns is None:
-                    self._spares_due_ns = now + delay_ns
+                    self._spares_due_ns = self._end_of_period(now)
+
+    def _end_of_period(self, now: int) -> int:
+        """All groups of a host have the same periods, so their batches share frames and syncs."""
+        delay_ns = self._settings.spare_delay_ns
+        return now - now % delay_ns + delay_ns
 
     def release_due_spares(self, now: int) -> None:
-        """Send to all followers again if the spares' delay is over. `wake` does this too.
+        """Send the spares their entries if their period is over. `wake` does this too.
+
+        They stay spares if the others have committed all of these. Otherwise all followers compete
+        for the next commit.
 
         A host that calls this before it takes the output is not woken for the first entry after
         a quiet period.
         """
-        if self._spares_due_ns is not None and now >= self._spares_due_ns:
-            self._release_spares()
+        if self._spares_due_ns is None or now < self._spares_due_ns:
+            return
+        spares = {each: its for each, its in self._followers.items() if its.is_spare}
+        self._release_spares()
+        last_index = self._log.last_index
+        if self._log.commit_index < last_index:
+            return
+        for follower, progress in spares.items():
+            if progress.next_index > last_index:
+                continue
+            self._replicate(follower, progress)
+            if progress.state is Flow.REPLICATE and progress.next_index > last_index:
+                progress.is_spare, self._spares_due_ns = True, self._end_of_period(now)
 
     def _release_spares(self) -> None:
         self._spares_due_ns = None

@@ -3,8 +3,8 @@
 An image holds every slot, including any that is added later, with these exceptions.
 
 - Times are left out. A thawed replica has no lease, and its timers expire when the host says
-  so. A lease only makes a replica ignore a message, which the search covers as a loss. The end
-  of the spares' delay is kept, but is always the same, because every commit happens at `NOW`.
+  so. A lease only makes a replica ignore a message, which the search covers as a loss. Of the
+  spares' period, only whether there is one is kept.
 - Writes are numbered from the oldest one in flight, so that the numbers stay finite.
 - Unless `tracks_activity` is set, every follower counts as active until the leader's timer
   expires, and then as silent. The leader may therefore step down at any moment.
@@ -41,7 +41,7 @@ def _copiers(cls, *special):
 
 _read_replica, _assign_replica = _copiers(
     Replica,
-    *("_deadline_ns", "_lease_end_ns", "_timeout_ns", "_transfer_deadline_ns"),
+    *("_deadline_ns", "_lease_end_ns", "_timeout_ns", "_transfer_deadline_ns", "_spares_due_ns"),
     *("_rng", "_settings", "_log", "_messages", "_events", "_held", "_votes", "_followers"),
 )
 _read_log, _assign_log = _copiers(
@@ -58,7 +58,7 @@ def freeze(replica, tracks_activity):
     log = replica._log
     done = log._next_write - 1 - len(log._pending)
     return (
-        _read_replica(replica),
+        (_read_replica(replica), replica._spares_due_ns is not None),
         frozenset([((key[0] - done, *key[1:]), each) for key, each in replica._held.items()]),
         frozenset(replica._votes.items()),
         tuple(
@@ -84,7 +84,7 @@ def freeze(replica, tracks_activity):
 def thaw(image, store, settings):
     """Return a replica that behaves like the frozen one. Its oldest write in flight is 1."""
     replica, log = Replica.__new__(Replica), Log.__new__(Log)
-    slots, held, votes, followers, log_slots, *log_rest = image
+    (slots, has_period), held, votes, followers, log_slots, *log_rest = image
     log._hard_state_write, log._snapshot_write, configurations, unsynced, pending = log_rest
     _assign_log(log, log_slots)
     log._store, log._configurations, log._unsynced = store, list(configurations), list(unsynced)
@@ -95,6 +95,7 @@ def thaw(image, store, settings):
     replica._messages, replica._events = [], []
     replica._held, replica._votes, replica._followers = dict(held), dict(votes), {}
     replica._lease_end_ns = NOW
+    replica._spares_due_ns = NOW + settings.spare_delay_ns if has_period else None
     replica._timeout_ns = settings.election_timeout_ns
     replica._deadline_ns = NOW + settings.election_timeout_ns
     # A transfer that runs out of time is cancelled, and the host can cancel it at any moment.

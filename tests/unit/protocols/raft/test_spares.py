@@ -38,6 +38,29 @@ def test_a_spare_gets_the_entries_of_its_delay_in_one_message():
     assert cluster[A].followers[C].match_index == index
 
 
+def test_a_spare_stays_one_after_its_batch_and_still_replaces_a_voter_that_stalls():
+    cluster = with_spare()
+    batched = cluster[A].propose(b"in the first batch")
+    cluster.settle()
+    wait(cluster, DELAY)
+    cluster.isolate("b")
+    index = cluster[A].propose(b"in the second batch")
+    cluster.settle()
+    assert cluster[A].followers[C].match_index == batched
+    wait(cluster, DELAY)
+    assert cluster[A].commit_index == index
+    assert not cluster[A].followers[C].is_spare
+
+
+def test_periods_end_at_the_same_instants_whenever_a_voter_became_a_spare():
+    cluster = with_spare()
+    wait(cluster, DELAY + DELAY // 4)
+    for data in (b"makes a spare", b"is collected"):
+        cluster[A].propose(data)
+        cluster.settle()
+    assert cluster[A].deadline() == cluster.now + 3 * DELAY // 4
+
+
 def test_a_spare_takes_the_place_of_a_voter_that_stalls():
     cluster = with_spare()
     cluster.isolate("b")
