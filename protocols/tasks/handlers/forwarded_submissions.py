@@ -162,7 +162,12 @@ class ForwardedSubmissions:
         for task in ids if message.is_followed else ():
             self._watchers.add(link, task)
             self._outbox.may_postpone = True
+            self._outbox.may_linger = link in self._catalogue.members and self._is_short(task)
         return SubmitAnswer(message.request, self._admission.copies(ids, partition))
+
+    def _is_short(self, task_id: str) -> bool:
+        task = self._store.tasks.get(task_id)
+        return task is not None and 0 < task.pool.estimate_us() < task.pool.target_us
 
     def _refuse_erased(self, partition: int, specs: tuple[TaskSpec, ...]) -> None:
         led = self._partitions.by_number.get(partition)

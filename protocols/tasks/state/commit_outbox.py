@@ -21,11 +21,12 @@ held is subtracted when it leaves.
 
 A commit that only queues an awaited call is not urgent, because its client waits for the result
 anyway. It is postponed until another step has something to commit or to say, so that both share one
-round of Raft. That halves the syncs of a busy actor.
+round of Raft. That halves the syncs of a busy actor. If the call is short, its acknowledgement
+also *lingers* after the commit, and leaves with the next message for that peer, such as the result.
 
 Invariants:
     nothing-early: an effect leaves only after the commits of the partitions that it rests on, and
-        effects that rest on the same partitions leave in order.
+        effects that rest on the same partitions leave in order for each receiver.
 """
 
 from collections import deque
@@ -62,6 +63,10 @@ HELD_BYTES = 64 * 1024 * 1024
 """Above this many held effects, or bytes of uncommitted rows, the outbox is full."""
 POSTPONED_NS = 10 * MILLISECOND_NS
 """The longest time for which a commit is postponed."""
+LINGER_NS = 25 * MILLISECOND_NS
+"""The longest time for which an acknowledgement lingers."""
+LINGERING_LIMIT = 64
+"""How many acknowledgements linger for one peer."""
 
 SIGNALS = frozenset(
     (
@@ -89,6 +94,7 @@ class _Held(msgspec.Struct):
 
     since: int
     effect: Effect | None
+    may_linger: bool
     holders: int = 0
     is_single: bool = False
 
@@ -126,12 +132,14 @@ class CommitOutbox(TaskOutbox, TimedPart):
         changed: The replicated tasks whose rows this step has to write, with their partitions.
         stepped: The same for tasks of which only the steps have changed.
         may_postpone: Nobody is in a hurry for the acknowledgement that this step makes.
-        due: When a step has to end, because commits are postponed.
+        may_linger: That acknowledgement is for another peer, and the result should follow soon.
+        due: When a step has to end, because commits are postponed or acknowledgements linger.
     """
 
     __slots__ = (
-        "_bases", "_commits", "_held_bytes", "_held_count", "_held_steps", "_leaving", "_postponed",
-        "_queues", "changed", "due", "may_postpone", "stepped",
+        "_bases", "_commits", "_held_bytes", "_held_count", "_held_steps", "_leaving", "_lingering",
+        "_postponed", "_propose_at", "_queues", "changed", "due", "may_linger", "may_postpone",
+        "stepped",
     )  # fmt: skip
 
     def __init__(self, boot: int, forsaken: dict[bytes, None]) -> None:
@@ -149,7 +157,10 @@ class CommitOutbox(TaskOutbox, TimedPart):
         """The sums over all queues."""
         self._leaving: list[Effect] = []
         self._postponed: list[RowsChanged] = []
-        self.may_postpone, self.due = False, NEVER
+        self._lingering: dict[bytes, tuple[int, list[Effect]]] = {}
+        """Committed acknowledgements by peer, and when they must leave. The oldest come first."""
+        self.may_postpone = self.may_linger = False
+        self.due = self._propose_at = NEVER
 
     # A step.
 
@@ -242,7 +253,26 @@ class CommitOutbox(TaskOutbox, TimedPart):
         """Close the step, and return what may leave now."""
         if self._postponed:
             self._propose_unless_postponed(now)
-        self.may_postpone = False
+        leaving = self._close_step(now)
+        self.may_postpone = self.may_linger = False
+        return self._with_lingering(leaving, now) if self._lingering else leaving
+
+    def _with_lingering(self, leaving: tuple[Effect, ...], now: int) -> tuple[Effect, ...]:
+        """Put the acknowledgements in front that are due, or that a message would overtake."""
+        receivers = {effect.to for effect in leaving if type(effect) is Send}
+        first: list[Effect] = []
+        for peer, (due, answers) in list(self._lingering.items()):
+            if peer in receivers or due <= now or len(answers) >= LINGERING_LIMIT:
+                del self._lingering[peer]
+                first += () if peer in self.forsaken else answers
+        self._set_due()
+        return (*first, *leaving)
+
+    def _set_due(self) -> None:
+        oldest, _ = next(iter(self._lingering.values()), (NEVER, ()))
+        self.due = min(self._propose_at, oldest)
+
+    def _close_step(self, now: int) -> tuple[Effect, ...]:
         if not (self._held_steps or self._leaving or self._commits):
             self._bases.clear()
             return self.take()
@@ -266,7 +296,7 @@ class CommitOutbox(TaskOutbox, TimedPart):
             bases[since:until] = [basis] * (until - since)
         free: list[Effect] = []
         for effect, basis in zip(self._effects, bases, strict=True):
-            held = _Held(now, effect)
+            held = _Held(now, effect, self.may_linger and _acknowledges(effect))
             for partition in self._partitions_in(basis):
                 queue = self._queues.get(partition)
                 if queue is not None and queue.steps and _waits(effect):
@@ -288,10 +318,11 @@ class CommitOutbox(TaskOutbox, TimedPart):
             is_urgent = not all(map(_acknowledges, filter(_waits, self._effects)))
         else:
             is_urgent = bool(self._commits) or any(map(_waits, self._effects))
-        self.due = min(self.due, now + POSTPONED_NS)
-        if is_urgent or self.due <= now:
+        self._propose_at = min(self._propose_at, now + POSTPONED_NS)
+        if is_urgent or self._propose_at <= now:
             self._leaving += map(Emit, self._postponed)
-            self._postponed, self.due = [], NEVER
+            self._postponed, self._propose_at = [], NEVER
+        self._set_due()
 
     # The outcome of commits.
 
@@ -305,6 +336,7 @@ class CommitOutbox(TaskOutbox, TimedPart):
 
     def committed(self, partition: int, number: int, copies: int, now: int) -> None:
         """Note that all commits up to a number succeeded, and release the effects that waited."""
+        receivers: set[bytes] = set()
         for held in self._dequeue(partition, number):
             held.holders -= 1
             held.is_single |= copies <= 1
@@ -313,8 +345,16 @@ class CommitOutbox(TaskOutbox, TimedPart):
                 continue
             if (held_ms := (now - held.since) // MILLISECOND_NS) > 0:
                 effect = _aged(effect, held_ms)
-            if not (type(effect) is Send and effect.to in self.forsaken):
-                self._leaving.append(_with_one_copy(effect) if held.is_single else effect)
+            if held.is_single:
+                effect = _with_one_copy(effect)
+            if type(effect) is Send:
+                if effect.to in self.forsaken:
+                    continue
+                if held.may_linger and effect.to not in receivers:
+                    self._lingering.setdefault(effect.to, (now + LINGER_NS, []))[1].append(effect)
+                    continue
+                receivers.add(effect.to)
+            self._leaving.append(effect)
 
     def lose(self, partition: int) -> list[str]:
         """Abandon a partition's open commits, and drop the effects that wait for them.
@@ -323,7 +363,8 @@ class CommitOutbox(TaskOutbox, TimedPart):
             The tasks whose end reports were dropped.
         """
         self._postponed = [each for each in self._postponed if each.partition != partition]
-        self.due = self.due if self._postponed else NEVER
+        self._propose_at = self._propose_at if self._postponed else NEVER
+        self._set_due()
         untold: list[str] = []
         for held in self._dequeue(partition, self.last(partition)):
             effect, held.effect = held.effect, None

@@ -8,7 +8,12 @@ from protocols.signals import RowsChanged
 from protocols.tasks.bounds import Terms
 from protocols.tasks.messages import ResultsAck, SubmitAnswer
 from protocols.tasks.parameters import NEVER
-from protocols.tasks.state.commit_outbox import POSTPONED_NS, CommitOutbox
+from protocols.tasks.state.commit_outbox import (
+    LINGER_NS,
+    LINGERING_LIMIT,
+    POSTPONED_NS,
+    CommitOutbox,
+)
 from tests.support.tasks.founded_mesh import founded
 from tests.support.tasks.mesh import id_of, raw, spec
 
@@ -48,6 +53,45 @@ def test_it_is_dropped_with_its_acknowledgement_when_the_leadership_ends(outbox)
     outbox.lose(0)
     assert outbox.due == NEVER
     assert outbox.finish_input(POSTPONED_NS) == ()
+
+
+def acknowledge_short_call(outbox, number, copies=3):
+    """Return the messages that leave when a short call has been committed."""
+    outbox.may_linger = True
+    outbox.commit(0, CHANGES)
+    outbox.send(PEER, SubmitAnswer(number, 3))
+    assert outbox.finish_input(0) == (Emit(RowsChanged(0, number, CHANGES)),)
+    outbox.committed(0, number, copies, 0)
+    return sent(outbox, 0)
+
+
+def sent(outbox, now):
+    return [each.message for each in outbox.finish_input(now)]
+
+
+def test_the_acknowledgement_of_a_short_call_leaves_before_the_next_message_for_its_peer():
+    outbox = CommitOutbox(1, {})
+    assert acknowledge_short_call(outbox, 1) == []
+    outbox.send(b"o" * 32, ResultsAck((1,)))
+    assert sent(outbox, 1) == [ResultsAck((1,))]
+    outbox.send(PEER, ResultsAck((2,)))
+    assert sent(outbox, 2) == [SubmitAnswer(1, 3), ResultsAck((2,))]
+    assert outbox.due == NEVER
+
+
+def test_a_lingering_acknowledgement_leaves_in_time_with_its_copies_even_after_the_leadership():
+    outbox = CommitOutbox(1, {})
+    acknowledge_short_call(outbox, 1, copies=1)
+    outbox.lose(0)
+    assert outbox.due == LINGER_NS
+    assert sent(outbox, LINGER_NS - 1) == []
+    assert sent(outbox, LINGER_NS) == [SubmitAnswer(1, 1)]
+
+
+def test_only_so_many_acknowledgements_linger():
+    outbox = CommitOutbox(1, {})
+    counts = [len(acknowledge_short_call(outbox, n + 1)) for n in range(LINGERING_LIMIT)]
+    assert counts == [0] * (LINGERING_LIMIT - 1) + [LINGERING_LIMIT]
 
 
 @pytest.mark.parametrize("after_ms", [0, 3, 9, 12])
