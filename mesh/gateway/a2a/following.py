@@ -4,7 +4,8 @@ The task's end and its parts arrive at once. Its questions are found by polling.
 ahead of the caller, so a slow caller makes no buffer grow.
 
 A caller that applies all events has the artifact that ``GetTask`` would return, apart from empty
-texts. A2A cannot take back single parts, so after a rewind the whole artifact is replaced.
+texts, and from neighbouring texts being joined there. A2A cannot take back single parts, so after a
+rewind the whole artifact is replaced.
 """
 
 import asyncio
@@ -57,7 +58,7 @@ class Follower:
 
     async def artifacts(self) -> list[Artifact]:
         """Return the artifact with the values so far, if there are any."""
-        return [await self._tasks.artifacts.add(self.values)] if self.values else []
+        return [await self._tasks.artifacts.add_whole(self.values)] if self.values else []
 
     async def wait(self) -> None:
         """Wait until the task ends or requires input."""

@@ -475,6 +475,13 @@ def test_an_event_has_no_character_that_ends_a_line(http):
         assert json.dumps(text) in stream
 
 
+def test_neighbouring_texts_of_a_finished_answer_are_one_part():
+    unsent = artifacts.Artifacts()
+    mixed = MessageToDict(asyncio.run(unsent.add_whole(["a", "b", 1, 2, "c"])))
+    written = json.loads(unsent.fill_in(json.dumps(mixed).encode()))["parts"]
+    assert [it.get("text") or it["data"] for it in written] == ["ab", 1, 2, "c"]
+
+
 def test_a_long_artifact_is_written_in_turns(monkeypatch):
     monkeypatch.setattr(artifacts, "TURN_S", 0)
 
