@@ -234,9 +234,17 @@ _SIM = _group(
 MESH = Group(
     "Run a decentralised mesh of agents, without a broker, head node or database server.",
     {
-        "Peers on this machine": {
+        "Start here": {
+            "demo": Verb("demo:demo"),
+            "skills": Verb("tasks.skills:skills", remote=True),
+            "call": Verb("tasks.call_and_submit:call", remote=True),
+            "tasks": Verb("tasks.search:tasks", remote=True),
+            "why": Verb("tasks.tasks:why", remote=True),
+            "ui": Verb("servers.ui:ui"),
             "up": Verb("cluster.up_and_down:up"),
             "down": Verb("cluster.up_and_down:down"),
+        },
+        "Peers on this machine": {
             "peers": Verb("cluster.up_and_down:peers"),
             "kill": Verb("cluster.up_and_down:kill"),
             "pause": Verb("cluster.up_and_down:pause"),
@@ -266,16 +274,13 @@ MESH = Group(
             "token": _TOKEN,
         },
         "Work": {
-            "call": Verb("tasks.call_and_submit:call", remote=True),
             "submit": Verb("tasks.call_and_submit:submit", remote=True),
             "stream": Verb("tasks.call_and_submit:read_stream", remote=True),
             "map": Verb("tasks.call_and_submit:map_inputs", remote=True),
-            "tasks": Verb("tasks.search:tasks", remote=True),
             "task": Verb("tasks.tasks:task", remote=True),
             "cancel": Verb("tasks.tasks:cancel", remote=True),
             "redrive": Verb("tasks.tasks:redrive", remote=True),
             "erase": Verb("tasks.erase:erase"),
-            "why": Verb("tasks.tasks:why", remote=True),
             "workflows": Verb("tasks.workflows:workflows", remote=True),
             "steps": Verb("tasks.steps:steps", remote=True),
             "fork": Verb("tasks.fork:fork", remote=True),
@@ -303,7 +308,6 @@ MESH = Group(
             "electors": _ELECTORS,
         },
         "Monitoring and diagnosis": {
-            "ui": Verb("servers.ui:ui"),
             "partitions": Verb("observe.partitions:partitions"),
             "workers": Verb("observe.workers_and_backlog:workers", remote=True),
             "backlog": Verb("observe.workers_and_backlog:backlog", remote=True),
@@ -314,9 +318,6 @@ MESH = Group(
             "probe": _PROBE,
             "metrics": Verb("observe.metrics:metrics"),
             "spans": Verb("observe.metrics:spans"),
-        },
-        "Demo": {
-            "demo": Verb("demo:demo"),
         },
         "Shared data": {
             "board": _BOARD,

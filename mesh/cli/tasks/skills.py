@@ -1,0 +1,48 @@
+"""The command that lists what can be called."""
+
+from typing import Annotated
+
+import typer
+
+from mesh.cli.data.topics import client_of
+from mesh.cli.terminal.options import DirOption, JsonOption
+from mesh.cli.terminal.output import FAILED, fail, print_json, print_table, say
+
+COLUMNS = ["skill", "version", "kind", "hosts", "inputs"]
+
+
+def skills(
+    prefix: Annotated[
+        str, typer.Argument(metavar="[PREFIX]", help="List only the names that begin with this.")
+    ] = "",
+    folder: DirOption = None,
+    as_json: JsonOption = False,
+) -> None:
+    """List the skills that can be called, with their inputs.
+
+    Each hosted version has a line. Its kind is skill, workflow, actor (an actor's handler) or
+    query. Optional inputs are in brackets. A skill without hosts waits for a worker. With a token,
+    only the skills that it names are listed.
+
+    With --json, `hosts` names the peers, `inputs` has the schema of each input, and the line also
+    has the description and both complete schemas.
+    """
+    from mesh.local.wording.skills import inputs_in_words, skill_row
+
+    rows = []
+    with client_of(folder) as client:
+        for hosted in client.ask("skills"):
+            name, _, version = hosted["skill"].rpartition("@")
+            if hosted["skill"].startswith(prefix):
+                described = client.ask("skill", {"skill": name, "version": version})
+                rows.append(skill_row(described, hosted["peers"]))
+    if prefix and not rows:
+        fail(f"no hosted skill begins with {prefix!r}; `mesh skills` lists them all", FAILED)
+    if as_json:
+        for row in rows:
+            print_json(row)
+    elif rows:
+        short = [row | {"hosts": len(row["hosts"]), "inputs": inputs_in_words(row)} for row in rows]
+        print_table(short, COLUMNS)
+    else:
+        say("no skill is hosted; start your agents with `mesh dev FILE` or `mesh up --agents FILE`")
