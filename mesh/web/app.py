@@ -17,6 +17,7 @@ from mesh.web.views.activity import ActivityView
 from mesh.web.views.actors import ActorsView, ActorView
 from mesh.web.views.blackboard import BlackboardView
 from mesh.web.views.chain import ChainView
+from mesh.web.views.chat import ChatView
 from mesh.web.views.decisions import DecisionsView, DecisionView
 from mesh.web.views.peers import Examine, PeersView
 from mesh.web.views.questions import QuestionsView
@@ -24,6 +25,7 @@ from mesh.web.views.reactions import ReactionsView
 from mesh.web.views.run import RunView
 from mesh.web.views.runs import RunsView
 from mesh.web.views.schedules import SchedulesView
+from mesh.web.views.skills import SkillsView, StartView
 from mesh.web.views.topics import TopicsView
 from mesh.web.widgets import asset
 
@@ -79,6 +81,22 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
         view = RunView(viewer, task, step)
         await viewer.show(view.read, view.read_events, view.task.read_parts)
 
+    @page("/skills")
+    async def skills(name: str = "") -> None:
+        viewer = Viewer(folder, "Skills")
+        await viewer.show(SkillsView(viewer, name).read)
+
+    @page("/start", under="/skills")
+    async def start(skill: str = "") -> None:
+        viewer = Viewer(folder, "Skills")
+        await viewer.show(StartView(viewer, skill).read)
+
+    @page("/chat", under="/skills")
+    async def chat(skill: str = "", key: str = "") -> None:
+        viewer = Viewer(folder, "Skills")
+        view = ChatView(viewer, skill, key)
+        await viewer.show(view.read, view.turns.read_parts)
+
     @page("/questions")
     async def questions(run: str = "") -> None:
         viewer = Viewer(folder, "Questions")
@@ -93,7 +111,7 @@ def application(folder: MeshFolder, decisions: Path, examine: Examine) -> FastAP
     async def actor(type: str = "", key: str = "") -> None:
         viewer = Viewer(folder, "Actors")
         view = ActorView(viewer, type, key)
-        await viewer.show(view.read, view.read_turns)
+        await viewer.show(view.read, view.read_turns, view.transcript.turns.read_parts)
 
     @page("/topics")
     async def topics() -> None:

@@ -20,11 +20,12 @@ SESSIONS_LIMIT = 10_000
 TABS_LIMIT = 64
 """The pages of one token that the server keeps at once."""
 SECTIONS = {
-    "Runs": "/", "Questions": "/questions", "Actors": "/actors", "Topics": "/topics",
-    "Reactions": "/reactions", "Schedules": "/schedules", "Activity": "/activity",
-    "Mesh": "/mesh", "Decisions": "/decisions", "Blackboard": "/blackboard",
+    "Runs": "/", "Skills": "/skills", "Questions": "/questions", "Actors": "/actors",
+    "Topics": "/topics", "Reactions": "/reactions", "Schedules": "/schedules",
+    "Activity": "/activity", "Mesh": "/mesh", "Decisions": "/decisions",
+    "Blackboard": "/blackboard",
 }  # fmt: skip
-OWN_SECTIONS = ("Runs", "Questions", "Actors")
+OWN_SECTIONS = ("Runs", "Skills", "Questions", "Actors")
 """The sections in which the peer selects what belongs to a caller."""
 
 

@@ -11,11 +11,20 @@ import msgspec
 
 from mesh.local.parsing.texts import parse_json
 from mesh.local.values.sensitive import MASK, is_marked
-from mesh.web.wording import as_json
+from mesh.web.wording import as_json, line
 
 FIELDS_LIMIT = 50
 """An object with more properties is one field of JSON."""
 REFERENCES_LIMIT = 16
+EXAMPLE_DEPTH, EXAMPLE_PROPERTIES = 3, 8
+EXAMPLES: dict[str, Any] = {
+    "string": "…",
+    "integer": 0,
+    "number": 0.0,
+    "boolean": False,
+    "array": [],
+    "object": {},
+}
 Kind = Literal["text", "number", "choice", "json"]
 KINDS: dict[str, Kind] = {"string": "text", "integer": "number", "number": "number"}
 
@@ -32,6 +41,8 @@ class Field(msgspec.Struct, frozen=True):
     is_required: bool
     is_nullable: bool
     is_sensitive: bool
+    example: str
+    """The shape of a JSON field's value, if its schema says."""
 
     def read(self, text: str) -> Any:
         """What was typed, as a value.
@@ -88,10 +99,24 @@ def _field(
     is_sensitive = value == MASK or (kind != "json" and is_marked(json.dumps(schema)))
     value = schema.get("default") if value is None else value
     text = value if kind == "text" and isinstance(value, str) else as_json(value)
+    example = _example(schema, root, EXAMPLE_DEPTH) if kind == "json" else None
     return Field(
         name, label, kind, "" if value is None or is_sensitive else text, choices,
         str(schema.get("description", "")), is_required, is_nullable, is_sensitive,
+        "" if example is None else line(as_json(example, 0)),
     )  # fmt: skip
+
+
+def _example(schema: Any, root: dict[str, Any], depth: int) -> Any:
+    match resolved := _resolved(schema, root)[0]:
+        case {"enum": [first, *_]} | {"const": first}:
+            return first
+        case {"properties": dict(properties)} if depth:
+            shown = list(properties.items())[:EXAMPLE_PROPERTIES]
+            return {name: _example(each, root, depth - 1) for name, each in shown}
+        case {"items": dict(items)} if depth:
+            return [_example(items, root, depth - 1)]
+    return EXAMPLES.get(str(resolved.get("type")))
 
 
 def _resolved(schema: Any, root: dict[str, Any]) -> tuple[dict[str, Any], bool]:

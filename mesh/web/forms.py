@@ -1,11 +1,13 @@
 """Forms and dialogs: what people fill in or confirm before the mesh is changed."""
 
+import secrets
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
 from nicegui import ui
 
+from mesh.client import AsyncClient
 from mesh.web.fields import Field, value_of
 from mesh.web.viewer import Viewer
 from mesh.web.widgets import box, button, text
@@ -13,6 +15,24 @@ from mesh.web.wording import as_json, line
 
 Send = Callable[[Any], Awaitable[str]]
 """Takes the value of a form, and says what was done."""
+
+
+class Submitter:
+    """Submits calls of one skill. Trying the same call again after an error starts it only once."""
+
+    def __init__(self, skill: str) -> None:
+        self._skill = skill
+        self._unconfirmed: tuple[Any, str] = (None, "")
+
+    async def submit(self, client: AsyncClient, inputs: Any) -> str:
+        """Returns the id of the task."""
+        if not isinstance(inputs, dict):
+            raise ValueError('The inputs must be a JSON object, such as {"text": "hello"}')
+        if inputs != self._unconfirmed[0]:
+            self._unconfirmed = (inputs, f"web-{secrets.token_hex(12)}")
+        handle = await client.options(key=self._unconfirmed[1]).submit(self._skill, **inputs)
+        self._unconfirmed = (None, "")
+        return handle.id
 
 
 def choice_label(choice: Any) -> str:
@@ -37,13 +57,14 @@ def form(
             within.close()
 
     with box("stack", "form").on("submit.prevent", submit, []):
-        inputs = [_input(field) for field in fields]
+        inputs = [field_input(field) for field in fields]
         problem = text(classes="notice bad").props("role=alert")
         with box("bar"):
             text(verb, "button primary steady", "button")
 
 
-def _input(field: Field) -> ui.input | ui.select:
+def field_input(field: Field) -> ui.input | ui.select:
+    """The control for a field. Its value is a text for `Field.read`, or None."""
     label = field.label if field.is_required else f"{field.label} (optional)"
     made: ui.input | ui.select
     if field.kind == "choice":
@@ -56,7 +77,9 @@ def _input(field: Field) -> ui.input | ui.select:
         made = ui.textarea(label, value=field.text).props("autogrow")
     hints = (
         field.hint,
-        "Enter the value as JSON." if field.kind == "json" else "",
+        f"Enter the value as JSON{field.example and ', such as '}{field.example}."
+        if field.kind == "json"
+        else "",
         "This value is sensitive, and is never shown." if field.is_sensitive else "",
     )
     if any(hints):

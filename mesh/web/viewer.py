@@ -22,12 +22,13 @@ from mesh.client import AsyncClient
 from mesh.local.errors import MeshError, Refused, Unauthorized
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused
 from mesh.local.requests.partition_status import unheard
-from mesh.runtime.local_server.views.step_masks import masked
 from mesh.storage.folder import MeshFolder
 from mesh.telemetry.reading import sources
 from mesh.web.callers import Caller, sections_for, sees_everything
 from mesh.web.guard import CALLER, SIGN_OUT
 from mesh.web.hosting import hostless_warning
+from mesh.web.offers import Offers
+from mesh.web.skills import Skill
 from mesh.web.widgets import box, text
 from protocols.errors import ConfigurationError
 
@@ -57,8 +58,7 @@ class Viewer:
         skills: the names of those that are hosted.
         has_other_hosts: whether some peers of the mesh are on other machines.
         grant: what the viewer's access token allows, or None for the operator.
-        may_act: whether to offer buttons that change the mesh. The peer refuses them otherwise.
-        may_operate: whether also to offer forks and the deletion of actors.
+        offers: which buttons to show. Call `read_offers` first where skills or roles matter.
     """
 
     def __init__(self, folder: MeshFolder, section: str) -> None:
@@ -67,8 +67,8 @@ class Viewer:
         self._tab = ui.context.client
         self._caller: Caller | None = self._tab.request.scope[CALLER]
         self.grant = self._caller.grant if self._caller else None
-        self.may_act = self.grant is None or not self.grant.read_only
-        self.may_operate = self.may_act and sees_everything(self.grant)
+        self.offers = Offers(self.grant)
+        self._offers_at = 0.0
         self._confirm_at = 0.0
         self._has_ended = False
         self._loan = contextlib.AsyncExitStack()
@@ -101,7 +101,7 @@ class Viewer:
             self._health = text("", "health", "span").props("role=status")
             if self.grant is not None:
                 with box("bar", "form").props(f"method=post action={SIGN_OUT}"):
-                    text(self.grant.person + ("" if self.may_act else " · read-only"), "person")
+                    text(self.grant.person + " · read-only" * self.grant.read_only, "person")
                     text("Sign out", "button small", "button")
         with box("content stack").props("id=content tabindex=-1") as self.main:
             self._trouble = text(classes="notice bad").props("role=alert")
@@ -140,10 +140,18 @@ class Viewer:
         async with asyncio.timeout(ANSWER_S):
             return await (await self.client()).ask(verb, arguments)
 
-    async def skill(self, named: str) -> "Skill":
+    async def skill(self, named: str) -> Skill:
         """What is known of ``name@version``."""
         name, _, version = named.rpartition("@")
         return msgspec.convert(await self.ask("skill", skill=name, version=version), Skill)
+
+    async def read_offers(self) -> None:
+        """Brings `offers` up to date, unless that was done a moment ago."""
+        if time.monotonic() >= self._offers_at:
+            self.offers.hosts = {row["skill"]: row["peers"] for row in await self.ask("skills")}
+            if self.grant is None:
+                self.offers.roles = (await self.ask("status")).get("roles")
+            self._offers_at = time.monotonic() + CALM_S / 2
 
     async def act(
         self, do: Callable[[], Awaitable[str]], refused: Callable[[str], Any] | None = None
@@ -292,28 +300,6 @@ class Viewer:
             replace=f"health {'good' if status['alive'] == len(peers) else 'warn'}"
         )
         self._hostless.text = hostless_warning([status, *status["members"]])
-
-
-class Skill(msgspec.Struct):
-    """A skill's schemas; None where no peer knows them any more, and then all is masked."""
-
-    skill: str
-    version: str
-    input_schema: Any = None
-    output_schema: Any = None
-
-    @property
-    def streams(self) -> bool:
-        """Whether its handler yields."""
-        match self.input_schema:
-            case {"x-mesh": {"stream": True}}:
-                return True
-        return False
-
-    def shown(self, value: Any, *, is_input: bool = False) -> Any:
-        """A result, or an input, without what is sensitive."""
-        schema = self.input_schema if is_input else self.output_schema
-        return masked(value, None if schema is None else msgspec.json.encode(schema))
 
 
 def _reason(error: Exception) -> str:

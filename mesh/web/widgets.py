@@ -57,6 +57,16 @@ def actor_url(kind: str, key: str) -> str:
     return f"/actor?{urlencode({'type': kind, 'key': key})}"
 
 
+def start_url(skill: str) -> str:
+    """Where the form is that starts a skill."""
+    return f"/start?{urlencode({'skill': skill})}"
+
+
+def chat_url(skill: str, key: str = "") -> str:
+    """Where one chats with a skill. Without a key, the conversation is a new one."""
+    return f"/chat?{urlencode({'skill': skill, 'key': key})}"
+
+
 def trace_url(**query: str) -> str:
     """Where the chain of a `key`, or the one with the id `chain`, is drawn."""
     return f"/trace?{urlencode(query)}"

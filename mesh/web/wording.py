@@ -1,4 +1,4 @@
-"""Values, amounts and durations as people read them."""
+"""Values, amounts and durations as people read them. Every duration is given in seconds."""
 
 from collections.abc import Mapping
 from typing import Any
@@ -47,8 +47,9 @@ def tags_of(task: Mapping[str, Any]) -> str:
     return ", ".join(f"{name}={value}" for name, value in task["tags"].items())
 
 
-def exact_duration(milliseconds: int) -> str:
+def exact_duration(seconds: float) -> str:
     """With every unit that it needs, such as "250 ms", "1.5 s" and "1 h 30 min"."""
+    milliseconds = round(seconds * 1000)
     if milliseconds < 1000:
         return f"{milliseconds} ms" if milliseconds else "0"
     words = []

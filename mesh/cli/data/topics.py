@@ -120,7 +120,7 @@ def retain(
 
     with client_of(folder) as client:
         told = client.set_retention(topic, age=age, size=size)
-    duration = exact_duration(round(told["retention_seconds"] * 1000))
+    duration = exact_duration(told["retention_seconds"])
     kept = f"{duration}, up to {why.size(told['retention_bytes'])}"
     _print(told, f"{topic} keeps its events for {kept}", as_json)
 

@@ -1,4 +1,4 @@
-"""The actors of the whole mesh, and one actor with its memory and its turns."""
+"""The actors of the whole mesh, and one actor with its transcript, memory and turns."""
 
 import time
 from typing import Any
@@ -8,6 +8,7 @@ from mesh.web.forms import confirm
 from mesh.web.viewer import Viewer
 from mesh.web.views.runs import COLUMNS as RUN_COLUMNS
 from mesh.web.views.runs import KEY_LIMIT, run_row
+from mesh.web.views.transcript import TranscriptCard
 from mesh.web.widgets import (
     Cell,
     Facts,
@@ -19,6 +20,7 @@ from mesh.web.widgets import (
     box,
     button,
     card,
+    chat_url,
     remember,
     run_url,
     search_field,
@@ -74,22 +76,24 @@ class ActorView:
         with viewer.main:
             with box("bar"):
                 text(line(f"{kind} {key}"), "grow", "h1")
+                self._chat = text("Chat", "button primary", "a")
                 self._delete = button(
                     "Delete…",
                     lambda: confirm(viewer, "Delete this actor", DELETING, self._deleted),
                     "danger steady",
                 )
             self._absent = text(classes="notice warn").props("role=status")
-            with box("stack") as self._present:
-                with box("card"):
-                    self._facts = Facts("About the actor")
-                with card("Memory"):
-                    self._memory = Table("Contents of the memory", ("Name", "Value"))
-                    self._names = Pager("Previous", "Next", viewer.refresh)
+            with box("card") as self._present:
+                self._facts = Facts("About the actor")
+            self.transcript = TranscriptCard(viewer, kind, key)
+            with card("Memory") as self._stored:
+                self._memory = Table("Contents of the memory", ("Name", "Value"))
+                self._names = Pager("Previous", "Next", viewer.refresh)
             with card("Turns"):
                 self._turns = Table("List of turns", RUN_COLUMNS).classes("runs")
                 self._older = Pager("Newer", "Older", viewer.refresh)
-        self._present.visible = self._delete.visible = False
+        for each in (self._present, self._stored, self._delete, self._chat):
+            each.visible = False
 
     async def read(self) -> None:
         """See `viewer.Read`."""
@@ -100,10 +104,13 @@ class ActorView:
         except Refused as refused:
             if refused.kind != "UnknownActor":
                 raise
-            self._present.visible = self._delete.visible = False
+            self._present.visible = self._stored.visible = self._delete.visible = False
             self._absent.text = "This actor has no memory and no unfinished turn."
+            await self.transcript.show([])
             return
-        self._present.visible, self._delete.visible = True, self._viewer.may_operate
+        await self.transcript.show(actor["memory"])
+        self._present.visible = self._stored.visible = True
+        self._delete.visible = self._viewer.offers.delete_actor(actor)
         self._absent.text = ""
         holder, following = actor["holder"], next(iter(actor["queue"]), None)
         self._facts.show(
@@ -118,7 +125,9 @@ class ActorView:
                 "Partition": str(actor["partition"]),
             }
         )
-        rows = [row for entry in actor["memory"] for row in _memory_rows(entry)]
+        rows = [
+            row for entry in actor["memory"] for row in _memory_rows(entry, self.transcript.name)
+        ]
         self._memory.show(rows, "The memory is empty.")
         self._names.show("", actor["next"])
 
@@ -130,6 +139,17 @@ class ActorView:
         rows = [run_row(task, time.time()) for task in told["tasks"]]
         self._turns.show(rows, "No turn of this actor is stored.")
         self._older.show("", told["next"])
+        await self._offer_chat(told["tasks"])
+
+    async def _offer_chat(self, turns: list[dict[str, Any]]) -> None:
+        """Links to a chat with the handler that was last sent a message."""
+        await self._viewer.read_offers()
+        for name in dict.fromkeys(task["skill"].rpartition("@")[0] for task in turns):
+            may_call = self._viewer.offers.start(name, {"type": self._type, "key": self._key})
+            if may_call and (await self._viewer.skill(f"{name}@")).message_input:
+                self._chat.props["href"], self._chat.visible = chat_url(name, self._key), True
+                return
+        self._chat.visible = False
 
     async def _deleted(self) -> str:
         await (await self._viewer.client()).delete_actor(self._type, self._key)
@@ -158,14 +178,16 @@ def _expiry(actor: dict[str, Any]) -> Cell:
     if actor["expires"]:
         return {"time": actor["expires"]}
     idle_s = actor["expire"]
-    return f"{exact_duration(round(idle_s * 1000))} after its last turn" if idle_s else "never"
+    return f"{exact_duration(idle_s)} after its last turn" if idle_s else "never"
 
 
-def _memory_rows(entry: dict[str, Any]) -> list[Row]:
+def _memory_rows(entry: dict[str, Any], transcript: str) -> list[Row]:
     name = entry["name"]
     if entry["kind"] == "value":
         return [(name, (name, _value(entry["value"])))]
     length = entry["length"]
+    if name == transcript:
+        return [(name, (name, f"{counted(length, 'item')}, shown as the transcript"))]
     return [
         (f"{name}\0{at}", ({"text": name, "note": f"item {at:,} of {length:,}"}, _value(item)))
         for at, item in enumerate(entry["tail"], length - len(entry["tail"]) + 1)

@@ -105,7 +105,7 @@ class Chart:
             _bar(axis, *gap) | {"text": f"{duration(gap[1] - gap[0])} idle"} for gap in axis.folds
         ]
         ticks = [
-            {"left": place, "text": exact_duration(elapsed_ms)}
+            {"left": place, "text": exact_duration(elapsed_ms / 1000)}
             for elapsed_ms, place in axis.ticks(TICKS * self._zoom).items()
         ]
         lines = (GRID_LINE.format(at=tick["left"]) for tick in ticks)

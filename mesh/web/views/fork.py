@@ -5,23 +5,57 @@ from typing import Any
 
 from nicegui import ui
 
+from mesh.local.errors import Refused
 from mesh.local.wording.fork_preview import consequences
 from mesh.web.fields import fields_of
 from mesh.web.forms import dialog, form
 from mesh.web.viewer import Viewer
-from mesh.web.widgets import run_url, text
+from mesh.web.widgets import button, run_url, text
+from protocols.tasks.state.steps import is_undo
 
 VERSION = {
     "properties": {"version": {"type": "string", "description": "A hosted version, or “latest”."}},
     "required": ["version"],
 }
+LASTING = ("NotForkable", "NoHistory", "UnknownStep", "TooLarge")
+"""The refusals that neither another version nor another try would avoid."""
 PURPOSE = (
     "A new run reuses the recorded results of the earlier steps, and runs this one and all later "
     "ones."
 )
 
 
-def ask_for_fork(viewer: Viewer, task: dict[str, Any], place: str) -> None:
+class ForkButton:
+    """Offers a fork if a dry run shows that the step allows one, and otherwise says why not."""
+
+    def __init__(self, viewer: Viewer, label: str) -> None:
+        self._viewer = viewer
+        self._picked: tuple[dict[str, Any], str] = ({}, "")
+        self._tried: Any = None
+        self._button = button(label, lambda: _ask_for_fork(viewer, *self._picked), "steady")
+        self._objection = text(classes="muted")
+        self._button.visible = False
+
+    async def show(self, task: dict[str, Any], place: str) -> None:
+        """Takes a workflow, and the place of one of its steps or "" for none."""
+        is_offered = bool(place) and not is_undo(place) and self._viewer.offers.fork(task)
+        tried = is_offered and (task["task"], place, task["state"], task["attempts"])
+        if tried != self._tried:
+            self._objection.text = await self._try(task["task"], place) if is_offered else ""
+        self._picked, self._tried = (task, place), tried
+        self._button.visible = is_offered and not self._objection.text
+
+    async def _try(self, task: str, place: str) -> str:
+        try:
+            key = secrets.token_hex()
+            await self._viewer.ask("fork", task=task, place=place, key=key, dry_run=True)
+        except Refused as refused:
+            if refused.kind in LASTING:
+                return f"No fork can start here: {refused.message}"
+        return ""
+
+
+def _ask_for_fork(viewer: Viewer, task: dict[str, Any], place: str) -> None:
     """Takes a workflow as `mesh why` has it, and the place of the first step to run again."""
 
     async def plan(chosen: dict[str, str]) -> str:

@@ -24,14 +24,13 @@ class QuestionsView:
         self._viewer = viewer
         self._run = run
         self._most = PAGE
-        self._cards: dict[str, ui.element] = {}
         with viewer.main.classes("narrow"):
             with box("bar"):
                 text("Questions", "grow", "h1")
                 if run:
                     text("Back to the run", "button", "a").props["href"] = run_url(run)
             self._empty = text(classes="card empty").props("role=status")
-            self._list = box("stack")
+            self._cards = QuestionCards(viewer)
             self._more = button("Show more", self._show_more)
         self._more.visible = False
 
@@ -47,18 +46,35 @@ class QuestionsView:
         self._viewer.count_questions(told)
         self._viewer.tell_silent(told)
         fitting = [each for each in told["questions"] if self._run in ("", each["run"])]
-        shown = {each["id"]: each for each in fitting[: self._most]}
-        if not unheard(told):  # Otherwise its partition may only be between two leaders.
-            for gone in self._cards.keys() - shown.keys():
-                self._cards.pop(gone).delete()
+        shown = fitting[: self._most]
+        await self._cards.show(shown, is_complete=not unheard(told))
+        self._empty.text = "" if self._cards else NOTHING
+        self._more.visible = len(fitting) > len(shown) or (not self._run and told["left"] > 0)
+
+
+class QuestionCards:
+    """Open questions, each with the means to answer it."""
+
+    def __init__(self, viewer: Viewer) -> None:
+        self._viewer = viewer
+        self._cards: dict[str, ui.element] = {}
+        self._list = box("stack")
+
+    def __len__(self) -> int:
+        return len(self._cards)
+
+    async def show(self, questions: list[dict[str, Any]], *, is_complete: bool) -> None:
+        """An incomplete list removes no card, as a partition may only be between two leaders."""
+        shown = {each["id"]: each for each in questions}
+        for gone in self._cards.keys() - shown.keys() if is_complete else ():
+            self._cards.pop(gone).delete()
         for key, question in shown.items():
             if key not in self._cards:
+                await self._viewer.read_offers()
                 if question["about"] is None and question["about_bytes"] > 1:
                     question = (await self._viewer.ask("questions", id=key))["questions"][0]
                 with self._list, card(question["question"]) as self._cards[key]:
                     self._draw(question)
-        self._empty.text = "" if self._cards else NOTHING
-        self._more.visible = len(fitting) > len(shown) or (not self._run and told["left"] > 0)
 
     def _draw(self, question: dict[str, Any]) -> None:
         default, send = question["default"], partial(self._answer, question["id"])
@@ -73,7 +89,8 @@ class QuestionsView:
         )
         if question["about"] is not None:
             code(whole(question["about"]))
-        if not self._viewer.may_act:
+        if not self._viewer.offers.answer(question):
+            text("You do not have the right to answer this question.", "muted")
             return
         fields = fields_of(question["schema"] or {"type": "string"}, "Your answer")
         choices = question["options"] or [

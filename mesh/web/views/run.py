@@ -3,6 +3,7 @@
 import asyncio
 import threading
 import time
+from contextlib import suppress
 from typing import Any
 from urllib.parse import urlencode
 
@@ -22,6 +23,8 @@ from mesh.web.wording import amounts, counted, duration, line, tags_of, whole
 
 TASKS_LIMIT = 1_000
 """Of one run; those nearest to its top."""
+QUESTIONS_TRIED = 16
+"""How many open questions of a run are searched for one that the viewer may answer."""
 TASK_S = 0.005
 """Between two listings, for each task of the run: a large one costs no more than a small one."""
 ENDED_S = 15.0
@@ -86,6 +89,7 @@ class RunView:
     async def read(self) -> float | None:
         """See `viewer.Read`."""
         ask, now = self._viewer.ask, time.time()
+        await self._viewer.read_offers()
         place, picked = self._place, await ask("why", task=self._selected)
         await self._step.show(picked, place)
         if self._may_stand(picked, now):
@@ -94,9 +98,12 @@ class RunView:
         self._top = self._top or await self._top_of(picked)
         told = await ask("tasks", limit=TASKS_LIMIT, everywhere=True, only={"run": self._top})
         tasks = {task["task"]: task for task in (*told["tasks"], picked)}
-        if self._top not in tasks:
+        has_failed = self._top in tasks and tasks[self._top]["state"] in ("dead", "failed")
+        # A listing does not say whether a task can be redriven.
+        if self._top not in tasks or (has_failed and self._top != picked["task"]):
             tasks[self._top] = await ask("why", task=self._top)
         await self._show_task(picked, tasks)
+        self._answer.visible = await self._may_answer(tasks)
         self._viewer.tell_silent(told)
         self._tasks, self._listed_at = tasks, now
         self._picked = (picked["task"], picked["state"])
@@ -109,6 +116,16 @@ class RunView:
 
     async def _show_task(self, task: dict[str, Any], tasks: dict[str, dict[str, Any]]) -> None:
         await self.task.show(task, task["task"] == self._top, tasks.get(task["parent"]))
+
+    async def _may_answer(self, tasks: dict[str, dict[str, Any]]) -> bool:
+        steps = (step for task in tasks.values() if not task["settled"] for step in task["journal"])
+        asked = [it["question"] for it in steps if (it["kind"], it["state"]) == ("ask", "open")]
+        for question in asked[:QUESTIONS_TRIED] if self._viewer.offers.may_act else ():
+            with suppress(Refused):  # It has just ended, or the token does not see it.
+                told = await self._viewer.ask("questions", id=question)
+                if any(map(self._viewer.offers.answer, told["questions"])):
+                    return True
+        return False
 
     def _may_stand(self, picked: dict[str, Any], now: float) -> bool:
         """Whether the last listing is recent enough."""
@@ -124,12 +141,6 @@ class RunView:
         self._steering.show(top)
         self._notices.show(top, self._tasks.values())
         self._answer.props["href"] = f"/questions?{urlencode({'run': self._top})}"
-        self._answer.visible = self._viewer.may_act and any(
-            (step["kind"], step["state"]) == ("ask", "open")
-            for task in self._tasks.values()
-            if not task["settled"]
-            for step in task["journal"]
-        )
         key = top["key"] or ""
         self._facts.show(
             {

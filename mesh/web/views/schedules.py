@@ -32,7 +32,7 @@ class SchedulesView:
         told = await self._viewer.ask("tasks", **(LISTED | page))
         self._viewer.tell_silent(told)
         schedules = [schedule_row(task) for task in told["tasks"] if task["schedule"]]
-        rows = [_row(each, self._viewer.may_act) for each in schedules]
+        rows = [_row(each, self._viewer.offers.may_operate) for each in schedules]
         self._table.show(rows, NOTHING)
         self._pager.show(counted(len(rows), "schedule") if rows else "", told["next"])
 

@@ -5,11 +5,9 @@ from typing import Any
 from mesh.local.errors import Refused
 from mesh.telemetry.step_titles import ALL_MASKED, state_of, title_of
 from mesh.web.viewer import Viewer
-from mesh.web.views.fork import ask_for_fork
-from mesh.web.views.task import is_workflow
-from mesh.web.widgets import Facts, badge, box, button, card, code, text
+from mesh.web.views.fork import ForkButton
+from mesh.web.widgets import Facts, badge, box, card, code, text
 from mesh.web.wording import duration, error_of, whole
-from protocols.tasks.state.steps import is_undo
 
 
 class StepCard:
@@ -18,13 +16,12 @@ class StepCard:
     def __init__(self, viewer: Viewer) -> None:
         self._viewer = viewer
         self._ended: tuple[str, str, int, float | None] | None = None
-        self._picked: tuple[dict[str, Any], str] = ({}, "")
         with card("Step") as self._card:
             self._notice = text(classes="notice warn")
             with box("stack tight") as self._details:
                 self._facts = Facts("About the step")
-                with box("bar") as self._forking:
-                    button("Fork from here…", lambda: ask_for_fork(viewer, *self._picked), "steady")
+                with box("bar"):
+                    self._fork = ForkButton(viewer, "Fork from here…")
                 self._error = code(classes="bad")
                 text("Arguments", tag="h3")
                 self._arguments = code().props("role=group aria-label=Arguments")
@@ -37,10 +34,7 @@ class StepCard:
         shown = (task["task"], place, task["attempts"], task["redriven"])
         if place and shown != self._ended:
             self._ended = shown if await self._read(task["task"], place) else None
-        self._picked = (task, place)
-        self._forking.visible = (
-            self._viewer.may_operate and is_workflow(task) and not is_undo(place)
-        )
+        await self._fork.show(task, place)
         self._card.visible = bool(place)
 
     async def _read(self, task: str, place: str) -> bool:

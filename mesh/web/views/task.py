@@ -7,15 +7,16 @@ from typing import Any
 
 from nicegui import ui
 
-from mesh.local.requests.schedules import SCHEDULE
 from mesh.local.requests.streams import PARTS, Restart, StreamReader
 from mesh.local.values.sensitive import MASK
 from mesh.local.wording.bids import bidder_of, figures_of
 from mesh.web.callers import sees_everything
 from mesh.web.fields import fields_of
-from mesh.web.forms import confirm, dialog, form
-from mesh.web.viewer import AT_ONCE, Skill, Viewer
-from mesh.web.views.fork import ask_for_fork
+from mesh.web.forms import Submitter, confirm, dialog, form
+from mesh.web.offers import is_workflow
+from mesh.web.skills import Skill
+from mesh.web.viewer import AT_ONCE, Viewer
+from mesh.web.views.fork import ForkButton
 from mesh.web.widgets import (
     Cell,
     Facts,
@@ -32,7 +33,6 @@ from mesh.web.widgets import (
     trace_url,
 )
 from mesh.web.wording import duration, error_of, line, whole
-from protocols.tasks.state.people import PEOPLE
 
 NO_INPUT = "The input is not stored, or is too large to show."
 ENDS = {"away": "suspended", "anew": "continued as new", "parked": "waiting"}
@@ -50,7 +50,7 @@ class Steering:
 
     def __init__(self, viewer: Viewer, noun: str) -> None:
         self._viewer = viewer
-        self._shown: tuple[str, float | None] = ("", None)
+        self._shown: tuple[str, float | None, str] = ("", None, "")
         self._task = ""
         self._awaited = ""
         """The name of a message that the task waits for."""
@@ -69,15 +69,15 @@ class Steering:
     def show(self, task: dict[str, Any]) -> None:
         """Takes the task that they are for."""
         self._task = task["task"]
-        if self._shown != (task["task"], task["settled"]):
-            self._shown, self.refusal.text = (task["task"], task["settled"]), ""
-        may_act = self._viewer.may_act
-        self._cancel.visible = may_act and not task["settled"] and not task.get("ends_as")
-        self._redrive.visible = may_act and may_redrive(task)
-        self._again.visible = may_act and not task["schedule"]
-        self._send.visible = (
-            self._cancel.visible and is_workflow(task) and not task.get("mailbox_closed")
-        )
+        offers = self._viewer.offers
+        objection = offers.against_redrive(task)
+        if self._shown != (shown := (task["task"], task["settled"], objection)):
+            self._shown = shown
+            self.refusal.text = objection and f"The task cannot be redriven: {objection}"
+        self._cancel.visible = offers.cancel(task)
+        self._redrive.visible = offers.redrive(task)
+        self._again.visible = offers.run_again(task)
+        self._send.visible = offers.send(task)
         waits = (it for it in task["journal"] if (it["kind"], it["state"]) == ("receive", "open"))
         self._awaited = next((step["label"] for step in waits), "")
 
@@ -117,11 +117,9 @@ class Steering:
     async def _ask_for_inputs(self) -> str:
         task = await self._viewer.ask("why", task=self._task)
         name = task["skill"].rpartition("@")[0]
-        skill = await self._viewer.skill(f"{name}@")
+        skill, submitter = await self._viewer.skill(f"{name}@"), Submitter(name)
 
         async def start(inputs: Any) -> str:
-            if not isinstance(inputs, dict):
-                raise ValueError('The inputs must be a JSON object, such as {"text": "hello"}')
             client = (await self._viewer.client()).options(
                 requires=task["requires"] or None,
                 exclusive=task["exclusive"],
@@ -130,7 +128,7 @@ class Steering:
             )
             if self._viewer.grant is None:
                 client = client.options(budget=task["budget"] or None, principal=task["principal"])
-            ui.navigate.to(run_url((await client.submit(name, **inputs)).id))
+            ui.navigate.to(run_url(await submitter.submit(client, inputs)))
             return "Started"
 
         said = "This runs the newest version, with the same principal, budget and labels."
@@ -138,7 +136,7 @@ class Steering:
             said = "This runs the newest version, with your token's principal and budget."
         given = None if task["input"] == MASK else task["input"]
         with dialog(f"Run {name} again", said) as opened:
-            form(self._viewer, fields_of(skill.input_schema, "Inputs", given), "Run", start, opened)
+            form(self._viewer, skill.fields(given), "Run", start, opened)
         return ""
 
 
@@ -151,15 +149,11 @@ class TaskCard:
         self._reader: StreamReader | None = None
         self._parts: list[Any] = []
         self._streaming = asyncio.Event()
-        self._call: tuple[dict[str, Any], str] = ({}, "")
-        """The workflow that called the task, and the place of that call."""
         with card("Task"):
             self._facts = Facts("About the task")
             self._steering = Steering(viewer, "task")
             with self._steering.element:
-                self._fork = button(
-                    "Fork from this call…", lambda: ask_for_fork(viewer, *self._call), "steady"
-                )
+                self._fork = ForkButton(viewer, "Fork from this call…")
             self._error = code(classes="bad")
             text("Input", tag="h3")
             self._input = code().props("role=group aria-label=Input")
@@ -174,8 +168,7 @@ class TaskCard:
         """Takes a task as `mesh why` has it, and its parent if that is shown too."""
         calls = parent["journal"] if parent is not None and is_workflow(parent) else ()
         places = (it["place"] for it in calls if it["task"] == task["task"] and not it["role"])
-        self._call = (parent or {}, next(places, ""))
-        self._fork.visible = self._viewer.may_operate and bool(self._call[1])
+        await self._fork.show(parent or {}, next(places, ""))
         self._skill = await self._viewer.skill(task["skill"])
         actor, real = task.get("actor"), task.get("stands_for")
         self._facts.show(
@@ -195,7 +188,7 @@ class TaskCard:
             }
         )
         self._steering.show(task)
-        self._steering.element.visible = not is_top
+        self._steering.element.visible = self._steering.refusal.visible = not is_top
         self._error.text = whole(error_of(task))
         self._input.text = NO_INPUT if task["input"] is None else whole(task["input"])
         self._attempts.show(map(_attempt, task["history"]), "No attempt has started.")
@@ -205,7 +198,9 @@ class TaskCard:
             self._reader = None
             self._streaming.clear()
             nothing = "No output." if task["settled"] else "No output yet."
-            self._output.text = self._worded(task["result"]) if task["state"] == "done" else nothing
+            self._output.text = (
+                self._skill.worded(task["result"]) if task["state"] == "done" else nothing
+            )
         elif self._reader is None or self._reader.wanted["task"] != task["task"]:
             self._reader, self._parts = StreamReader(task["task"], None), []
             self._output.text = "No output yet."
@@ -230,26 +225,8 @@ class TaskCard:
                         self._parts.clear()
                     else:
                         self._parts.append(part)
-                self._output.text = self._worded(self._parts)
+                self._output.text = self._skill.worded(self._parts)
         return AT_ONCE
-
-    def _worded(self, result: Any) -> str:
-        shown = self._skill.shown(result)
-        are_parts = self._skill.streams and isinstance(shown, list)
-        are_words = are_parts and all(isinstance(part, str) for part in shown)
-        return whole("".join(shown) if are_words else shown)
-
-
-def may_redrive(task: dict[str, Any]) -> bool:
-    """Whether a redrive is offered. Only the task's leader can tell whether it is safe."""
-    has_failed = task["state"] == "dead" or (task["state"] == "failed" and is_workflow(task))
-    return bool(has_failed or task.get("undo_left"))
-
-
-def is_workflow(task: dict[str, Any]) -> bool:
-    """Whether a task runs a handler that a user wrote as a workflow."""
-    is_built_in = task["skill"].rpartition("@")[0] in (PEOPLE, SCHEDULE)
-    return bool(task["workflow"] and not is_built_in)
 
 
 def _link_to_actor(kind: str, key: str) -> dict[str, str]:

@@ -78,7 +78,7 @@ def test_the_server_refuses_the_actions_whose_buttons_it_hides(page, client):
     visit(page, "/blackboard")
     force("Entries", "Delete", "feeds/tides")
     press(page, "Delete this entry")
-    expect(page.get_by_role("dialog")).to_contain_text("without a token")
+    expect(page.get_by_role("dialog")).to_contain_text("use a token that is not read-only")
     visit(page, "/mesh")
     force("List of peers", "Pause", "peer-1")
     client.submit("dictate", words=["never"])  # The dialog would arrive before this figure.

@@ -29,6 +29,7 @@ def mesh(browser, tmp_path_factory):
 def test_the_lag_of_a_subscription_is_shown_and_follows_its_topic(page, client):
     visit(page, "/topics")
     expect(rows(page, "Topics")).to_contain_text("runs bill")
+    expect(rows(page, "Topics")).to_contain_text("7 d")
     client.publish_many("orders", [{}] * 3, keys="aab")
     lag = rows(page, "Topics").get_by_role("cell").filter(has_text="2 in flight")
     expect(lag).to_contain_text("3")

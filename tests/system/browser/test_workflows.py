@@ -51,14 +51,14 @@ def test_a_failed_workflow_is_redriven(page, client):
     expect(group(page, "Output")).to_have_text("granted")
 
 
-def test_the_reason_for_a_refused_redrive_stays_on_the_page(page, client):
+def test_a_redrive_that_would_be_refused_is_explained_and_not_offered(page, client):
     run = client.submit("trip", undo="now")
     client.send(run.id, "go", "no seats")
     run.outcome(60)
     visit(page, f"/runs/{run.id}")
     expect(rows(page, "Tasks over time", "undo step: book")).to_be_visible()
-    press(page, "Redrive")
-    expect(page.locator(".notice.bad", has_text="its undo steps have run")).to_be_visible()
+    expect(page.locator(".notice.bad:visible", has_text="its undo steps have run")).to_be_visible()
+    expect(page.get_by_role("button", name="Redrive")).to_have_count(0)
 
 
 def test_a_cancelled_run_can_be_redriven_only_while_undo_steps_are_left(page, client):

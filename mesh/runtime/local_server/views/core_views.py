@@ -59,6 +59,13 @@ def seconds(wall_ns: int) -> float | None:
 
 
 @lru_cache(maxsize=CREDENTIALS_KEPT)
+def _roles_of(credential: bytes) -> list[str] | None:
+    try:
+        return list(decode_chain(credential)[2].roles)
+    except Malformed:
+        return None
+
+
 def ends_of(credential: bytes) -> int | None:
     """When a credential ends, or the issuer's that it rests on, in wall seconds."""
     try:
@@ -132,6 +139,7 @@ class Views:
             "labels": list(self._core.labels),
             "boot": self._core.boot,
             "credential_ends": ends_of(myself.credential) if myself else None,
+            "roles": _roles_of(myself.credential) if myself else None,
             "may_hold_replicas": self._core.gossip.may_hold_replicas(self._core.peer),
             "hosting_limit": self._core.gossip.hosting_limit(self._core.peer) or None,
             "breakers": self.breakers(),

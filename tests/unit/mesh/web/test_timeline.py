@@ -106,7 +106,7 @@ def test_an_hour_in_which_nobody_works_is_folded():
 def test_the_ticks_of_the_axis_are_at_round_times(root, is_folded, labels):
     axis = Axis(root, is_folded)
     ticks = axis.ticks(6)
-    assert [*map(exact_duration, ticks)] == labels
+    assert [exact_duration(each / 1000) for each in ticks] == labels
     assert [*ticks.values()] == [axis.place(root.begin + each / 1000) for each in ticks]
 
 

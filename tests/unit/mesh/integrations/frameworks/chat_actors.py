@@ -29,6 +29,7 @@ def declare(bot):
     actor = agent.actor(bot.__name__, key="user")
     for busy in ("queue", "interrupt", "steer"):
         actor.handler(name=f"{bot.__name__}_{busy}", busy=busy, strict=True)(chat)
+    actor.handler(name=f"{bot.__name__}_keep", keep_partial="messages", strict=True)(chat)
 
 
 declare(pydantic_stream)

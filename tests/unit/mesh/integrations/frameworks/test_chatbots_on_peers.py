@@ -10,6 +10,7 @@ from mesh.client import TaskFailed
 from mesh.integrations.durable.conversations import REMOVED
 from tests.support.frameworks.chatbots import said
 from tests.support.frameworks.scripted_model import Hold, Reply, ScriptedModel
+from tests.support.paths import ROOT
 from tests.support.processes.rig import local_mesh, until, until_done
 
 pytestmark = [
@@ -30,7 +31,7 @@ def peers(model, tmp_path_factory):
     actors = Path(__file__).with_name("chat_actors.py")
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("SCRIPTED_URL", model.url)
-        patch.setenv("PYTHONPATH", str(actors.parents[3]))
+        patch.setenv("PYTHONPATH", str(ROOT))
         patch.setattr("tests.support.processes.rig.PATIENCE_S", 180)
         with local_mesh(tmp_path_factory.mktemp("chatbots"), 3, [str(actors)]) as mesh:
             yield mesh
@@ -70,6 +71,21 @@ def test_a_new_message_interrupts_a_turn_or_steers_it(bot, client, model, tmp_pa
     client.answer(question, "yes")
     assert first.result() == second.result() == ["both"]
     assert said(model.requests[-1]) == ["first", "pay()", "noted", "second"]
+
+
+def test_the_model_is_told_once_what_it_had_said_when_it_was_stopped(bot, client, model, tmp_path):
+    pause, calls = Hold(None), [("pay", {"path": str(tmp_path / "notes")})]
+    # pydantic-ai's `run_stream` would end with an answer that has text.
+    before = ["Wait."] if bot == "sdk_stream" else []
+    model.script = [Reply(*before, calls=calls), Reply("one two", pause=pause)]
+    task = client.submit(f"{bot}_keep", user="gus", text="first")
+    client.answer(until_suspended(client, task), "yes")
+    assert " two" in task.parts()
+    client.cancel(task.id)
+    model.script = lambda body: "fine"
+    assert client.call(f"{bot}_keep", user="gus", text="next") == ["fine"]
+    assert said(model.requests[-1]) == ["first", *before, "pay()", "noted", "one two", "next"]
+    pause.release()
 
 
 def test_a_budget_pays_once_for_each_streamed_request(bot, client, model, tmp_path):

@@ -1,0 +1,60 @@
+"""A skill's schemas, and what they mean for forms, chats and masking."""
+
+from typing import Any
+
+import msgspec
+
+from mesh.local.wording.skills import terms_of
+from mesh.runtime.local_server.views.step_masks import masked
+from mesh.web.fields import Field, fields_of
+from mesh.web.wording import whole
+
+MESSAGE_INPUTS = ("text", "message", "prompt", "question", "input", "query")
+"""The usual names of the input that holds what a person says, in order of preference."""
+
+
+class Skill(msgspec.Struct):
+    """A skill's schemas; None where no peer knows them any more, and then all is masked."""
+
+    skill: str
+    version: str
+    input_schema: Any = None
+    output_schema: Any = None
+    description: str = ""
+
+    @property
+    def streams(self) -> bool:
+        """Whether its handler yields."""
+        return bool(terms_of(self.input_schema).get("stream"))
+
+    @property
+    def actor(self) -> dict[str, Any]:
+        """The ``type`` of its actor and the name of the ``key`` input, or nothing."""
+        return terms_of(self.input_schema).get("actor") or {}
+
+    @property
+    def message_input(self) -> str:
+        """The input that takes a chat's messages, or "" if one cannot chat with this skill."""
+        texts = [it for it in self.fields() if it.kind == "text"]
+        free = {it.name: it for it in texts if it.name and it.name != self.actor.get("key")}
+        names = [name for name in MESSAGE_INPUTS if name in free]
+        required = [name for name, it in free.items() if it.is_required and not it.is_sensitive]
+        if self.streams and len(required) == 1:
+            names += required
+        return names[0] if names and not self.actor.get("query") else ""
+
+    def fields(self, inputs: Any = None) -> list[Field]:
+        """The fields of a form for its inputs, filled in with these."""
+        return fields_of(self.input_schema, "Inputs", inputs or {})
+
+    def shown(self, value: Any, *, is_input: bool = False) -> Any:
+        """A result, or an input, without what is sensitive."""
+        schema = self.input_schema if is_input else self.output_schema
+        return masked(value, None if schema is None else msgspec.json.encode(schema))
+
+    def worded(self, result: Any) -> str:
+        """A result, or the parts of a stream so far, as masked text."""
+        shown = self.shown(result)
+        are_parts = self.streams and isinstance(shown, list)
+        are_words = are_parts and all(isinstance(part, str) for part in shown)
+        return whole("".join(shown) if are_words else shown)

@@ -1,0 +1,169 @@
+"""A chat with a skill: its streamed answers, its questions, and a button that stops it.
+
+A conversation is named by a key. For an actor's handler that is the actor's key. Calls of other
+skills get it as a tag, and share nothing else.
+"""
+
+import secrets
+from typing import Any
+
+from nicegui import ui
+
+from mesh.local.requests.partition_status import unheard
+from mesh.web.conversation import Conversation
+from mesh.web.fields import Field, value_of
+from mesh.web.forms import Submitter, field_input
+from mesh.web.skills import Skill
+from mesh.web.turns import Turns
+from mesh.web.viewer import Viewer
+from mesh.web.views.questions import QuestionCards
+from mesh.web.views.runs import KEY_LIMIT
+from mesh.web.views.skills import against_starting
+from mesh.web.widgets import Pager, actor_url, box, button, remember, search_field, text
+from mesh.web.wording import line
+from protocols.tasks.messages import QUESTIONS_LIMIT
+
+TAG = "chat"
+ON_ENTER = """(event) => {
+  if (event.key === "Enter" && !event.shiftKey && !event.isComposing) {
+    event.preventDefault();
+    emit();
+  }
+}"""
+
+
+class ChatView:
+    """Takes the skill's name, and the conversation's key or "" for a new one."""
+
+    def __init__(self, viewer: Viewer, name: str, key: str) -> None:
+        self._viewer = viewer
+        self._skill = Skill(name, "")
+        self._submitter = Submitter(name)
+        self._others: list[tuple[Field, ui.input | ui.select]] = []
+        self._is_sending = False
+        self.turns = Turns(viewer, self._draw)
+        with viewer.main.classes("narrow chat"):
+            with box("bar"):
+                text(line(name), "grow", "h1")
+                self._key = search_field("Conversation", key, self._switch, KEY_LIMIT)
+                self._actor = text("Its actor", "button", "a")
+                self._new = button("New chat", lambda: self._key.set_value(self._new_key()))
+            with box("card messages").props("tabindex=0"), box("stack"):
+                self._pager = Pager("Later", "Earlier", viewer.refresh)
+                self._empty = text(classes="muted")
+                self._messages = Conversation("Messages")
+                self._questions = QuestionCards(viewer)
+            self._refusal = text(classes="notice warn").props("role=status")
+            self._problem = text(classes="notice bad").props("role=alert")
+            with box("stack tight") as self._composer:
+                self._settings = box("filters")
+                self._text = ui.textarea("Message").props("outlined autogrow autofocus")
+                self._text.on("keydown", self._submit, js_handler=ON_ENTER)
+            with box("bar"):
+                self._send = button("Send", self._submit, "primary")
+                box("grow")
+                self._stop = button("Stop", lambda: viewer.act(self._stopped), "danger steady")
+        for each in (self._actor, self._new, self._composer, self._send, self._stop):
+            each.visible = False
+
+    async def read(self) -> None:
+        """See `viewer.Read`."""
+        viewer = self._viewer
+        await viewer.read_offers()
+        self._take(await viewer.skill(f"{self._skill.skill}@"))
+        skill, key = self._skill, self._key.value or ""
+        if key and skill.message_input:
+            only: dict[str, Any] = {"roots": True, "tags": [(TAG, key)]}
+            if skill.actor:
+                only = {"actor": (skill.actor["type"], key)}
+                self._actor.props["href"] = actor_url(*only["actor"])
+            earlier = await self.turns.read(skill=skill.skill, before=self._pager.cursor, **only)
+            self._pager.show("", earlier)
+        unfinished = self.turns.unfinished
+        self._refusal.text = self._against_sending(key)
+        self._composer.visible = not self._refusal.text
+        is_busy = bool(unfinished) and skill.actor.get("busy") == "reject"
+        self._send.visible = self._composer.visible and not is_busy
+        self._stop.visible = any(map(viewer.offers.cancel, unfinished))
+        self._new.visible = not against_starting(viewer, skill) and self._new_key() != key
+        await self._read_questions({task["task"] for task in unfinished})
+
+    async def _read_questions(self, runs: set[str]) -> None:
+        own, is_complete = [], True
+        if runs:
+            told = await self._viewer.ask("questions", limit=QUESTIONS_LIMIT)
+            own = [each for each in told["questions"] if each["run"] in runs]
+            is_complete = not unheard(told)
+        await self._questions.show(own, is_complete=is_complete)
+
+    def _take(self, skill: Skill) -> None:
+        """Follows a new version of the skill. One that is away for a moment changes nothing."""
+        if skill.input_schema in (None, self._skill.input_schema):
+            return
+        self._skill, own = skill, (skill.message_input, skill.actor.get("key"))
+        self._settings.clear()
+        with self._settings:
+            self._others = [(it, field_input(it)) for it in skill.fields() if it.name not in own]
+        self._settings.visible = bool(self._others)
+        self._key.props["label"] = skill.actor.get("key", "Conversation")
+        self._key.value = self._key.value or self._new_key()
+
+    def _against_sending(self, key: str) -> str:
+        skill = self._skill
+        if refusal := against_starting(self._viewer, skill):
+            return refusal
+        if not skill.message_input:
+            return "This skill has no input for a message, such as “text: str”. Start it instead."
+        if not key:
+            return "Enter the key of a conversation, or begin a new chat."
+        if skill.actor and not self._viewer.offers.start(skill.skill, skill.actor | {"key": key}):
+            return "Your token may not address the actor with this key."
+        return ""
+
+    def _new_key(self) -> str:
+        unique, actor = str(10**8 + secrets.randbelow(9 * 10**8)), self._skill.actor
+        return self._viewer.offers.new_key(actor["type"], unique) if actor else unique
+
+    def _switch(self) -> None:
+        remember("/chat", skill=self._skill.skill, key=self._key.value)
+        self.turns.clear()
+        self._draw([])
+        self._pager.reset()
+
+    def _draw(self, messages: list[dict[str, Any]]) -> None:
+        self._messages.show(messages)
+        self._actor.visible = bool(messages and self._skill.actor)
+        alone = "" if self._skill.actor else " This skill is no actor, so it gets each one alone."
+        self._empty.text = "" if messages else f"No messages yet.{alone}"
+
+    async def _submit(self) -> None:
+        said = self._text.value or ""
+        if self._is_sending or not (said.strip() and self._send.visible):
+            return
+        self._is_sending, self._problem.text, self._text.value = True, "", ""
+        try:
+            if not await self._viewer.act(lambda: self._sent(said), self._problem.set_text):
+                self._text.value = said + (self._text.value or "")
+        finally:
+            self._is_sending = False
+
+    async def _sent(self, said: str) -> str:
+        skill, key, client = self._skill, self._key.value or "", await self._viewer.client()
+        typed = [each.value or "" for _, each in self._others]
+        inputs = value_of([field for field, _ in self._others], typed) | {skill.message_input: said}
+        if skill.actor:
+            (field,) = (each for each in skill.fields() if each.name == skill.actor["key"])
+            inputs[field.name] = field.read(key) if field.kind == "number" else key
+        else:
+            client = client.options(tags={TAG: key})
+        await self._submitter.submit(client, inputs)
+        self._pager.reset()
+        return ""
+
+    async def _stopped(self) -> str:
+        """Stops the newest call first, so that no queued one starts in between."""
+        client = await self._viewer.client()
+        for task in filter(self._viewer.offers.cancel, reversed(self.turns.unfinished)):
+            if not await client.cancel(task["task"], "stopped in the chat"):
+                raise ValueError("The task's leader has not answered: try again.")
+        return ""
