@@ -12,6 +12,9 @@ from typing import Literal
 class Verb:
     """A function of a module in `mesh.cli`; its docstring is the help.
 
+    A last section ``Notes:`` is printed below the options. It has the keys of --json and other
+    details. The reference is generated from the help.
+
     Args:
         place: ``module:function``.
         takes_numbers: whether `-5` is a value, and no option.
