@@ -143,6 +143,20 @@ class ChecksumReport(Message, frozen=True, array_like=True, tag="partitions.chec
     digest: Annotated[bytes, msgspec.Meta(max_length=CHECKSUM_BYTES)]
 
 
+class IndependentChecksum(ChecksumReport, frozen=True, tag="partitions.independent-checksum"):
+    """The same from a replica that is more than a copy of another; see `replica/standing.py`."""
+
+
+class Verdict(Message, frozen=True, array_like=True, tag="partitions.verdict"):
+    """A leader says whether the comparison at an index has confirmed or disputed a replica."""
+
+    partition: PartitionField
+    sender: NonceField
+    receiver: NonceField
+    index: CountField
+    is_confirmed: bool
+
+
 class ReplicaFaulty(Message, frozen=True, array_like=True, tag="partitions.replica-faulty"):
     """A leader tells a follower to retire; see `replica/repair.py`. Each heartbeat repeats it."""
 
@@ -223,6 +237,8 @@ KINDS = (
     Reports,
     SpaceReport,
     ReplicaFaulty,
+    IndependentChecksum,
+    Verdict,
 )
 FROM_ANY_MEMBER = (Available, ReplicaMissing, SpaceReport, SurveyWanted, ReportsWanted)
 """These ask a question, or say something about the sender alone."""

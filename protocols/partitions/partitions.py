@@ -305,10 +305,10 @@ class Partitions:
                 replica = self._addressed(link, message.partition, message.receiver, at)
                 if replica is not None:
                     replica.take_chunk(link + message.sender, message, at)
-            case messages.ReplicaFaulty():
+            case messages.ReplicaFaulty() | messages.Verdict():
                 replica = self._addressed(link, message.partition, message.receiver, at)
                 if replica is not None:
-                    replica.note_faulty(link + message.sender, message.term)
+                    replica.take_finding(link + message.sender, message)
             case messages.Announcement():
                 self._on_announcement(link, message, at)
             case messages.Available():
@@ -512,7 +512,7 @@ class Partitions:
             case messages.ChunkAnswered():
                 leadership.snapshots.answered(link + message.sender, message, now)
             case messages.ChecksumReport():
-                leadership.repair.reported(link + message.sender, message.index, message.digest)
+                leadership.repair.reported(link + message.sender, message)
                 leadership.repair.release_snapshots(now)
 
     def _on_announcement(self, link: bytes, message: messages.Announcement, now: Instant) -> None:

@@ -8,6 +8,7 @@ from protocols.partitions.replica.repair import Repair
 from protocols.partitions.replica.replacement import Replacement
 from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.replica.snapshots import SnapshotSender
+from protocols.partitions.replica.standing import Standing
 from protocols.partitions.replica.stored_replica import StoredReplica
 from protocols.partitions.reports import ReplicaReport, Report
 from protocols.partitions.routes import Route, peer_of
@@ -27,6 +28,7 @@ class Leadership:
     def __init__(
         self,
         stored: StoredReplica,
+        standing: Standing,
         raft: Replica,
         founding: Founding,
         context: ReplicaContext,
@@ -42,7 +44,7 @@ class Leadership:
         self.snapshots = SnapshotSender(stored, raft, context)
         self.replacement = Replacement(raft, founding, context, now)
         self.repair = Repair(
-            stored.record.partition, raft, self.snapshots, self.replacement, context, now
+            stored.record.partition, standing, raft, self.snapshots, self.replacement, context, now
         )
         self.comparison = self.repair.comparison
         self.commits: Commits | None = None

@@ -3,11 +3,11 @@
 After a comparison it has the faulty replicas retired, and `replacement.py` replaces them. To Raft
 that is a crash, so a mistake here cannot lose a commit.
 
-A majority of equal checksums means little if one replica was copied from another. So before a
-leader sends a snapshot, it compares its rows with those of the followers that need none (its
-*witnesses*), and holds the snapshot back while they dispute them. It sends it unchecked if there is
-no witness, or if the partition cannot commit a comparison without the snapshot's receiver. But a
-dispute outlasts a short absence of the witness, which would otherwise return to be outvoted.
+A snapshot would spread a wrong row. So before a leader sends one, it compares its rows with those
+of the followers that need none (its *witnesses*), and holds the snapshot back while they dispute
+them. It sends it unchecked if there is no witness, or if the partition cannot commit a comparison
+without the snapshot's receiver. But a dispute is stored, and outlasts a short absence of the
+witness. A copy that was made all the same cannot outvote that witness; see `comparison.py`.
 
 Invariants:
     repair-keeps-majority: a leader has a replica retired only while the voters with equal rows
@@ -19,11 +19,12 @@ from collections import Counter
 from protocols.errors import Refused
 from protocols.machine import NEVER, Instant
 from protocols.partitions.events import ReplicasCompared
-from protocols.partitions.messages import ReplicaFaulty
+from protocols.partitions.messages import ChecksumReport, ReplicaFaulty
 from protocols.partitions.replica.comparison import Comparison
 from protocols.partitions.replica.replacement import Replacement
 from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.replica.snapshots import SnapshotSender
+from protocols.partitions.replica.standing import Standing
 from protocols.partitions.routes import nonce_of, peer_of
 from protocols.partitions.storage.checksum import DAMAGED
 from protocols.raft.quorum import is_quorum
@@ -45,6 +46,7 @@ class Repair:
     def __init__(
         self,
         partition: int,
+        standing: Standing,
         raft: Replica,
         snapshots: SnapshotSender,
         replacement: Replacement,
@@ -52,22 +54,24 @@ class Repair:
         now: Instant,
     ) -> None:
         self._partition = partition
+        self._standing = standing
         self._raft = raft
         self._snapshots = snapshots
         self._replacement = replacement
         self._context = context
         self._elected_at = now
-        self.comparison = Comparison(partition, raft, context)
-        self._check = Comparison(partition, raft, context, is_reported=False)
+        self.comparison = Comparison(partition, standing, raft, context)
+        self._check = Comparison(partition, standing, raft, context, is_reported=False)
         """The comparison that the held snapshots wait for."""
-        self._checks = self._check_again_at = self._disputed_until = 0
+        self._checks = self._check_again_at = 0
+        self._disputed_until = now + context.parameters.replace_ns
         self._check_began = self._check_ends = NEVER
         self._disputers: list[bytes] = []
 
-    def reported(self, replica: bytes, index: int, digest: bytes) -> None:
+    def reported(self, replica: bytes, report: ChecksumReport) -> None:
         """Take the checksum of a replica."""
-        self.comparison.reported(replica, index, digest)
-        self._check.reported(replica, index, digest)
+        self.comparison.reported(replica, report)
+        self._check.reported(replica, report)
 
     def tick(self, now: Instant) -> None:
         """Act on the comparisons that have ended."""
@@ -107,6 +111,7 @@ class Repair:
             return
         self._check.end()
         self._checks, self._check_began, self._disputers = 0, NEVER, []
+        self._disputed_until = now + self._context.parameters.replace_ns
         self._snapshots.release(now)
 
     @property
@@ -133,7 +138,7 @@ class Repair:
         witnesses = [each for each in raft.followers if self._is_witness(each, now)]
         can_compare = witnesses and is_quorum(raft.configuration, {raft.id, *witnesses})
         if not (can_compare and self._is_enabled):
-            return bool(self._disputers) and now < self._disputed_until
+            return self._standing.current.is_disputed and now < self._disputed_until
         self._disputed_until = now + self._context.parameters.replace_ns
         if self._check_began != NEVER:
             if self._awaits_checksums(now):

@@ -12,12 +12,20 @@ import msgspec
 from mesh.limits import UNDECODABLE
 from protocols.machine import MILLISECOND_NS, NEVER, Instant
 from protocols.partitions.membership.placement import leader_order
-from protocols.partitions.messages import ChecksumReport, ChunkQuery, SnapshotChunk
+from protocols.partitions.messages import (
+    ChecksumReport,
+    ChunkQuery,
+    IndependentChecksum,
+    ReplicaFaulty,
+    SnapshotChunk,
+    Verdict,
+)
 from protocols.partitions.parameters import COMMIT_BYTES_LIMIT
 from protocols.partitions.replica.leadership import Leadership
 from protocols.partitions.replica.repair import FAULTY
 from protocols.partitions.replica.replica_context import ReplicaContext
 from protocols.partitions.replica.snapshots import SnapshotReceiver
+from protocols.partitions.replica.standing import VERDICTS, Standing
 from protocols.partitions.replica.stored_replica import StoredReplica
 from protocols.partitions.routes import nonce_of, peer_of
 from protocols.partitions.storage.layout import ChecksumRequest, Founding, entry_decoder
@@ -85,6 +93,7 @@ class RunningReplica:
         """Whether it has found its own rows faulty, and retires once it has handed over."""
         self.due: Instant = now
         self._receiver = SnapshotReceiver(record.partition, record.replica, context)
+        self._standing = Standing(record, context)
         self._unapplied: deque[Entry] = deque()
         self._raft_write = 0
         """The last write of Raft's that waits for the store's next write."""
@@ -252,9 +261,13 @@ class RunningReplica:
             if not raft.receive_snapshot(now, sender, install):
                 self._receiver.discard()
 
-    def note_faulty(self, sender: bytes, term: int) -> None:
-        """Retire if it is its present leader that has found its rows faulty."""
-        if (sender, term) == (self.raft.leader, self.raft.term):
+    def take_finding(self, sender: bytes, message: ReplicaFaulty | Verdict) -> None:
+        """Take what its present leader has found about its rows. Retire if they are faulty."""
+        if sender != self.raft.leader:
+            return
+        if isinstance(message, Verdict):
+            self._standing.take_verdict(message.index, message.is_confirmed)
+        elif message.term == self.raft.term:
             self.failure = FAULTY
 
     def stop(self) -> None:
@@ -327,14 +340,17 @@ class RunningReplica:
         else:
             request = self._context.rng.getrandbits(62)
             self._checksums[request] = index
+            self._standing.note_checksum(index)
             self._context.writes.add(ComputeChecksum(record.rows_space, request))
 
     def _report_checksum(self, index: int, digest: bytes) -> None:
         raft = self.raft
+        counts = self._standing.current.is_independent and self._context.version.allows(VERDICTS)
+        kind = IndependentChecksum if counts else ChecksumReport
+        report = kind(self.partition, nonce_of(raft.id), index, digest)
         if self.leadership is not None:
-            self.leadership.repair.reported(raft.id, index, digest)
+            self.leadership.repair.reported(raft.id, report)
         elif raft.leader is not None:
-            report = ChecksumReport(self.partition, nonce_of(raft.id), index, digest)
             self._context.outbox.send(peer_of(raft.leader), report)
 
     def _install(self, snapshot: Snapshot) -> None:
@@ -353,7 +369,13 @@ class RunningReplica:
             self.leadership = None
         if is_leader and self.leadership is None:
             self.leadership = Leadership(
-                self.stored, raft, self._founding, self._context, now, self._last_leader
+                self.stored,
+                self._standing,
+                raft,
+                self._founding,
+                self._context,
+                now,
+                self._last_leader,
             )
 
     def _on_event(self, event: Event, now: Instant) -> None:

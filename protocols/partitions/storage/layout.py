@@ -23,6 +23,7 @@ PEER_SPACE = 0
 FOUNDING_KEY = b"founding"
 ORIGIN_KEY = b"origin"
 REPLICA_PREFIX = b"replica/"
+STANDING_PREFIX = b"standing/"
 FOUNDING_SPACES = 2 * PARTITIONS_LIMIT
 """The spaces from 1 to this number belong to founding replicas. All others are drawn at random."""
 DIGEST_BYTES = 16
@@ -94,6 +95,14 @@ class ReplicaRecord(msgspec.Struct, array_like=True):
     listed_at: tuple[int, int] = (0, 0)
     is_retired: bool = False
     retired_with: Configuration | None = None
+
+
+class StandingRecord(msgspec.Struct, frozen=True, array_like=True):
+    """What comparisons have shown about the rows in one space; see `replica/standing.py`."""
+
+    rows_space: int
+    is_independent: bool
+    is_disputed: bool
 
 
 class RowChanges(msgspec.Struct, frozen=True, array_like=True, tag=0, gc=False):

@@ -152,6 +152,14 @@ FROZEN = [
         "95ba706172746974696f6e732e636865636b73756d2d7265706f727401c408 {N} 02c410 {D}",
     ),
     (
+        messages.IndependentChecksum(partition=1, sender=NONCE, index=2, digest=b"d"),
+        "95bf706172746974696f6e732e696e646570656e64656e742d636865636b73756d01c408 {N} 02c40164",
+    ),
+    (
+        messages.Verdict(partition=1, sender=NONCE, receiver=NONCE, index=2, is_confirmed=True),
+        "96b2706172746974696f6e732e7665726469637401c408 {N} c408 {N} 02c3",
+    ),
+    (
         messages.ReplicaFaulty(partition=1, sender=NONCE, receiver=NONCE, term=2),
         "95b9706172746974696f6e732e7265706c6963612d6661756c747901c408 {N} c408 {N} 02",
     ),

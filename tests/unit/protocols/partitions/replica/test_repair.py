@@ -111,6 +111,7 @@ def test_a_leader_does_not_copy_rows_that_the_other_replica_disputes():
     assert cluster[late].machine.catching_up(cluster.now) == [0]
     assert cluster[leader].saw(ReplicasCompared)
     cluster.kill(leader)  # The operator stops the peer that it distrusts.
+    cluster.run(60)  # The new leader knows of the dispute, and waits for the other side.
     cluster.until(lambda: cluster[late].rows() == rows)
 
 
@@ -163,3 +164,59 @@ def test_a_leader_does_not_give_way_to_a_replica_that_it_knows_to_be_damaged():
     compare(cluster, 3)
     compare(cluster, 30)
     assert cluster.leader() == sound
+
+
+def with_a_wrong_leader_and_a_late_follower():
+    cluster, _ = filled(**SMALL)
+    wrong, (late, right) = cluster.leader(), cluster.followers()
+    cluster.kill(late)
+    cluster.run(3)
+    rows = cluster.fill(60)
+    cluster.run(1)
+    falsify(cluster[wrong])
+    return cluster, rows, wrong, late, right
+
+
+def restart(cluster, *names):
+    for name in names:
+        cluster.kill(name)
+        cluster.start(name)
+    cluster.run(10)
+
+
+def test_a_dispute_outlasts_the_leadership_that_found_it():
+    cluster, _, wrong, late, right = with_a_wrong_leader_and_a_late_follower()
+    cluster.start(late)
+    cluster.run(10)
+    cluster.kill(right)
+    restart(cluster, wrong)
+    cluster.run(20)
+    assert b"wrong" not in cluster[late].rows()
+
+
+def test_a_wrong_replica_and_its_copy_do_not_outvote_the_right_one():
+    cluster, rows, wrong, late, right = with_a_wrong_leader_and_a_late_follower()
+    cluster.kill(right)
+    cluster.start(late)
+    cluster.until(lambda: b"wrong" in cluster[late].rows())
+    cluster.run(3)
+    compare(cluster, 3)  # That the two agree proves nothing.
+    restart(cluster, wrong, late)
+    cluster.start(right)
+    cluster.run(30)
+    compare(cluster)
+    assert (retired(cluster), cluster[right].rows()) == ([], rows)
+    shown = cluster[cluster.leader()].saw(ReplicasCompared)[-1].checksums
+    assert len(shown) == 2, "operators must not see a majority either"
+
+
+def test_a_copy_has_a_vote_once_all_replicas_have_agreed():
+    cluster, rows = filled()
+    copy, odd = cluster.followers()
+    cluster.submit(copy, RetireReplicas())
+    cluster.run(20)
+    compare(cluster, 3)
+    restart(cluster, copy)
+    falsify(cluster[odd])
+    compare(cluster)
+    assert cluster[odd].rows() == rows
