@@ -50,7 +50,13 @@ def publish(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Append an event to a topic, and print its id once it is stored."""
+    """Append an event to a topic, and print its id once it is stored.
+
+    Notes:
+        --json prints `{"topic", "id", "offset"}`.
+
+        See docs/build/publish-and-subscribe.md.
+    """
     data = parse_inputs(fields or [])
     with (
         client_of(folder, patience) as client,
@@ -68,6 +74,17 @@ def ls(
     """List the subscriptions with their lag: the number of events that they have yet to handle.
 
     If a partition did not answer, the exit status is 4.
+
+    Notes:
+        Exits with status 1 if the topic does not exist.
+
+        --json prints lines of `{"topic", "subscription", "lag", "skill", "in_flight", "done",
+        "failed", "missed", "missed_range", "stalled"}`, and the keys of `topics retain`.
+
+        A topic without subscriptions has a line whose `subscription` is null. `stalled` is a reason
+        or null.
+
+        See docs/build/publish-and-subscribe.md.
     """
     with client_of(folder) as client:
         rows = client.topics(topic)
@@ -114,7 +131,16 @@ def retain(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Set a topic's retention. It also deletes events that a subscription has not got yet."""
+    """Set a topic's retention. It also deletes events that a subscription has not got yet.
+
+    Notes:
+        --json prints `{"topic", "published", "events", "bytes", "retention_seconds",
+        "retention_bytes"}`.
+
+        `events` and `bytes` are what it keeps now.
+
+        See docs/build/publish-and-subscribe.md.
+    """
     from mesh.cli.tasks import why
     from mesh.web.wording import exact_duration
 
@@ -131,7 +157,13 @@ def rm(
     folder: DirOption = None,
     as_json: JsonOption = False,
 ) -> None:
-    """Remove a subscription that no running agent declares, and forget how far it had got."""
+    """Remove a subscription that no running agent declares, and forget how far it had got.
+
+    Notes:
+        Exits with status 1 while a running agent declares it.
+
+        --json prints the keys of `topics`, before the removal.
+    """
     with client_of(folder) as client:
         told = client.unsubscribe(topic, name)
     _print(told, f"removed {name} from {topic}; its lag was {told['lag']}", as_json)
