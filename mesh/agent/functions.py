@@ -6,6 +6,7 @@ from typing import Any
 
 from mesh.agent.failures.error_groups import members_of
 from mesh.agent.failures.error_text import name_of
+from mesh.agent.jobs import step_observer
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.outcome import ASKED_PAUSE, Cancelled, NoRetry, RetryAfter
 from mesh.agent.records.step_records import (
@@ -64,6 +65,7 @@ async def outcome_of(
         try:
             return noted_value(await run(failures), write)
         except Exception as error:  # noqa: BLE001  # kept, and raised in every replay
+            step_observer.current.failed(error, failures + 1)
             is_timeout = isinstance(error, Timeout)
             if is_timeout and not options.repeatable:
                 return UNKNOWN_OUTCOME

@@ -37,7 +37,7 @@ from mesh.agent.process.coroutine_handlers import CoroutineRunner
 from mesh.agent.process.inbox import Inbox
 from mesh.agent.process.loading import load_agents
 from mesh.agent.process.loop import LoopHost
-from mesh.agent.process.outbox import Sender
+from mesh.agent.process.outbox import ObservedSender, Sender
 from mesh.agent.process.thread_handlers import ThreadRunner
 from mesh.agent.records.step_records import ASK, AWAIT, CALL, RECEIVE, SLEEP
 from mesh.agent.vault import vault
@@ -69,6 +69,7 @@ from mesh.local.messages import (
     Welcome,
 )
 from mesh.local.workers.agent_files import BadAgentFile, split_target
+from mesh.local.workers.dev_channel import dev_setup
 from mesh.local.workers.handler_slot import JOB, Refuse
 from mesh.local.workers.worker_command import EXIT_BAD_AGENT, EXIT_REFUSED, INHERITED
 
@@ -103,13 +104,15 @@ class Worker:
         *,
         may_inline: bool = True,
         code: str = "",
+        observe: Callable[[object], None] | None = None,
     ) -> None:
+        self._observe = observe
         self._may_inline = may_inline
         self._code = code
         self._agents = agents
         self._descriptor = sock.fileno()
         self._inbox = Inbox(sock, self._receive, self._end)
-        self._outbox = Sender(sock)
+        self._outbox = Sender(sock) if observe is None else ObservedSender(sock, observe)
         slots = sum(it.slots for each in agents for it in each.skills.values())
         self._loop = loop if isinstance(loop, LoopHost) else LoopHost(loop, slots)
         self.ended = threading.Event()
@@ -368,6 +371,8 @@ class Worker:
                 self._loop.want()
                 self._loop.post_or_call(self._tell_children, message)
             case Run():
+                if self._observe is not None:
+                    self._observe(message)
                 self._start(message.jobs)
             case Stop():
                 for job in message.jobs:
@@ -697,7 +702,8 @@ def serve(
         lifetime.offer_itself_first()
     try:
         _choose_interpreter(targets, chosen)
-        agents, loop = _load(targets, chosen)
+        with _in_development() as observe:
+            agents, loop = _load(targets, chosen)
     except BadAgentFile as error:
         print(f"mesh worker: {error}", file=sys.stderr)
         lifetime.leave(EXIT_BAD_AGENT)
@@ -709,7 +715,17 @@ def serve(
         agent.labels = tuple(sorted({*agent.labels, *labels}))
         for skill in agent.skills.values() if slots else ():
             skill.slots, skill.most_slots, skill.has_own_threads = slots, slots, True
-    Worker(_connect(at), agents, loop, may_inline=not chosen, code=code_digest(targets)).run()
+    # An inline skill could be neither reloaded nor paused.
+    may_inline, code = not chosen and observe is None, code_digest(targets)
+    Worker(_connect(at), agents, loop, may_inline=may_inline, code=code, observe=observe).run()
+
+
+def _in_development() -> contextlib.AbstractContextManager[Callable[[object], None] | None]:
+    if (setup := dev_setup()) is None:
+        return contextlib.nullcontext()
+    from mesh.agent.dev.session import loading
+
+    return loading(setup)
 
 
 def _connect(at: str) -> socket.socket:

@@ -244,6 +244,7 @@ MESH = Group(
             "tasks": Verb("tasks.search:tasks", remote=True),
             "why": Verb("tasks.tasks:why", remote=True),
             "ui": Verb("servers.ui:ui"),
+            "dev": Verb("dev.command:dev"),
             "up": Verb("cluster.up_and_down:up"),
             "down": Verb("cluster.up_and_down:down"),
         },

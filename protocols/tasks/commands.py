@@ -215,6 +215,12 @@ class JobParked(msgspec.Struct, frozen=True):
     waiting: bool
 
 
+class DebuggerPaused(msgspec.Struct, frozen=True):
+    """A debugger has paused or resumed this peer's agents. Timeouts begin again after a pause."""
+
+    is_paused: bool
+
+
 class JobsWaiting(msgspec.Struct, frozen=True):
     """The agents have not started these attempts. Each is (leader, task, attempt)."""
 

@@ -5,6 +5,7 @@ first line is a comment with a file's name (``# librarian.py``) becomes that fil
 comment before a block says what else is to be known:
 
     <!-- second terminal: COMMAND -->  it runs on beside the others; they wait for COMMAND
+    <!-- after: COMMAND -->            it waits until COMMAND succeeds, as a reader would wait
     <!-- exits 1 -->                   its last command ends with this status, on purpose
     <!-- not run: REASON -->           nobody runs it here, and why
     <!-- downloads: WHAT -->           only the test that may download runs it
@@ -74,6 +75,8 @@ def script(page: Path, *, downloads: bool = False) -> str:
             # A group of its own, so that all of it can be asked to end.
             parts.append(f"set -m\n(\n{block.text}) > terminal-{block.line}.log 2>&1 &\nset +m")
             parts.append(f"wait_until '{ready}' terminal-{block.line}.log")
+        elif block.note.startswith("after:"):
+            parts += [f"wait_until '{block.note.partition(':')[2]}' /dev/null", block.text]
         elif block.note.startswith("exits "):
             *before, last = block.text.strip().splitlines()
             parts += before

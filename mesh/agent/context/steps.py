@@ -33,6 +33,7 @@ from mesh.agent.failures.transient_errors import (
     Retry,
 )
 from mesh.agent.functions import Timeout, name_of_function, outcome_of
+from mesh.agent.jobs import step_observer
 from mesh.agent.mailbox import UnreadMessage, messages_in
 from mesh.agent.masking.egress import refuse_secrets
 from mesh.agent.masking.redaction import SENSITIVE, redactor
@@ -884,9 +885,7 @@ class Steps(Shared):
 async def _within(seconds: float, call: Callable[[], Any]) -> Any:
     if seconds == math.inf:
         return await call()
-    import anyio
-
-    with anyio.move_on_after(seconds):
+    with step_observer.current.move_on_after(seconds):
         value = await call()
         return await value if inspect.isawaitable(value) else value
     raise Timeout(f"it did not end within {seconds:g} s")

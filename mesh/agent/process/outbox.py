@@ -11,6 +11,7 @@ loop holds back nothing. A task's steps and its end never overtake its parts.
 import socket
 import threading
 import time
+from collections.abc import Callable
 
 from mesh.agent.process.part_batches import PartBatches
 from mesh.local.ipc.codec import ProtocolError, pack
@@ -146,3 +147,21 @@ class Sender:
                     return
                 with self._lock:
                     del self._backlog[:sent]
+
+
+class ObservedSender(Sender):
+    """A sender that first shows each message and each end of a job to `mesh dev`."""
+
+    def __init__(self, sock: socket.socket, observe: Callable[[object], None]) -> None:
+        super().__init__(sock)
+        self._observe = observe
+
+    def send(self, message: LocalMessage) -> None:
+        """As `Sender.send`."""
+        self._observe(message)
+        super().send(message)
+
+    def add(self, end: JobEnd) -> None:
+        """As `Sender.add`."""
+        self._observe(end)
+        super().add(end)

@@ -23,6 +23,7 @@ if __name__ == "__main__":
 from mesh.agent.process.lifetime import die_with, leave
 from mesh.local.ipc.discovery import STARTING_S
 from mesh.local.ownership import OWNERS_LOCK, READY, SUPERVISOR_LOCK, open_lock
+from mesh.local.workers.dev_channel import dev_setup
 from mesh.runtime.process import launcher, prefork
 from mesh.runtime.process.converging import wait_converged
 from mesh.storage.folder import MeshFolder
@@ -57,6 +58,8 @@ class Supervisor:
         launcher.prepare_start(folder, names)
         self._pids = prefork.start(folder.path, names, partial(die_with, os.getpid()))
         prefork.wait_begun(folder.path, self._pids)
+        if dev_setup() is not None:
+            return  # Its agents may be broken, or paused while they load. `mesh dev` waits itself.
         found = wait_converged(folder, STARTING_S, expected=names)
         if not found.converged:
             raise ConfigurationError(

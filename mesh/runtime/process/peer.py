@@ -112,6 +112,7 @@ from mesh.runtime.memory import return_free_memory
 from mesh.runtime.partitions import Leaderships, PeerStore
 from mesh.runtime.process import monitor_port
 from mesh.runtime.process.damaged_board import is_replaceable, set_board_aside
+from mesh.runtime.process.development import pause_timeouts, with_dev_agents, with_dev_timeouts
 from mesh.runtime.process.faults import needs_repair
 from mesh.runtime.process.launcher import LOOPBACK, PROBE, prepare_stores
 from mesh.runtime.process.metrics_process import MetricsProcess
@@ -181,7 +182,7 @@ def run_peer(path: Path, name: str, serving: Serving = AS_UP) -> int:
         place = folder.peer_folder(name)
         read_version(place.path)  # A release that does not fit must not open anything.
         raise_descriptor_limit()
-        entry = folder.peer(name)
+        entry = with_dev_agents(folder.peer(name))
         files = [] if entry.python else [each for each in entry.agents if each != PROBE]
         forked = dict(zip(files, fork_workers(len(files)), strict=False))
         migrate_if_needed(folder)
@@ -291,7 +292,7 @@ class PeerProcess:
         self._name = name
         self._serving = serving
         self._forked = forked
-        self._entry = folder.peer(name)
+        self._entry = with_dev_agents(folder.peer(name))
         self._place = folder.peer_folder(name)
         self._material = load_or_renew(folder, name)
         self._keyring = Ed25519Keyring(self._material.keys.seed, self._material.root)
@@ -338,7 +339,7 @@ class PeerProcess:
         def make_core() -> PeerCore:
             return PeerCore(
                 msgspec.structs.replace(
-                    core_settings(self._entry, self._serving.temporary_disk),
+                    with_dev_timeouts(core_settings(self._entry, self._serving.temporary_disk)),
                     software=self._software,
                     disk_epoch=self._store.disk_epoch,
                 ),
@@ -812,6 +813,7 @@ class PeerProcess:
                 "skills": lambda _: self._views.skills(),
                 "skill": self._views.skill,
                 "invite": self._invitations.invite,
+                "dev.pause": partial(pause_timeouts, self._driver),
                 "reload": self._reload,
                 "reload.member": self._reloads.reload_member,
                 **self._versions.verbs(),

@@ -147,6 +147,8 @@ class Worker(Part):
         """The attempts that were given back last. A late copy of their `Assign` starts nothing."""
         self._brought: dict[tuple[str, int], tuple[HostedKey, int, SkillSpec | None]] = {}
         """The attempts of the last `BringJobs` that no leader has answered for."""
+        self._paused_until: int | None = None
+        """When a debugger last resumed the agents, or `NEVER` while it has paused them."""
         self.is_draining = False
 
     def owes_nothing(self, members: Container[bytes]) -> bool:
@@ -644,6 +646,22 @@ class Worker(Part):
             if (job := self._named(*key)) is not None:
                 job.is_stalled = job.is_begun
 
+    def debugged(self, command: commands.DebuggerPaused, now: Now) -> None:
+        """Note a pause. It concerns every job, because any may be waiting for the paused one."""
+        if command.is_paused or self._paused_until == NEVER:
+            self._paused_until = NEVER if command.is_paused else now.monotonic_ns
+
+    def _spare_after_pause(self, job: HeldJob, now: int) -> bool:
+        """Time an overdue job from the end of a debugger's pause, if that leaves it any time."""
+        if self._paused_until is None or job.job is None:
+            return False
+        due = min(now, self._paused_until) + job.job.timeout_ms * MILLISECOND_NS
+        if min(due, job.deadline, job.lease_until) <= now:
+            return False
+        job.time_up = job.due = min(due, job.deadline)
+        job.hosted.time(job)
+        return True
+
     def outdated(self, command: commands.WorkerOutdated) -> None:
         """Let the requests of these jobs tell their leaders the version of their worker."""
         for key in command.jobs:
@@ -719,6 +737,7 @@ class Worker(Part):
         for hosted in self._hosted.values():
             if hosted.due <= mono:
                 overdue = [job for job in hosted.overdue(mono) if not job.is_stopped]
+                overdue = [job for job in overdue if not self._spare_after_pause(job, mono)]
                 for job in overdue:
                     job.is_stopped = True
                 # An attempt whose lease has expired has not failed. Its leader runs it again.

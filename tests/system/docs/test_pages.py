@@ -10,7 +10,7 @@ from tests.support.pages import LANGUAGES, blocks, run, script
 from tests.support.paths import ROOT
 
 PAGES = sorted([ROOT / "README.md", ROOT / "CONTRIBUTING.md", *(ROOT / "docs").rglob("*.md")])
-NOTES = ("second terminal:", "exits ", "not run:", "downloads:")
+NOTES = ("second terminal:", "after:", "exits ", "not run:", "downloads:")
 MODELS = "https://huggingface.co/Xenova/all-MiniLM-L6-v2/resolve/main/config.json"
 
 

@@ -14,6 +14,8 @@ from tests.support.tree import PACKAGES, modules, parsed
 
 NEEDS = {
     "mesh/integrations/a2a/": "a2a",
+    "mesh/agent/dev/": "devtools",
+    "mesh/cli/dev/": "devtools",
     "mesh/archive/": "archive",
     "mesh/client/remote/": "remote",
     "mesh/gateway/": "gateway",

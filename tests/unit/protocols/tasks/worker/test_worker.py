@@ -347,6 +347,21 @@ def test_in_a_chunk_only_the_jobs_that_have_begun_are_timed() -> None:
     assert stopped == ["1"]
 
 
+def test_a_debugger_holds_timeouts_until_it_resumes_but_not_deadlines() -> None:
+    made, peer = worker(slots=2)
+    assign(peer, job("x", timeout_ms=100), job("y", timeout_ms=100, deadline_ms=250))
+    peer.command(commands.DebuggerPaused(True))
+    made.run(240 * MILLISECOND_NS)
+    assert len(peer.running) == 2
+    made.run(210 * MILLISECOND_NS)
+    peer.command(commands.DebuggerPaused(False))
+    made.run(90 * MILLISECOND_NS)
+    assert len(peer.running) == 1
+    peer.command(commands.DebuggerPaused(False))
+    made.run(20 * MILLISECOND_NS)
+    assert not peer.running
+
+
 def test_a_deadline_stops_a_job_that_has_no_timeout() -> None:
     made, peer = worker()
     assign(peer, job("x", deadline_ms=50))

@@ -1,0 +1,1 @@
+"""`mesh dev`, which runs a mesh, its servers and the user's changing code in one terminal."""

@@ -1,0 +1,129 @@
+"""What `mesh dev` and the processes below it tell each other.
+
+Peers and workers inherit `DevSetup` in the environment. Each worker then connects to the command,
+and exchanges lines of JSON with it. Nothing here is stored or leaves the machine.
+"""
+
+import os
+
+import msgspec
+
+VARIABLE = "MESH_DEV"
+TEXT_LIMIT = 16 * 1024
+"""The characters of output in one message."""
+LINE_LIMIT = 4 * 1024 * 1024
+
+
+class DevSetup(msgspec.Struct, frozen=True):
+    """Which peer hosts which agent files, and where their workers find the command.
+
+    `pipe` takes the output that bypasses Python's streams, such as that of a subprocess.
+    """
+
+    peer: str
+    targets: list[str]
+    socket: str
+    pipe: str
+
+
+def dev_setup() -> DevSetup | None:
+    """Return the setup, if `mesh dev` has started this process."""
+    try:
+        return msgspec.json.decode(os.environ.get(VARIABLE, ""), type=DevSetup)
+    except msgspec.DecodeError:
+        return None
+
+
+def stamp_of(path: str) -> str:
+    """Return a text that changes whenever a file is saved, or "" if there is no such file."""
+    try:
+        found = os.stat(path)
+    except OSError:
+        return ""
+    return f"{found.st_ino} {found.st_size} {found.st_mtime_ns}"
+
+
+class Message(msgspec.Struct, frozen=True, tag=True):
+    """A message in either direction."""
+
+    def line(self) -> bytes:
+        """Return it as it is sent."""
+        return msgspec.json.encode(self) + b"\n"
+
+
+class Task(msgspec.Struct, frozen=True):
+    """The task that some output belongs to. Both fields are empty outside a handler."""
+
+    skill: str = ""
+    id: str = ""
+
+
+class Imported(Message, frozen=True):
+    """The worker is about to read a source file of the project."""
+
+    path: str
+    stamp: str
+
+
+class Loaded(Message, frozen=True):
+    """The worker has imported its agents and waits for `Editor`, or has shown why it cannot."""
+
+    is_usable: bool
+    debug_port: int = 0
+
+
+class Printed(Message, frozen=True):
+    """Output, which need not end with a whole line."""
+
+    task: Task
+    text: str
+
+
+class Reported(Message, frozen=True):
+    """An attempt or a try of a step has ended. Only a failure has `details`."""
+
+    task: Task
+    summary: str
+    details: str | None = None
+
+
+class Prompt(Message, frozen=True):
+    """A thread is in pdb, and waits for `Typed`."""
+
+    thread: int
+    task: Task
+    text: str
+
+
+class Resumed(Message, frozen=True):
+    """A thread has left pdb, perhaps only to take one step."""
+
+    thread: int
+
+
+class Begin(Message, frozen=True):
+    """The command's first message."""
+
+    environment: dict[str, str]
+    wants_debugpy: bool
+
+
+class Editor(Message, frozen=True):
+    """Says whether an editor's debugger is attached to this worker."""
+
+    is_attached: bool
+
+
+class Outdated(Message, frozen=True):
+    """A file has changed, so a worker that is still loading ends."""
+
+
+class Typed(Message, frozen=True):
+    """A command for pdb."""
+
+    thread: int
+    text: str
+
+
+FROM_WORKER = msgspec.json.Decoder(Imported | Loaded | Printed | Reported | Prompt | Resumed)
+TO_WORKER = msgspec.json.Decoder(Begin | Editor | Outdated | Typed)

@@ -1,0 +1,33 @@
+"""What differs in a peer that `mesh dev` has started. None of it is saved in the mesh folder."""
+
+from msgspec.structs import replace
+
+from mesh.core.settings import CoreSettings
+from mesh.local.ipc.discovery import PeerEntry
+from mesh.local.workers.dev_channel import dev_setup
+from mesh.runtime.driver import CommandSink
+from protocols.errors import Refused
+from protocols.tasks.commands import DebuggerPaused
+from protocols.tasks.parameters import NEVER
+
+
+def with_dev_agents(entry: PeerEntry) -> PeerEntry:
+    """Let one peer host the agents in development, and no peer host any others."""
+    if (setup := dev_setup()) is None:
+        return entry
+    return replace(entry, agents=setup.targets if entry.name == setup.peer else [])
+
+
+def with_dev_timeouts(settings: CoreSettings) -> CoreSettings:
+    """Leave timeouts to the peer that runs an attempt, because only it hears of a pause."""
+    if dev_setup() is None:
+        return settings
+    return replace(settings, tasks=replace(settings.tasks, grace_ns=NEVER))
+
+
+def pause_timeouts(driver: CommandSink, is_paused: object) -> bool:
+    """Answer the verb ``dev.pause``."""
+    if dev_setup() is None:
+        raise Refused("NotInDevelopment", "this peer was not started by `mesh dev`")
+    driver.submit(DebuggerPaused(is_paused is True))
+    return True

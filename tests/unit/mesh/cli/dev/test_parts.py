@@ -1,0 +1,74 @@
+"""The parts of `mesh dev` that need no mesh."""
+
+import asyncio
+import io
+import json
+import shlex
+
+import pytest
+
+from mesh.cli.dev.env_file import FILE_LIMIT, read_env
+from mesh.cli.dev.first_call import curl_line
+from mesh.cli.dev.terminal import Terminal
+from mesh.local.workers.dev_channel import Reported, Task
+
+ENV = "DEV_A=café # note\r\n\r\nexport DEV_B = \"${DEV_A}\r\nb\"\r\nDEV_C=\r\nDEV_D='a#b=$c'"
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
+def test_variables_are_read_as_editors_save_them(tmp_path, encoding):
+    (tmp_path / ".env").write_bytes(ENV.encode(encoding))
+    found = read_env(tmp_path / ".env", pytest.fail)
+    assert found == {"DEV_A": "café", "DEV_B": "café\nb", "DEV_C": "", "DEV_D": "a#b=$c"}
+
+
+@pytest.mark.parametrize(
+    ("line", "complaint"),
+    [("KEY: hush", "line 3 "), ("KEY=hush\0", "line 3 "), ("DEV_SET=hush", ": DEV_SET")],
+)
+def test_an_unused_line_is_named_without_its_value(tmp_path, monkeypatch, line, complaint):
+    monkeypatch.setenv("DEV_SET", "shell")
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / ".env").write_text(f"DEV_A=1\n\n{line}\nDEV_B=2\n")
+    said = []
+    assert read_env(tmp_path / ".env", said.append) == {"DEV_A": "1", "DEV_B": "2"}
+    assert complaint in said[0]
+    assert "hush" not in said[0]
+
+
+def test_a_huge_file_of_variables_is_refused(tmp_path):
+    (tmp_path / ".env").write_text("A=" + "a" * FILE_LIMIT)
+    said = []
+    assert read_env(tmp_path / ".env", said.append) == {}
+    assert "larger than" in said[0]
+
+
+def test_the_curl_line_has_valid_inputs_or_lists_the_skills():
+    def taking(schema):
+        return {"type": "object", "properties": {"x": schema}, "required": ["x"]}
+
+    skills = {
+        "coded": taking({"type": "string", "pattern": "^[0-9]+$"}),
+        "endless": taking({"$ref": "#/$defs/A"}) | {"$defs": {"A": taking({"$ref": "#/$defs/A"})}},
+    }
+    assert shlex.split(curl_line("URL", "t", skills))[1:3] == ["URL/v1/skills", "-H"]
+    skills["pick"] = taking({"enum": ["it's"]})
+    _, url, _, body, *_ = shlex.split(curl_line("URL", "t", skills))
+    assert (url, json.loads(body)) == ("URL/v1/skills/pick", {"x": "it's"})
+
+
+def test_tasks_do_not_cut_each_others_lines_and_a_retry_repeats_no_traceback():
+    screen, one, other = io.StringIO(), Task("a", "1"), Task("b", "2")
+
+    async def write():
+        terminal = Terminal(screen)
+        terminal.printed(one, "be")
+        terminal.printed(other, "x\ny")
+        terminal.printed(one, "gun\n")
+        for _ in range(2):
+            terminal.reported(Reported(other, "failed", "here"))
+
+    asyncio.run(write())
+    assert screen.getvalue().splitlines() == [
+        "[b 2] x", "[a 1] begun", "[b 2] y", "[b 2] failed", "[b 2] here", "[b 2] failed",
+    ]  # fmt: skip
