@@ -33,6 +33,11 @@ class Skill(msgspec.Struct):
         return terms_of(self.input_schema).get("actor") or {}
 
     @property
+    def has_numeric_key(self) -> bool:
+        """Whether its actor's key must be given as a number."""
+        return any(it.name == self.actor.get("key") and it.kind == "number" for it in self.fields())
+
+    @property
     def message_input(self) -> str:
         """The input that takes a chat's messages, or "" if one cannot chat with this skill."""
         texts = [it for it in self.fields() if it.kind == "text"]

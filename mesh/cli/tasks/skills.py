@@ -24,8 +24,12 @@ def skills(
     query. Optional inputs are in brackets. A skill without hosts waits for a worker. With a token,
     only the skills that it names are listed.
 
-    With --json, `hosts` names the peers, `inputs` has the schema of each input, and the line also
-    has the description and both complete schemas.
+    Notes:
+        Exits with status 1 if no skill begins with PREFIX.
+
+        --json prints lines of `{"skill", "version", "kind", "hosts", "inputs", "streams", "actor",
+        "description", "input_schema", "output_schema"}`. `hosts` lists the names of peers, and
+        `inputs` has the JSON Schema of each input by its name.
     """
     from mesh.local.wording.skills import inputs_in_words, skill_row
 

@@ -58,8 +58,8 @@ class Transcript:
             step = step_runner.history.steps.get(step_runner.branch.following)
             if units.in_run() and step is not None and step.state == DONE:
                 # A framework puts the time into its messages, so a replay cannot compare them.
-                await step_runner.answered(step.place)
                 note_replayed_append(_memory(), self._name, messages)
+                await step_runner.answered(step.place)
             else:
                 await self._batch().append(self._name, *messages).commit()
 

@@ -118,6 +118,8 @@ class ChatView:
             return "Enter the key of a conversation, or begin a new chat."
         if skill.actor and not self._viewer.offers.start(skill.skill, skill.actor | {"key": key}):
             return "Your token may not address the actor with this key."
+        if skill.has_numeric_key and not key.removeprefix("-").isdecimal():
+            return "The key of this actor is a whole number."
         return ""
 
     def _new_key(self) -> str:
@@ -152,8 +154,7 @@ class ChatView:
         typed = [each.value or "" for _, each in self._others]
         inputs = value_of([field for field, _ in self._others], typed) | {skill.message_input: said}
         if skill.actor:
-            (field,) = (each for each in skill.fields() if each.name == skill.actor["key"])
-            inputs[field.name] = field.read(key) if field.kind == "number" else key
+            inputs[skill.actor["key"]] = int(key) if skill.has_numeric_key else key
         else:
             client = client.options(tags={TAG: key})
         await self._submitter.submit(client, inputs)

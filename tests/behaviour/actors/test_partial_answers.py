@@ -7,6 +7,7 @@ from typing import Annotated
 import pytest
 
 from mesh import Context, NoRetry, Restart, Sensitive
+from mesh.agent import current_context
 from mesh.client import Refused, TaskFailed
 from mesh.limits import PARTIAL_TEXT_BYTES
 from protocols.tasks.actors.administration import ITEM_BYTES, PAGE_ITEMS
@@ -14,7 +15,12 @@ from protocols.versions import Software
 from tests.behaviour.actors.desk import waiting_turn
 from tests.support.local_mesh.workflow_rig import answer, ended, local_mesh, restart_all
 
+THINK_S = 0.3
 CALL = {"role": "assistant", "tool_calls": [{"id": "1", "function": {"name": "look"}}]}
+
+
+async def think() -> None:
+    await current_context().sleep(THINK_S)
 
 
 @pytest.fixture
@@ -28,6 +34,7 @@ def bot(agent):
         for word in script:
             match word.split(":"):
                 case ["store", text]:
+                    ctx.log("storing")
                     await ctx.memory.append("messages", {"role": "assistant", "content": text})
                 case ["call"]:
                     await ctx.memory.append("messages", CALL)
@@ -38,6 +45,8 @@ def bot(agent):
                         await ctx.ask("Go on?")
                 case ["work"]:
                     await ctx.sleep(0.3)
+                case ["think"]:
+                    await ctx.step(think)
                 case ["fail"]:
                     raise NoRetry("no")
                 case _:
@@ -101,17 +110,47 @@ def test_a_suspended_turn_keeps_only_what_it_has_not_stored(agent, bot, script, 
         assert recalled(mesh) == kept
 
 
-def test_an_answer_is_kept_once_whenever_the_stop_arrives(agent, bot):
-    script, seen = ["One", "ask:Go on?", " two", "store:One two", "work"], set()
+def start_beside_leader(mesh, script):
+    """Starts a turn at a peer that does not lead its actor."""
+    leader = ended(mesh, mesh.client.submit("recall", user="ann"))["custodian"]
+    worker = next(each for each in mesh.peers if each != leader)
+    run = mesh.connect(worker).options(to=worker).submit("chat", user="ann", script=script)
+    assert next(run.parts()) == script[0]
+    return run, leader, worker
+
+
+def test_an_answer_is_not_repeated_if_its_worker_never_learnt_that_it_was_stored(agent, bot):
     with local_mesh([agent], 3) as mesh:
-        for delay_ms in range(0, 16, 2):
-            run = waiting_turn(mesh, "chat", script=script)
-            answer(mesh, "Go on?", True)
-            mesh.run(delay_ms / 1000)
-            mesh.client.cancel(run.id)
-            seen.add(tuple(recalled(mesh)))
-            mesh.client.delete_actor("bot", "ann")
-    assert seen <= {("One",), ("One two",)}
+        run, leader, worker = start_beside_leader(mesh, ["One", "think", "store:One", "work"])
+        near = mesh.connect(leader)
+        mesh.run_until(lambda: any("storing" in str(each) for each in mesh.logs))
+        mesh.cut(leader, worker)
+        mesh.run(0.05)
+        assert near.actor("bot", "ann")["memory"]
+        mesh.heal()
+        near.cancel(run.id)
+        assert recalled(mesh) == ["One"]
+
+
+def test_an_earlier_report_is_not_kept_once_the_answer_is_stored(agent, bot):
+    with local_mesh([agent]) as mesh:
+        run = waiting_turn(mesh, "chat", script=["One", "ask:Go on?", "store:One", "think"])
+        answer(mesh, "Go on?", True)
+        while not items(mesh)["length"]:
+            mesh.run(0.01)
+        mesh.kill("peer-1")
+        mesh.restart("peer-1")
+        assert mesh.client.cancel(run.id) == "cancelled"
+        assert recalled(mesh) == ["One"]
+
+
+def test_an_answer_is_kept_once_if_the_leader_dies_during_the_stop(agent, bot):
+    with local_mesh([agent], 3) as mesh:
+        run, leader, worker = start_beside_leader(mesh, ["One", "think"])
+        mesh.connect(leader).cancel(run.id)
+        mesh.kill(leader)
+        assert mesh.connect(worker).call("recall", user="ann") == ["One"]
+        mesh.restart(leader)
 
 
 def test_a_turn_with_undo_steps_keeps_its_answer_unless_they_change_that_list(agent, bot):

@@ -217,6 +217,7 @@ def test_a_stream_is_live_and_a_rewind_replaces_the_artifact(alice, tmp_path):
     (tmp_path / "gate").touch()
     events += stream
     assert assembled(events) == text_of(alice.get(events[0].task.id)) == "kept right"
+    assert len(alice.get(events[0].task.id).artifacts[0].parts) == 1
     assert events[-2].artifact_update.last_chunk
     assert events[-1].status_update.status.state == TaskState.TASK_STATE_COMPLETED
 

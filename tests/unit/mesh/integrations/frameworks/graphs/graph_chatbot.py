@@ -55,6 +55,13 @@ async def chat(ctx: Context, thread_id: str, text: str) -> AsyncIterator[str]:
             yield token.content
 
 
+@threads.handler(keep_partial="stopped", strict=True)
+async def keeping(ctx: Context, thread_id: str, text: str) -> AsyncIterator[str]:
+    stopped = await ctx.memory.pop("stopped")
+    async for part in chat(ctx, thread_id, [stopped, text] if stopped else text):
+        yield part
+
+
 async def transcript(ctx: Context, thread_id: str) -> list[str]:
     state = await graph.aget_state({"configurable": {"thread_id": thread_id}})
     return [each.content for each in state.values.get("messages", ())]

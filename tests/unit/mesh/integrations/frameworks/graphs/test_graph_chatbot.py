@@ -117,3 +117,14 @@ def test_after_a_kill_in_mid_answer_only_that_answer_starts_again(peers, client,
         assert again.call("transcript", thread_id="ada") == [*so_far, "Done"]
         assert store(again, "aget", ["facts"], "tea") == {"times": 1}
     assert [len(body["messages"]) for body in model.requests] == [1, 3, 5, 5]
+
+
+def test_the_answer_of_a_stopped_turn_is_passed_on_to_the_thread(client, model):
+    pause = Hold(None)
+    model.script = [Reply("one two", pause=pause), "fine"]
+    task = client.submit("keeping", thread_id="stopped", text="first")
+    assert " two" in task.parts()
+    client.cancel(task.id)
+    assert client.call("keeping", thread_id="stopped", text="next") == ["fine"]
+    assert client.call("transcript", thread_id="stopped") == ["first", "one two", "next", "fine"]
+    pause.release()
