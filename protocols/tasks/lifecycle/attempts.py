@@ -640,10 +640,14 @@ class Attempts:
         if task.weight_us:
             slots.pace.observe_weight(task.weight_us, outcome.elapsed_us)
         recording = slots.pool.recording
-        requests = attempt.requests + bool(outcome.workflow and outcome.workflow.deferred)
+        is_deferred = bool(outcome.workflow and outcome.workflow.deferred)
+        requests = attempt.requests + is_deferred
         if requests or recording.requests:
             recording_us = 0 if outcome.workflow is None else outcome.workflow.recording_us
-            recording.observe(requests, outcome.elapsed_us, recording_us)
+            # A turn that defers its steps waits for its leader outside its handler instead.
+            held_us = (now.monotonic_ns - attempt.started) // MICROSECOND_NS if is_deferred else 0
+            outside_us = max(0, held_us - outcome.elapsed_us)
+            recording.observe(requests, outcome.elapsed_us + outside_us, recording_us + outside_us)
 
     def _learn(self, slots: Slots, count: int, elapsed_us: int, now: Now) -> None:
         pace = slots.pace

@@ -135,6 +135,10 @@ class Recording:
         share = self._own_us / self._elapsed_us if self._elapsed_us >= 1 else 1.0
         return round(max(share, OWN_SHARE_LEAST) * 1_000_000)
 
+    def own_part(self, duration_us: float) -> float:
+        """Return how much of a duration counts when peers are compared, as in the auction."""
+        return duration_us * self.own_share / 1_000_000
+
 
 TAIL_PER_SLOT = 4
 """The tail rule applies when at most this many tasks per slot are left."""
@@ -419,7 +423,7 @@ class Pool:
         if self.ranking is not None:
             ready = _by_score(ready, self.ranking)
         elif len(ready) > 1:
-            ready.sort(key=Slots.answer_us)
+            ready.sort(key=self._own_answer_us if self.recording.requests else Slots.answer_us)
         for slots in ready:
             if not self.queue.size:
                 return
@@ -436,6 +440,10 @@ class Pool:
                 if self.ranking is not None:
                     _price(slots, self.ranking)
                 yield slots, tasks
+
+    def _own_answer_us(self, slots: Slots) -> float:
+        expected_us = slots.expected_us(0)
+        return slots.answer_us() - expected_us + self.recording.own_part(expected_us)
 
     def _room(self, slots: Slots, now: int) -> int:
         if slots.breaker.state != CLOSED:
@@ -607,6 +615,10 @@ class Pool:
                 continue
             if other.breaker.state != CLOSED:
                 continue
+            if slots.is_home and self.recording.requests:
+                gain_us = self.recording.own_part(mine - other.expected_us(weight_us))
+                if gain_us <= other.pace.round_trip_us:
+                    continue
             busy = [0.0] * other.count
             for task in other.running:
                 assert task.current is not None, "slots-add-up: a running task has an attempt"

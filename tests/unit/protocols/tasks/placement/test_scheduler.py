@@ -148,6 +148,16 @@ def test_a_lone_task_stays_at_home_unless_its_result_is_back_sooner_from_elsewhe
     assert [slots.lot for slots, _ in pool.fill(0)] == [lot]
 
 
+@pytest.mark.parametrize(("own_us", "lot"), [(200, "home"), (5_000, "away")])
+def test_one_slow_sample_does_not_drive_tasks_that_mostly_wait_for_their_leader_away(own_us, lot):
+    pool = Pool(("work", "1", b"", (), ""), 4_000, Breakers(), b"h")
+    pool.hold("away", b"a", 1, 0).pace.observe(8, 8 * own_us)
+    pool.hold("home", b"h", 1, 0).pace.observe(1, 15_000)
+    pool.recording.observe(1, own_us + 5_000, 5_000)
+    pool.queue.push(Task("turn", ENVELOPE, pool, NIL, "", 0, b"", 0))
+    assert [slots.lot for slots, _ in pool.fill(0)] == [lot]
+
+
 def test_a_fast_slot_whose_task_overruns_is_not_waited_for() -> None:
     pool = Pool(("work", "1", b"", (), ""), 4_000, Breakers())
     fast = pool.hold("fast", b"f", 1, 0)

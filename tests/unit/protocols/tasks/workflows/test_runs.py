@@ -73,6 +73,15 @@ def test_a_demand_for_slots_says_how_much_of_the_time_was_the_handlers_own(recor
     assert made["a"].seen(SlotsWanted)[-1].own_share == own_share
 
 
+def test_with_deferred_steps_the_time_outside_the_handler_is_not_its_own() -> None:
+    made, handler = begin(workflow())
+    made.run(10 * MILLISECOND_NS)
+    handler.end(workflow=WorkflowReport(deferred=bytes(raw([]))))  # It took 1,000 µs.
+    made.run(10 * SECOND_NS)
+    made["a"].submit(spec("flow"))
+    assert made["a"].seen(SlotsWanted)[-1].own_share < 100_000
+
+
 def test_asking_again_for_a_place_is_the_same_step() -> None:
     made, handler = begin()
     first = handler.keep(call("~x.1"), note("~n.1"))
