@@ -82,6 +82,7 @@ class DrivenCoroutine:
     """A coroutine that the simulation runs from one await to the next, and its current state.
 
     Attributes:
+        native: The coroutine itself.
         ended: An event that is set after the coroutine's last step.
         value: The value that the coroutine returned.
         error: The exception that the coroutine raised instead.
@@ -96,7 +97,7 @@ class DrivenCoroutine:
         wake: Callable[["DrivenCoroutine"], None],
     ) -> None:
         """Takes a coroutine, its context variables, and what arranges for the next step."""
-        self._coroutine = coroutine
+        self.native = coroutine
         self.variables = variables
         self._wake = wake
         self.is_due = False
@@ -128,8 +129,8 @@ class DrivenCoroutine:
         error, self.throws = self.throws, None
         try:
             if error is None:
-                return self.variables.run(self._coroutine.send, None)
-            return self.variables.run(self._coroutine.throw, error)
+                return self.variables.run(self.native.send, None)
+            return self.variables.run(self.native.throw, error)
         except StopIteration as finished:
             self.value = finished.value
         except BaseException as raised:  # noqa: BLE001  # kept for whoever awaits it
@@ -139,7 +140,7 @@ class DrivenCoroutine:
     def close(self) -> None:
         """Gives up a coroutine that will take no further step."""
         if not self.ended.happened:
-            unwind(self._coroutine, self.variables)
+            unwind(self.native, self.variables)
 
 
 def unwind(coroutine: Any, variables: Variables) -> None:

@@ -8,7 +8,8 @@ WAYS_OUT = (
     "ctx.gather, ctx.sleep), so that time is virtual and the seed decides the order of events. "
     "To wait for time, use `await ctx.sleep(seconds)`; to wait for several calls, use "
     "`ctx.gather`. Put real I/O into a skill of its own or a step of a workflow, and record its "
-    "results: run the test once with LocalMesh(record=FILE), then with LocalMesh(replay=FILE)"
+    "results: run the test once with LocalMesh(record=FILE), then with LocalMesh(replay=FILE). "
+    "Give the agent of a framework a scripted model"
 )
 
 

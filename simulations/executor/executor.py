@@ -114,6 +114,9 @@ class _JobStage:
     def soon(self, action: Callable[[], None]) -> None:
         self._executor.soon(self._job, action)
 
+    def later(self, seconds: float, action: Callable[[], None]) -> None:
+        self._executor.later_for(self._job, seconds, action)
+
     def check(self) -> None:
         self._executor.agents.check()
 
@@ -336,7 +339,7 @@ class HandlerExecutor:
                     job.skill.function,
                     inputs,
                     leave=partial(self._put_away, job, script),
-                    after=partial(self._later_for, job),
+                    after=partial(self.later_for, job),
                     strict=job.skill.is_strict,
                 )
         variables = copy_context()
@@ -354,7 +357,8 @@ class HandlerExecutor:
             job.context = VirtualContext(local, job.port, job.script, self.agents.clock, functions)
         return job.context
 
-    def _later_for(self, job: Job, seconds: float, action: Callable[[], None]) -> None:
+    def later_for(self, job: Job, seconds: float, action: Callable[[], None]) -> None:
+        """As `later`, in seconds."""
         # Never at once: who asks for the last bit of a second would ask for ever.
         self.later(max(1, math.ceil(seconds * SECOND_NS)), job, action)
 

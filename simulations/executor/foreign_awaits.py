@@ -3,8 +3,12 @@
 While a handler runs, asyncio sees a stand-in loop that rejects every use, such as `asyncio.sleep`,
 sockets and threads, except the tasks of a workflow (`virtual_tasks`). trio and anyio notice by
 themselves that they are not running, and their errors are recognised.
+
+Agent frameworks cannot do without tasks, timers and threads. So an attempt in which a framework has
+used the loop gets virtual timers and lockstep threads (`framework_threads`), but still no I/O.
 """
 
+import asyncio
 import logging
 from asyncio import (
     Future,
@@ -14,15 +18,24 @@ from asyncio import (
     _leave_task,
     _set_running_loop,
     current_task,
+    wrap_future,
 )
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import Context, copy_context
+from functools import cache, partial
+from inspect import currentframe
+from traceback import walk_stack
 from typing import Any, NoReturn, cast
 
+from mesh.agent.workflow.asyncio_tasks import FRAMEWORK_PACKAGES
+from mesh.agent.workflow.step_positions import LANE, STEP
+from mesh.patching import Patch
 from simulations.executor.errors import ForeignAwait, foreign_await
+from simulations.executor.framework_threads import FrameworkThread, divert_anyio_threads
 from simulations.executor.virtual_tasks import CALLBACKS, Callbacks
 
+FRAMEWORKS = FRAMEWORK_PACKAGES - {"mesh", "mcp"}
 _HOMELESS_KINDS = frozenset({"AsyncLibraryNotFoundError", "NoEventLoopError"})
 _HOMELESS_TEXTS = (
     "must be called from async context",
@@ -38,6 +51,7 @@ class RefusingLoop:
 
     def __init__(self, clock: Callable[[], float]) -> None:
         """Takes the virtual clock, in seconds."""
+        _prepare_libraries()
         self._clock = clock
         self._skill = ""
         self._noticed: ForeignAwait | None = None
@@ -59,18 +73,46 @@ class RefusingLoop:
         return False
 
     def call_soon(self, callback: Any, *args: Any, context: Context | None = None) -> object:
-        """Schedules a callback in the workflow to which its context belongs."""
+        """Schedules a callback in the attempt to which its context belongs."""
         variables = copy_context() if context is None else context
-        return self._callbacks(variables, "call_soon").call_soon(callback, args, variables)
+        return self._callbacks(variables, "call_soon").call_later(0, callback, args, variables)
+
+    call_soon_threadsafe = call_soon
+
+    def call_later(
+        self, delay: float, callback: Any, *args: Any, context: Context | None = None
+    ) -> object:
+        """Sets a virtual timer, for a framework."""
+        variables = copy_context() if context is None else context
+        callbacks = self._of_framework(variables, "call_later")
+        if callbacks.is_workflow and not (LANE.get() or STEP.get() or _is_in_framework()):
+            self.__getattr__("call_later")  # A worker would record a workflow's own time limit.
+        return callbacks.call_later(delay, callback, args, variables)
+
+    def call_at(self, when: float, *call: Any, context: Context | None = None) -> object:
+        """As `call_later`, with an instant of the virtual clock."""
+        return self.call_later(when - self.time(), *call, context=context)
+
+    def run_in_executor(self: Any, executor: object, func: Any, *args: Any) -> Future[Any]:
+        """Runs a function in a lockstep thread, for a framework."""
+        callbacks = self._of_framework(copy_context(), "run_in_executor")
+        return wrap_future(FrameworkThread(partial(func, *args), callbacks, self).future, loop=self)
 
     def create_future(self: Any) -> Future[Any]:
-        """Returns a new future, to a workflow."""
+        """Returns a new future, to a workflow or a framework."""
         self._callbacks(copy_context(), "create_future")
         return Future(loop=self)
 
     def create_task(self: Any, coro: Any, **options: Any) -> Task[Any]:
-        """Starts a task, for a workflow."""
-        self._callbacks(copy_context(), "create_task")
+        """Starts a task, for a workflow or a framework."""
+        try:
+            callbacks = self._callbacks(copy_context(), "create_task")
+        except ForeignAwait:
+            coro.close()
+            raise
+        callbacks.has_framework = callbacks.has_framework or _is_in_framework()
+        if (variables := options.get("context")) is not None and CALLBACKS not in variables:
+            variables.run(CALLBACKS.set, callbacks)
         return Task(coro, loop=self, **options)
 
     def get_task_factory(self) -> None:
@@ -81,7 +123,17 @@ class RefusingLoop:
         logging.getLogger("asyncio").error(context["message"], exc_info=context.get("exception"))
 
     def _callbacks(self, variables: Context, use: str) -> Callbacks:
-        return variables.get(CALLBACKS) or self.__getattr__(use)
+        callbacks = variables.get(CALLBACKS)
+        if callbacks is not None and callbacks.is_workflow:
+            return callbacks
+        return self._of_framework(variables, use)
+
+    def _of_framework(self, variables: Context, use: str) -> Callbacks:
+        callbacks = variables.get(CALLBACKS) or CALLBACKS.get()
+        if callbacks is None or not (callbacks.has_framework or _is_in_framework()):
+            self.__getattr__(use)
+        callbacks.has_framework = True
+        return callbacks
 
     def __getattr__(self, name: str) -> NoReturn:
         """Refuses everything else that a loop could do."""
@@ -105,6 +157,21 @@ class RefusingLoop:
             _switch(*before)
         if self._noticed is not None:
             raise self._noticed
+
+
+@cache
+def _prepare_libraries() -> None:
+    divert_anyio_threads(RefusingLoop)
+    # LangGraph makes the running loop its thread's default, which must not outlast the test.
+    Patch(asyncio, "set_event_loop").apply(
+        lambda usual: lambda loop: None if isinstance(loop, RefusingLoop) else usual(loop)
+    )
+
+
+def _is_in_framework() -> bool:
+    """Whether the calling code is an agent framework's, or is called or awaited by one."""
+    modules = (frame.f_globals.get("__name__", "") for frame, _ in walk_stack(currentframe()))
+    return any(module.partition(".")[0] in FRAMEWORKS for module in modules)
 
 
 @contextmanager

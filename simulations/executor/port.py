@@ -27,6 +27,7 @@ from mesh.local.messages import (
 )
 from mesh.runtime.local_server.connection import InsideLink
 from simulations.executor.coroutines import VirtualEvent
+from simulations.executor.framework_threads import FrameworkThread
 from simulations.executor.scripts import ThreadScript
 from simulations.executor.waits import VirtualWaits
 
@@ -91,7 +92,10 @@ class JobPort:
     @property
     def is_on_loop(self) -> bool:
         """Whether the caller is on the simulation's thread, not a synchronous handler's thread."""
-        return self.script is None or threading.current_thread() is self._world_thread
+        thread = threading.current_thread()
+        if isinstance(thread, FrameworkThread):
+            return False
+        return self.script is None or thread is self._world_thread
 
     async def at_most(self, event: Event, seconds: float) -> None:
         """Waits for an event, but for at most `seconds` virtual seconds."""
@@ -103,6 +107,9 @@ class JobPort:
 
     def run_on_loop(self, job: int, function: Callable[[], Coroutine[object, object, T]]) -> T:
         """Runs a coroutine of a plain handler, which waits in its thread."""
+        if isinstance(thread := threading.current_thread(), FrameworkThread):
+            value: T = thread.run_on_loop(function())
+            return value
         if self.script is None:
             raise RuntimeError("a plain inline handler cannot wait for other skills: make it async")
         return self.script.wait_in_thread(function)

@@ -21,14 +21,12 @@ from mesh.agent import Agent, Cancelled, Skill
 from mesh.agent.jobs.children import Event
 from mesh.agent.outcome import Abandoned
 from simulations.executor.coroutines import ENDED, DrivenCoroutine, VirtualEvent
-from simulations.executor.errors import foreign_await
+from simulations.executor.errors import ForeignAwait, foreign_await
 from simulations.executor.foreign_awaits import RefusingLoop, homeless
+from simulations.executor.lockstep_threads import LockstepThread
 from simulations.executor.virtual_tasks import CALLBACKS, Callbacks, DrivenTask
 
 T = TypeVar("T")
-
-UNWINDING_S = 1.0
-"""Real seconds that the thread of a plain handler has to end in when its mesh is closed."""
 
 
 class Stopped(BaseException):
@@ -44,6 +42,9 @@ class Stage(Protocol):
 
     def soon(self, action: Callable[[], None]) -> None:
         """Calls `action` after a short delay, unless the peer is dead by then."""
+
+    def later(self, seconds: float, action: Callable[[], None]) -> None:
+        """Calls `action` after some virtual seconds, unless the attempt is over by then."""
 
     def check(self) -> None:
         """Raises the error that must fail the test, if the last step has produced one."""
@@ -69,13 +70,15 @@ class Script:
         self.value: Any = None
         self.error: BaseException | None = None
         self._coroutines: dict[DrivenCoroutine, DrivenTask] = {}
-        self._callbacks = Callbacks(lambda action: stage.soon(lambda: self._guarded(action)))
-        self._may_start_tasks = skill.is_workflow and agent.loop == "asyncio"
+        self._callbacks = Callbacks(
+            lambda action: stage.soon(lambda: self._guarded(action)), stage.later, skill.is_workflow
+        )
+        self._is_asyncio = skill.is_async and agent.loop == "asyncio"
 
     def spawn(self, coroutine: Coroutine[Any, Any, Any]) -> DrivenCoroutine:
         """Begins a branch of the handler."""
         driven = DrivenCoroutine(coroutine, copy_context(), self._wake)
-        driven.variables.run(CALLBACKS.set, self._callbacks if self._may_start_tasks else None)
+        driven.variables.run(CALLBACKS.set, self._callbacks if self._is_asyncio else None)
         self._coroutines[driven] = DrivenTask(driven)
         driven.wake()
         return driven
@@ -88,9 +91,14 @@ class Script:
 
     def close(self) -> None:
         """Unwinds the handler's unfinished coroutines, once it has ended or the mesh is closed."""
-        self._callbacks.close()
-        while self._coroutines:  # One that unwinds may start another.
-            self._coroutines.popitem()[0].close()
+        with contextlib.ExitStack() as stack:
+            if self._callbacks.has_framework:  # It starts tasks while it cleans up.
+                stack.enter_context(contextlib.suppress(ForeignAwait))
+                stack.enter_context(self._stage.loop.guarding(self.skill.name))
+            self._callbacks.close()
+            while self._coroutines:  # One that unwinds may start another.
+                self._coroutines.popitem()[0].close()
+            self._callbacks.close()
 
     def cancel(self, coroutine: DrivenCoroutine) -> None:
         """Cancels one branch."""
@@ -171,7 +179,7 @@ class Script:
         if coroutine not in self._coroutines:
             return  # It was closed.
         task, loop = self._coroutines[coroutine], self._stage.loop
-        with loop.guarding(self.skill.name, task if self._may_start_tasks else None):
+        with loop.guarding(self.skill.name, task if self._is_asyncio else None):
             trap = coroutine.step()
             if asyncio.isfuture(trap) and isinstance(trap.get_loop(), RefusingLoop):
                 task.wait_for(trap, lambda: self._step(coroutine))
@@ -186,6 +194,8 @@ class Script:
         if trap is ENDED:
             del self._coroutines[coroutine]
             coroutine.ended.set()
+            for callback, variables in task.done_callbacks:
+                self._callbacks.call_later(0, callback, (task,), variables)
             self._coroutine_ended(coroutine)
         elif trap is None:
             coroutine.wake()  # it lets others go first
@@ -226,24 +236,15 @@ class CoroutineScript(Script):
 class ThreadScript(Script):
     """The run of a plain handler that takes a context."""
 
-    _thread: threading.Thread | None = None
+    _thread: LockstepThread | None = None
     """None where the handler is simply called."""
 
     def start(self, function: Callable[[], Any]) -> None:
         """Runs the function until it waits for something, or ends."""
         self._wanted: Coroutine[Any, Any, Any] | None = None
         self._main: DrivenCoroutine | None = None
-        self._abandoned = False
-        self._to_thread = threading.Lock()
-        self._to_world = threading.Lock()
-        self._to_thread.acquire()
-        self._to_world.acquire()
-        run = copy_context().run
-        self._thread = threading.Thread(
-            target=lambda: run(self._run, function), name=self.skill.name, daemon=True
-        )
-        self._thread.start()
-        self._let_it_run(first=True)
+        self._thread = LockstepThread(function, copy_context(), self.skill.name)
+        self._let_it_run()
 
     def wait_in_thread(self, function: Callable[[], Coroutine[Any, Any, T]]) -> T:
         """Runs a coroutine in the simulation, and blocks the handler's thread until it ends.
@@ -253,10 +254,8 @@ class ThreadScript(Script):
         """
         self._wanted = function()
         self.has_waited = True
-        self._to_world.release()
-        self._to_thread.acquire()
-        if self._abandoned:
-            raise Abandoned
+        assert self._thread is not None, "it is the caller"
+        self._thread.pause()
         coroutine = self._main
         assert coroutine is not None, "the world ran what was wanted"
         if isinstance(coroutine.error, Stopped):
@@ -277,29 +276,19 @@ class ThreadScript(Script):
     def close(self) -> None:
         """Unwinds the thread, should it still wait."""
         super().close()
-        if self._thread is not None and self._thread.is_alive():
-            self._abandoned = True
-            self._to_thread.release()
-            self._thread.join(UNWINDING_S)
+        if self._thread is not None:
+            self._thread.close()
 
     def _cancellation(self) -> BaseException:
         return Stopped()
 
-    def _run(self, function: Callable[[], Any]) -> None:
-        self._result: tuple[Any, BaseException | None] = (None, None)
-        try:
-            self._result = (function(), None)
-        except BaseException as error:  # noqa: BLE001  # whatever a handler raises ends its job
-            self._result = (None, error)
-        self._to_world.release()
-
-    def _let_it_run(self, *, first: bool = False) -> None:
-        if not first:
-            self._to_thread.release()
-        self._to_world.acquire()
+    def _let_it_run(self) -> None:
+        assert self._thread is not None, "it has been started"
+        self._thread.resume()
         wanted, self._wanted = self._wanted, None
         if wanted is None:
-            self.end(*self._result)
+            assert self._thread.outcome is not None, "it has ended, if it does not wait"
+            self.end(*self._thread.outcome)
         else:
             self._main = self.spawn(wanted)
             if self.is_stopped:

@@ -1,33 +1,46 @@
-"""Runs the asyncio tasks of a workflow under `LocalMesh`.
+"""Runs the asyncio tasks of a workflow, or of an agent framework, under `LocalMesh`.
 
 Tasks, futures, locks and queues need nothing of their loop but `call_soon`, so asyncio's own
 classes work on a queue of callbacks. Once a workflow has used that queue, all its coroutines go
-through it, first in and first out as on a real loop. Timers, threads and I/O are still refused.
+through it, first in and first out as on a real loop.
 """
 
 import asyncio
+import math
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextvars import Context as Variables
-from contextvars import ContextVar
+from contextvars import ContextVar, copy_context
 from typing import Any
 
 from mesh.agent.workflow.asyncio_tasks import BranchTask
 from simulations.executor.coroutines import DrivenCoroutine, unwind
+from simulations.executor.lockstep_threads import LockstepThread
 
 Action = Callable[[], None]
 
 
 class Callbacks:
-    """The callbacks that one attempt at a workflow has scheduled.
+    """The callbacks that one attempt has scheduled.
 
     Attributes:
         is_used: Whether it has ever scheduled one.
+        is_workflow: Whether its handler is a workflow.
+        has_framework: Whether an agent framework has used the loop.
+        threads: The framework's threads that have begun and not ended.
     """
 
-    def __init__(self, soon: Callable[[Action], None]) -> None:
-        """Takes a function that has an action run as a step of the workflow."""
-        self.is_used = False
+    def __init__(
+        self,
+        soon: Callable[[Action], None],
+        later: Callable[[float, Action], None],
+        is_workflow: bool,
+    ) -> None:
+        """Takes a function that has an action run as a step of the handler, and a timer."""
+        self.is_used = self.has_framework = False
+        self.is_workflow = is_workflow
+        self.threads: dict[LockstepThread, None] = {}
+        self._later = later
         self._soon = soon
         self._is_closed = False
         self._ready: list[Action] = []
@@ -40,18 +53,33 @@ class Callbacks:
             self._soon(self._run_round)
         self._ready.append(action)
 
-    def call_soon(self, callback: Any, args: tuple[Any, ...], variables: Variables) -> Future[None]:
-        """As `asyncio.AbstractEventLoop.call_soon`, and returns what can cancel the call."""
-        if isinstance(task := getattr(callback, "__self__", None), asyncio.Task):
-            self._tasks.setdefault(task, variables)
-            task._log_destroy_pending = False  # type: ignore[attr-defined]  # noqa: SLF001
+    def add_later(self, seconds: float, action: Action) -> None:
+        """Runs an action after some virtual seconds."""
+        if seconds <= 0:
+            self.add(action)
+        elif seconds < math.inf:
+            self._later(seconds, lambda: self.add(action))
+
+    def call_later(
+        self, seconds: float, callback: Any, args: tuple[Any, ...], variables: Variables
+    ) -> Future[None]:
+        """As `asyncio.AbstractEventLoop.call_later`, and returns what can cancel the call."""
+        # The observer of a framework's context gets a task's step as its first argument.
+        for each in (callback, *args[:1]):
+            if isinstance(task := getattr(each, "__self__", None), asyncio.Task):
+                self._tasks.setdefault(task, variables)
+                task._log_destroy_pending = False  # type: ignore[attr-defined]  # noqa: SLF001
         handle: Future[None] = Future()
-        self.add(lambda: None if handle.cancelled() else variables.run(callback, *args))
+        self.add_later(
+            seconds, lambda: None if handle.cancelled() else variables.run(callback, *args)
+        )
         return handle
 
     def close(self) -> None:
-        """Unwinds the tasks that have not ended."""
+        """Unwinds the threads and tasks that have not ended."""
         self._is_closed = True
+        while self.threads:
+            self.threads.popitem()[0].close()
         while self._tasks:
             task, variables = self._tasks.popitem()
             if not task.done():
@@ -76,6 +104,7 @@ class DrivenTask:
         self._coroutine = coroutine
         self._awaited: asyncio.Future[Any] | None = None
         self._cancels = 0
+        self.done_callbacks: list[tuple[Any, Variables]] = []
 
     def wait_for(self, future: asyncio.Future[Any], step: Action) -> None:
         """Has the coroutine take its next step when a future that it has yielded is done."""
@@ -116,6 +145,16 @@ class DrivenTask:
         """As `asyncio.Task.done`."""
         return self._coroutine.ended.happened
 
+    def add_done_callback(self, callback: Any, *, context: Variables | None = None) -> None:
+        """As `asyncio.Task.add_done_callback`."""
+        self.done_callbacks.append((callback, copy_context() if context is None else context))
+
+    def remove_done_callback(self, callback: Any) -> int:
+        """As `asyncio.Task.remove_done_callback`."""
+        before = self.done_callbacks
+        self.done_callbacks = [each for each in before if each[0] != callback]
+        return len(before) - len(self.done_callbacks)
+
     def get_name(self) -> str:
         """As `asyncio.Task.get_name`, which `logging` calls."""
         return "workflow"
@@ -125,6 +164,10 @@ class DrivenTask:
         return asyncio.get_running_loop()
 
     # What anyio's cancel scopes read of a task.
+
+    def get_coro(self) -> object:
+        """As `asyncio.Task.get_coro`."""
+        return self._coroutine.native
 
     @property
     def _must_cancel(self) -> bool:
