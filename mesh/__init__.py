@@ -5,8 +5,11 @@ name is imported on first use (PEP 562), so that a client program does not load 
 a peer does not load the client's.
 """
 
+import sys
 from importlib import import_module
 from typing import TYPE_CHECKING, Any
+
+from mesh.shared_names import BeforeImport
 
 if TYPE_CHECKING:
     from mesh.agent import Agent as Agent
@@ -95,6 +98,8 @@ _HOMES = {
 """The module that defines each public name."""
 
 __all__ = list(_HOMES)
+
+sys.meta_path.insert(0, BeforeImport)
 
 
 def __getattr__(name: str) -> Any:

@@ -3,3 +3,8 @@
 Each subpackage is one protocol, independent of the others; `machine.py` is the
 interface that all of them implement, `effects.py` what they may ask for.
 """
+
+from pkgutil import extend_path
+
+# Python would hide a project's folder of this name. Define nothing here: see `mesh.shared_names`.
+__path__ = extend_path(__path__, __name__)

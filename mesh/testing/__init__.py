@@ -2,11 +2,14 @@
 
 from mesh.agent.replay.comparison import ReplayReport
 from mesh.local.run_history import BadHistory, RunHistory
+from mesh.shared_names import admit_projects_modules
 from mesh.testing.liars import FalseVoter
 from mesh.testing.local_mesh import LocalMesh
 from mesh.testing.replaying import ReplayMismatch, replay
 from simulations.executor.errors import BadRecording, ForeignAwait, NotRecorded, Violation
 from simulations.executor.hosted_agents import LogLine
+
+admit_projects_modules()  # pytest may add the project's folder to the import path only later.
 
 __all__ = [
     "BadHistory",

@@ -16,6 +16,7 @@ from mesh.local.workers.agent_files import (
     root_of,
     split_target,
 )
+from mesh.shared_names import admit_projects_modules
 
 CARDS_FOLDER = "MESH_CARDS_FOLDER"
 """The variable by which a peer tells agent files where the cards of A2A agents are saved."""
@@ -70,6 +71,7 @@ def load_agents(target: str, *, own_process: bool = True) -> list[Agent]:
 def _find_first(folder: Path, own_process: bool) -> None:
     if str(folder) not in sys.path:
         sys.path.insert(0 if own_process else len(sys.path), str(folder))
+    admit_projects_modules()
 
 
 def _load_script(file: Path, own_process: bool) -> ModuleType:
