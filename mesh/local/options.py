@@ -509,6 +509,18 @@ def skill_named(skill: SkillLike) -> tuple[str, str]:
     return declared.name, declared.version
 
 
+def refuse_unnamed(args: tuple[Any, ...]) -> None:
+    """Refuses inputs without a name, which type checkers let through.
+
+    Raises:
+        TypeError: there are some.
+    """
+    if args:
+        raise TypeError(
+            f"inputs must be passed as keyword arguments, but {args[0]!r} is positional"
+        )
+
+
 def reader_of(skill: SkillLike) -> ReadValue | None:
     """What makes of a plain value what the function returns; None for a skill's name.
 

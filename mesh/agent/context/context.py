@@ -9,12 +9,34 @@ methods that only workflows have are in `steps`.
 import contextlib
 import inspect
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import (
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Coroutine,
+    Generator,
+    Iterable,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import AbstractContextManager
 from functools import partial
 from itertools import count
 from threading import get_ident
-from typing import TYPE_CHECKING, Any, Protocol, TypeVar, Unpack
+from typing import (
+    TYPE_CHECKING,
+    Any,
+    Concatenate,
+    Generic,
+    Literal,
+    ParamSpec,
+    Protocol,
+    TypeAlias,
+    TypeVar,
+    Unpack,
+    overload,
+)
 
 import msgspec
 
@@ -29,7 +51,7 @@ from mesh.agent.failures.transient_errors import of_ballot
 from mesh.agent.jobs import confidence
 from mesh.agent.masking.egress import refuse_secrets
 from mesh.agent.masking.redaction import SENSITIVE, SensitiveValues, redactor, using
-from mesh.agent.outcome import Cancelled, Missing, Partial
+from mesh.agent.outcome import Cancelled, Missing, Partial, Result
 from mesh.agent.records.step_records import DONE, NOTE, Noted
 from mesh.agent.workflow.history import Request
 from mesh.agent.workflow.scheduler import Wait
@@ -46,6 +68,7 @@ from mesh.local.options import (
     SkillLike,
     milliseconds,
     reader_of,
+    refuse_unnamed,
     remaining_ms,
 )
 from mesh.local.requests.board_requests import BoardAsked
@@ -57,7 +80,18 @@ if TYPE_CHECKING:
     from mesh.agent.workflow.child_calls import ChildCalls
     from mesh.agent.workflow.step_runner import StepRunner
 
+P = ParamSpec("P")
 T = TypeVar("T")
+
+if TYPE_CHECKING:
+    import typing_extensions
+
+    ValueT = typing_extensions.TypeVar("ValueT", default=Any)
+    WithContext: TypeAlias = Callable[Concatenate["Context", P], T]
+    Rated: TypeAlias = Coroutine[Any, Any, Result[T]] | Result[T]
+    Yields: TypeAlias = AsyncIterator[T] | Iterator[T]
+else:
+    ValueT = TypeVar("ValueT")
 
 SAID_LIMIT = 4096
 """The maximum characters in a log or progress message, and bytes in a log line's fields."""
@@ -81,14 +115,14 @@ class Port(Asking, Protocol):
         """The value of a secret."""
 
 
-class ChildHandle:
+class ChildHandle(Generic[ValueT]):
     """A handle for a child task. Await the handle, or its `result()`, to get the result."""
 
     def __init__(
         self,
         context: "Context",
         child: "Child",
-        result: Callable[[], Awaitable[Any]],
+        result: Callable[[], Awaitable[ValueT]],
         place: str = "",
     ) -> None:
         self._place = place
@@ -101,10 +135,10 @@ class ChildHandle:
         """The child's task id."""
         return self._child.id
 
-    def __await__(self) -> Any:
+    def __await__(self) -> Generator[Any, None, ValueT]:
         return self.result().__await__()
 
-    async def result(self) -> Any:
+    async def result(self) -> ValueT:
         """Waits for the child task to end and returns its result.
 
         Raises:
@@ -336,13 +370,61 @@ class Context(Publishing):
             )
         return self._with_options(self._options.changed(changes))
 
-    async def call(self, skill: SkillLike, /, **inputs: Any) -> Any:
+    if TYPE_CHECKING:
+
+        @overload
+        async def call(
+            self, skill: WithContext[P, Rated[T]], /, *args: P.args, **inputs: P.kwargs
+        ) -> T: ...
+
+        @overload
+        async def call(
+            self,
+            skill: WithContext[P, Coroutine[Any, Any, T]],
+            /,
+            *args: P.args,
+            **inputs: P.kwargs,
+        ) -> T: ...
+
+        @overload
+        async def call(
+            self, skill: WithContext[P, Yields[T]], /, *args: P.args, **inputs: P.kwargs
+        ) -> list[T]: ...
+
+        @overload
+        async def call(
+            self, skill: WithContext[P, T], /, *args: P.args, **inputs: P.kwargs
+        ) -> T: ...
+
+        @overload
+        async def call(
+            self, skill: Callable[P, Rated[T]], /, *args: P.args, **inputs: P.kwargs
+        ) -> T: ...
+
+        @overload
+        async def call(
+            self, skill: Callable[P, Coroutine[Any, Any, T]], /, *args: P.args, **inputs: P.kwargs
+        ) -> T: ...
+
+        @overload
+        async def call(
+            self, skill: Callable[P, Yields[T]], /, *args: P.args, **inputs: P.kwargs
+        ) -> list[T]: ...
+
+        @overload
+        async def call(self, skill: Callable[P, T], /, *args: P.args, **inputs: P.kwargs) -> T: ...
+
+        @overload
+        async def call(self, skill: str, /, **inputs: Any) -> Any: ...
+
+    async def call(self, skill: SkillLike, /, *args: Any, **inputs: Any) -> Any:
         """Calls a skill anywhere in the mesh, as a child task, and returns its result.
 
         Raises:
             TaskFailed: The child ended without a result.
             Refused: The child was not accepted.
         """
+        refuse_unnamed(args)
         if self._step_runner is None:
             children = await self._submit(skill, [inputs])
             return self._returned(await self.wait_for(children), children)
@@ -351,11 +433,27 @@ class Context(Publishing):
             await calls.run()
         return self._returned(self._values_of(calls, skill), calls.children)
 
-    async def consult(self, skill: SkillLike, /, **inputs: Any) -> Answer:
+    if TYPE_CHECKING:
+
+        @overload
+        async def consult(
+            self, skill: WithContext[P, Any], /, *args: P.args, **inputs: P.kwargs
+        ) -> Answer: ...
+
+        @overload
+        async def consult(
+            self, skill: Callable[P, Any], /, *args: P.args, **inputs: P.kwargs
+        ) -> Answer: ...
+
+        @overload
+        async def consult(self, skill: str, /, **inputs: Any) -> Answer: ...
+
+    async def consult(self, skill: SkillLike, /, *args: Any, **inputs: Any) -> Answer:
         """Calls a skill like `call`, and returns an `Answer` with its name and its confidence.
 
         A skill states its confidence by returning a `Result` or an `Answer`. Otherwise it is 1.
         """
+        refuse_unnamed(args)
         require_confidence(self, "ctx.consult")
         return await consult(self, skill, inputs)
 
@@ -415,8 +513,58 @@ class Context(Publishing):
         """
         return await combine(self, answers, how)
 
-    async def submit(self, skill: SkillLike, /, **inputs: Any) -> ChildHandle:
+    if TYPE_CHECKING:
+
+        @overload
+        async def submit(
+            self, skill: WithContext[P, Rated[T]], /, *args: P.args, **inputs: P.kwargs
+        ) -> ChildHandle[T]: ...
+
+        @overload
+        async def submit(
+            self,
+            skill: WithContext[P, Coroutine[Any, Any, T]],
+            /,
+            *args: P.args,
+            **inputs: P.kwargs,
+        ) -> ChildHandle[T]: ...
+
+        @overload
+        async def submit(
+            self, skill: WithContext[P, Yields[T]], /, *args: P.args, **inputs: P.kwargs
+        ) -> ChildHandle[list[T]]: ...
+
+        @overload
+        async def submit(
+            self, skill: WithContext[P, T], /, *args: P.args, **inputs: P.kwargs
+        ) -> ChildHandle[T]: ...
+
+        @overload
+        async def submit(
+            self, skill: Callable[P, Rated[T]], /, *args: P.args, **inputs: P.kwargs
+        ) -> ChildHandle[T]: ...
+
+        @overload
+        async def submit(
+            self, skill: Callable[P, Coroutine[Any, Any, T]], /, *args: P.args, **inputs: P.kwargs
+        ) -> ChildHandle[T]: ...
+
+        @overload
+        async def submit(
+            self, skill: Callable[P, Yields[T]], /, *args: P.args, **inputs: P.kwargs
+        ) -> ChildHandle[list[T]]: ...
+
+        @overload
+        async def submit(
+            self, skill: Callable[P, T], /, *args: P.args, **inputs: P.kwargs
+        ) -> ChildHandle[T]: ...
+
+        @overload
+        async def submit(self, skill: str, /, **inputs: Any) -> ChildHandle[Any]: ...
+
+    async def submit(self, skill: SkillLike, /, *args: Any, **inputs: Any) -> ChildHandle[Any]:
         """Submits a child task without waiting for it. Await the returned handle for its result."""
+        refuse_unnamed(args)
         if self._step_runner is None:
             (child,) = await self._submit(skill, [inputs], is_one_way=True)
             return ChildHandle(self, child, partial(self._result_of, child))
@@ -428,7 +576,22 @@ class Context(Publishing):
 
         return ChildHandle(self, calls.children[0], result, calls.places[0])
 
-    async def stream(self, skill: SkillLike, /, **inputs: Any) -> AsyncIterator[Any]:
+    if TYPE_CHECKING:
+
+        @overload
+        def stream(
+            self, skill: WithContext[P, Any], /, *args: P.args, **inputs: P.kwargs
+        ) -> AsyncIterator[Any]: ...
+
+        @overload
+        def stream(
+            self, skill: Callable[P, Any], /, *args: P.args, **inputs: P.kwargs
+        ) -> AsyncIterator[Any]: ...
+
+        @overload
+        def stream(self, skill: str, /, **inputs: Any) -> AsyncIterator[Any]: ...
+
+    async def stream(self, skill: SkillLike, /, *args: Any, **inputs: Any) -> AsyncIterator[Any]:
         """Calls a skill whose handler is a generator, and yields its values as they arrive.
 
         If the child's stream starts again, for example after a crash, a `Restart` marker is
@@ -438,6 +601,7 @@ class Context(Publishing):
         Raises:
             TaskFailed: The child ended without a result.
         """
+        refuse_unnamed(args)
         calls = None if self._step_runner is None else await self._started(skill, inputs)
         (child,) = await self._submit(skill, [inputs]) if calls is None else calls.children
         reader, child.read = StreamReader(child.id, reader_of(skill)), None
@@ -464,6 +628,58 @@ class Context(Publishing):
             result = _raised(self._values_of(calls, ""))[0]
         for part in reader.end(result):
             yield part
+
+    if TYPE_CHECKING:
+
+        @overload
+        async def map(
+            self,
+            skill: Callable[..., Rated[T]],
+            inputs: Iterable[Mapping[str, Any]],
+            *,
+            return_exceptions: Literal[False] = False,
+            fail_fast: bool = False,
+        ) -> list[T]: ...
+
+        @overload
+        async def map(
+            self,
+            skill: Callable[..., Coroutine[Any, Any, T]],
+            inputs: Iterable[Mapping[str, Any]],
+            *,
+            return_exceptions: Literal[False] = False,
+            fail_fast: bool = False,
+        ) -> list[T]: ...
+
+        @overload
+        async def map(
+            self,
+            skill: Callable[..., Yields[T]],
+            inputs: Iterable[Mapping[str, Any]],
+            *,
+            return_exceptions: Literal[False] = False,
+            fail_fast: bool = False,
+        ) -> list[list[T]]: ...
+
+        @overload
+        async def map(
+            self,
+            skill: Callable[..., T],
+            inputs: Iterable[Mapping[str, Any]],
+            *,
+            return_exceptions: Literal[False] = False,
+            fail_fast: bool = False,
+        ) -> list[T]: ...
+
+        @overload
+        async def map(
+            self,
+            skill: SkillLike,
+            inputs: Iterable[Mapping[str, Any]],
+            *,
+            return_exceptions: bool = False,
+            fail_fast: bool = False,
+        ) -> list[Any]: ...
 
     async def map(
         self,
@@ -615,7 +831,54 @@ class Context(Publishing):
             await self._run_all([partial(run, branch) for branch in branches], stop)
             await parking.regain()
 
-    def call_sync(self, skill: SkillLike, /, **inputs: Any) -> Any:
+    if TYPE_CHECKING:
+
+        @overload
+        def call_sync(
+            self, skill: WithContext[P, Rated[T]], /, *args: P.args, **inputs: P.kwargs
+        ) -> T: ...
+
+        @overload
+        def call_sync(
+            self,
+            skill: WithContext[P, Coroutine[Any, Any, T]],
+            /,
+            *args: P.args,
+            **inputs: P.kwargs,
+        ) -> T: ...
+
+        @overload
+        def call_sync(
+            self, skill: WithContext[P, Yields[T]], /, *args: P.args, **inputs: P.kwargs
+        ) -> list[T]: ...
+
+        @overload
+        def call_sync(
+            self, skill: WithContext[P, T], /, *args: P.args, **inputs: P.kwargs
+        ) -> T: ...
+
+        @overload
+        def call_sync(
+            self, skill: Callable[P, Rated[T]], /, *args: P.args, **inputs: P.kwargs
+        ) -> T: ...
+
+        @overload
+        def call_sync(
+            self, skill: Callable[P, Coroutine[Any, Any, T]], /, *args: P.args, **inputs: P.kwargs
+        ) -> T: ...
+
+        @overload
+        def call_sync(
+            self, skill: Callable[P, Yields[T]], /, *args: P.args, **inputs: P.kwargs
+        ) -> list[T]: ...
+
+        @overload
+        def call_sync(self, skill: Callable[P, T], /, *args: P.args, **inputs: P.kwargs) -> T: ...
+
+        @overload
+        def call_sync(self, skill: str, /, **inputs: Any) -> Any: ...
+
+    def call_sync(self, skill: SkillLike, /, *args: Any, **inputs: Any) -> Any:
         """Calls a skill as a child task and blocks until it can return the result.
 
         This is the version of `call` for synchronous handlers.
@@ -624,7 +887,60 @@ class Context(Publishing):
             TaskFailed: The child ended without a result.
             Cancelled: This attempt was stopped while it waited.
         """
+        refuse_unnamed(args)
         return self._blocking(lambda: self.call(skill, **inputs))
+
+    if TYPE_CHECKING:
+
+        @overload
+        def map_sync(
+            self,
+            skill: Callable[..., Rated[T]],
+            inputs: Iterable[Mapping[str, Any]],
+            *,
+            return_exceptions: Literal[False] = False,
+            fail_fast: bool = False,
+        ) -> list[T]: ...
+
+        @overload
+        def map_sync(
+            self,
+            skill: Callable[..., Coroutine[Any, Any, T]],
+            inputs: Iterable[Mapping[str, Any]],
+            *,
+            return_exceptions: Literal[False] = False,
+            fail_fast: bool = False,
+        ) -> list[T]: ...
+
+        @overload
+        def map_sync(
+            self,
+            skill: Callable[..., Yields[T]],
+            inputs: Iterable[Mapping[str, Any]],
+            *,
+            return_exceptions: Literal[False] = False,
+            fail_fast: bool = False,
+        ) -> list[list[T]]: ...
+
+        @overload
+        def map_sync(
+            self,
+            skill: Callable[..., T],
+            inputs: Iterable[Mapping[str, Any]],
+            *,
+            return_exceptions: Literal[False] = False,
+            fail_fast: bool = False,
+        ) -> list[T]: ...
+
+        @overload
+        def map_sync(
+            self,
+            skill: SkillLike,
+            inputs: Iterable[Mapping[str, Any]],
+            *,
+            return_exceptions: bool = False,
+            fail_fast: bool = False,
+        ) -> list[Any]: ...
 
     def map_sync(
         self,

@@ -56,7 +56,7 @@ from mesh.local.grants import Grant
 from mesh.local.ipc.codec import encode_arguments
 from mesh.local.ipc.value_encoding import decode_answer, encode_inputs
 from mesh.local.messages import Ask, Cancel, LocalMessage, Ping, SettledTask
-from mesh.local.options import Backoff, Options, SkillLike, skill_named, typed
+from mesh.local.options import Backoff, Options, SkillLike, refuse_unnamed, skill_named, typed
 from mesh.local.requests import chain_trace
 from mesh.local.requests.actor_pages import ActorPage, page_wanted
 from mesh.local.requests.chain_trace import ChainTrace
@@ -423,7 +423,7 @@ class Calls(TopicCalls, QueueCalls):
                 ``OutcomeUnknown`` may the task have been accepted anyway.
             NoPeer: No peer of the mesh can be reached any more.
         """
-        _refuse_unnamed(args)
+        refuse_unnamed(args)
         carrier = self._transport.usable()
         entry = self._entry(carrier.core, skill, inputs, awaited=True)
         submit_and_wait(carrier, entry)
@@ -508,7 +508,7 @@ class Calls(TopicCalls, QueueCalls):
                 error's ``outcome_unknown``.
             NoPeer: No peer of the mesh can be reached any more.
         """
-        _refuse_unnamed(args)
+        refuse_unnamed(args)
         carrier = self._transport.usable()
         entry = self._entry(carrier.core, skill, inputs)
         entry.order.may_detach = True
@@ -1720,15 +1720,3 @@ class Calls(TopicCalls, QueueCalls):
             carrier.note(partial(carrier.core.drop, question))
             return None
         return decode_answer(question.answer.value)
-
-
-def _refuse_unnamed(args: tuple[Any, ...]) -> None:
-    """Refuses inputs without a name, which type checkers let through.
-
-    Raises:
-        TypeError: there are some.
-    """
-    if args:
-        raise TypeError(
-            f"inputs must be passed as keyword arguments, but {args[0]!r} is positional"
-        )

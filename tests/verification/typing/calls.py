@@ -6,6 +6,7 @@ from typing import Any, assert_type
 import msgspec
 
 from mesh import Agent, AsyncClient, Client, Context, Result
+from mesh.agent import Answer, ChildHandle
 from mesh.client import Handle, Refused, TaskFailed
 from mesh.client.async_client import AsyncHandle
 
@@ -61,6 +62,40 @@ async def reads(ctx: Context, query: str) -> int:
     assert_type(await ctx.ask("Well?", type=bool), bool)
     assert_type(await ctx.ask("Well?", options=["yes"]), Any)
     return 1
+
+
+@agent.skill
+async def spell(ctx: Context, text: str) -> AsyncIterator[str]:
+    yield text
+
+
+@agent.workflow
+async def of_a_context(ctx: Context) -> None:
+    assert_type(await ctx.call(retrieve, query="tides"), list[Passage])
+    assert_type(await ctx.options(retries=0).call(length, text=""), int)
+    assert_type(await ctx.call(guess), float)
+    assert_type(await ctx.call(certain, text=""), bytes)
+    assert_type(await ctx.call(spell, text=""), list[str])
+    assert_type(await ctx.call(of_a_context), None)
+    assert_type(await ctx.call("length@1", anything=1), Any)
+    assert_type(ctx.call_sync(reads, query=""), int)
+    assert_type(await (await ctx.submit(guess)), float)
+    assert_type(await (await ctx.submit(length, text="")).result(), int)
+    assert_type(await ctx.submit("length"), ChildHandle)
+    assert_type(await ctx.consult(guess), Answer)
+    assert_type(ctx.stream(spell, text=""), AsyncIterator[Any])
+    assert_type(await ctx.map(certain, [{"text": ""}], fail_fast=True), list[bytes])
+    assert_type(ctx.map_sync(reads, [{"query": ""}]), list[int])
+    assert_type(await ctx.map(length, [{"text": ""}], return_exceptions=True), list[Any])
+
+
+async def mistakes_in_a_handler(ctx: Context) -> None:
+    """Strict mode reports an ignored error that does not occur."""
+    await ctx.call(length, test="")  # type: ignore[call-overload]
+    ctx.call_sync(length, text=3)  # type: ignore[call-overload]
+    await ctx.submit(retrieve, limit=3)  # type: ignore[call-overload]
+    await ctx.consult(certain)  # type: ignore[call-overload]
+    ctx.stream(spell, text=3)  # type: ignore[call-overload]
 
 
 async def of_an_async_client(client: AsyncClient) -> None:
