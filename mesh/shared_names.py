@@ -99,7 +99,7 @@ def _ours(name: str) -> ModuleSpec:
 def _projects_path() -> list[str]:
     """Return the import path without any installation of ours."""
     ours = os.path.join("protocols", "raft", "__init__.py"), os.path.join("mesh", "py.typed")
-    folders = [os.path.abspath(each) for each in sys.path if isinstance(each, str)]
+    folders = [os.path.abspath(str(each)) for each in sys.path]
     return [it for it in folders if not all(os.path.exists(os.path.join(it, at)) for at in ours)]
 
 

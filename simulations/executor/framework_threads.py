@@ -72,6 +72,8 @@ class FrameworkThread(LockstepThread):
 
     @contextmanager
     def _intercepting(self) -> Iterator[None]:
+        is_starting = False
+
         def choose(usual: Function, ours: Function) -> Function:
             def call(*args: Any, **options: Any) -> Any:
                 is_ours = threading.get_ident() == self.ident and not is_starting
@@ -88,7 +90,6 @@ class FrameworkThread(LockstepThread):
             finally:
                 is_starting = False
 
-        is_starting = False
         replaced: dict[tuple[type, str], Function] = {
             (threading.Condition, "wait"): self._wait,
             (threading.Thread, "start"): start,
