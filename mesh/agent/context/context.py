@@ -84,14 +84,9 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 if TYPE_CHECKING:
-    import typing_extensions
-
-    ValueT = typing_extensions.TypeVar("ValueT", default=Any)
     WithContext: TypeAlias = Callable[Concatenate["Context", P], T]
     Rated: TypeAlias = Coroutine[Any, Any, Result[T]] | Result[T]
     Yields: TypeAlias = AsyncIterator[T] | Iterator[T]
-else:
-    ValueT = TypeVar("ValueT")
 
 SAID_LIMIT = 4096
 """The maximum characters in a log or progress message, and bytes in a log line's fields."""
@@ -115,14 +110,14 @@ class Port(Asking, Protocol):
         """The value of a secret."""
 
 
-class ChildHandle(Generic[ValueT]):
+class ChildHandle(Generic[T]):
     """A handle for a child task. Await the handle, or its `result()`, to get the result."""
 
     def __init__(
         self,
         context: "Context",
         child: "Child",
-        result: Callable[[], Awaitable[ValueT]],
+        result: Callable[[], Awaitable[T]],
         place: str = "",
     ) -> None:
         self._place = place
@@ -135,10 +130,10 @@ class ChildHandle(Generic[ValueT]):
         """The child's task id."""
         return self._child.id
 
-    def __await__(self) -> Generator[Any, None, ValueT]:
+    def __await__(self) -> Generator[Any, None, T]:
         return self.result().__await__()
 
-    async def result(self) -> ValueT:
+    async def result(self) -> T:
         """Waits for the child task to end and returns its result.
 
         Raises:
