@@ -402,7 +402,8 @@ class Worker:
                 self._welcomed(message)
             case Goodbye():
                 self._drain()
-            case Pong() if message.request == LEFT:
+            case Pong() if self.is_embedded and message.request == LEFT:
+                # Any other worker may see the answers to its supervisor's pings.
                 self._give_back(list(self._runner_of), hand_over=True)
                 self._drain()
             case _:
