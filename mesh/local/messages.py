@@ -624,12 +624,16 @@ class Part(LocalMessage, frozen=True, tag="part"):
 
 
 class Log(LocalMessage, frozen=True, tag="log"):
-    """A log line of a job. `fields` is an encoded map."""
+    """A log line of a job. `fields` is an encoded map.
+
+    One that `is_span` describes work that has just ended, and becomes an ``agent.span`` event.
+    """
 
     job: int
     level: str
     text: str
     fields: msgspec.Raw = NIL
+    is_span: bool = False
 
 
 class Keep(LocalMessage, frozen=True, tag="keep"):

@@ -8,7 +8,9 @@ from typing import Any, Generic, TypeVar
 import msgspec
 
 from mesh.agent import Context, RetryAfter
+from mesh.agent.context.observing import Observation
 from mesh.local.options import Backoff
+from mesh.local.values.step_summaries import MODEL
 from mesh.models.answers import WHOLE, Answer
 from mesh.models.bounds import answer_bound, prompt_bound
 from mesh.models.errors import ModelFailed, ModelRefused
@@ -94,6 +96,7 @@ class Exchange:
         self._body, self.context, self._lengths = body, context, lengths
         self.reply: Reply[str] | None = None
         self._structure, self._retries, self._failures = structure, retries, 0
+        self._has_prices = prices is not None
         self._usd_in, self._usd_out = (price / 1e6 for price in prices or (0, 0))
         budget = context.budget if context else {}
         if "usd" in budget and prices is None:
@@ -133,6 +136,18 @@ class Exchange:
         here, so the whole reservation is charged.
         """
         answer = self._answer = Answer()
+        # The conventions name a provider after the API that the client speaks.
+        seen = Observation(MODEL, self._body["model"], lambda: self._body["messages"], "openai")
+        seen.answer = lambda: {"role": "assistant", "content": "".join(answer.parts)}
+        with seen.running(), self._settling(answer):
+            yield
+            seen.finished(answer.finish)
+            if answer.counts:
+                usd = self._priced(*answer.counts).usd if self._has_prices else None
+                seen.used(*answer.counts, usd)
+
+    @contextlib.contextmanager
+    def _settling(self, answer: Answer) -> Iterator[None]:
         try:
             yield
         except Failure as failure:

@@ -59,6 +59,11 @@ PUBLIC = {
         "more prices.",
     ),
     "agent.log": Described("task attempt level text fields", "A handler has logged a line."),
+    "agent.span": Described(
+        "task attempt level text fields",
+        "A handler's request to a model, or its call of a tool, has ended. `text` is the name of "
+        "its span, and `fields` has `traceparent`, `tracestate`, `elapsed_us` and `attributes`.",
+    ),
     "auction.lot-cleared": Described(
         "lot skill version units awarded bids trace",
         "An auction has ended. The event lists every bid.",

@@ -30,7 +30,7 @@ WARNINGS = frozenset(
 DETAILS = frozenset(
     {
         "auction.slots-granted", "auction.slots-won", "tasks.attempts-ran",
-        "tasks.attempts-started", "tasks.progressed",
+        "tasks.attempts-started", "tasks.progressed", "agent.span",
     }
 )  # fmt: skip
 LEVELS = ("debug", "info", "warning", "error", "critical")

@@ -8,25 +8,28 @@ A task has these spans::
       auction            the auction that assigned its first attempt
       attempt <n>        from sending the attempt to its result
         run <skill>      from the peer that ran the attempt
+          chat <model>, execute_tool <name>    from its handler, with ``gen_ai`` attributes
 
 A task that a handler submitted is a child of the span of that handler's run.
 """
 
 import re
 from collections import OrderedDict
-from typing import Any, Literal
+from collections.abc import Mapping
+from typing import Annotated, Any, Literal
 
 import msgspec
 
 from mesh.telemetry.measures import Gauge
 from mesh.telemetry.reading import LoggedEvent
 from mesh.telemetry.stories import MICROS, AttemptStory, TaskStory
-from protocols.trace_context import run_span, span_id
+from protocols.trace_context import carried, continued, is_sampled, run_span, span_id
 
 LOTS_TOLD_LIMIT = 10_000
 TRACE = re.compile(r"(?!0{32})[0-9a-f]{32}")
 SPAN = re.compile(r"(?!0{16})[0-9a-f]{16}")
 Kind = Literal["internal", "client", "server"]
+Attribute = str | Annotated[int, msgspec.Meta(ge=0, le=2**53)] | float | tuple[str, ...]
 
 
 class Span(msgspec.Struct, frozen=True):
@@ -54,9 +57,18 @@ class Span(msgspec.Struct, frozen=True):
     peer: str
     start_us: int
     end_us: int
-    attributes: dict[str, str | int]
+    attributes: Mapping[str, Attribute]
     error: str = ""
     tracestate: str = ""
+
+
+class _Reported(msgspec.Struct):
+    """The fields of an ``agent.span`` event."""
+
+    traceparent: str
+    elapsed_us: Annotated[int, msgspec.Meta(ge=0, le=2**48)]
+    tracestate: str = ""
+    attributes: dict[str, Attribute] = {}
 
 
 class Spans:
@@ -71,6 +83,8 @@ class Spans:
         if entry.event["event"] == "tasks.attempts-ran":
             self._gauge.take(entry)
             return _runs(entry)
+        if entry.event["event"] == "agent.span":
+            return _of_handler(entry)
         spans: list[Span] = []
         for story in self._gauge.take(entry):
             if TRACE.fullmatch(story.trace) and story.is_sampled:
@@ -142,6 +156,26 @@ def _of_attempt(story: TaskStory, attempt: AttemptStory, parent: str) -> Span:
         max(attempt.sent_us, attempt.ended_us or story.settled_us), attributes, failed,
         story.tracestate,
     )  # fmt: skip
+
+
+def _of_handler(entry: LoggedEvent) -> list[Span]:
+    event, end = entry.event, round(entry.time * MICROS)
+    try:
+        told = msgspec.convert(event["fields"], _Reported)
+        task, attempt, name = event["task"], event["attempt"], str(event["text"])
+    except (KeyError, msgspec.ValidationError):
+        return []
+    if not (context := continued(told.traceparent)) or not is_sampled(context):
+        return []
+    kind: Kind = "client" if "gen_ai.request.model" in told.attributes else "internal"
+    return [
+        Span(
+            context[3:35], span_id("handler", task, attempt, end, name, told.elapsed_us),
+            run_span(task, attempt), name, kind, entry.writer, end - told.elapsed_us, end,
+            {**told.attributes, "mesh.task": task, "mesh.attempt": attempt},
+            str(told.attributes.get("error.type", "")), carried(told.tracestate),
+        )
+    ]  # fmt: skip
 
 
 def _runs(entry: LoggedEvent) -> list[Span]:

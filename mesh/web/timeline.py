@@ -3,15 +3,19 @@
 A task's stretches are those of `mesh why`. While a call, a question or a sleep of its own is open
 it counts as waiting. The critical path is followed backwards from a task's end: the call or step
 that ended last, then the one that ended last before this one began.
+
+The steps of a framework's run stand below its agents, nodes and tools, as their annotations say.
 """
 
 import bisect
 import math
+import re
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Any
 
 import msgspec
 
+from mesh.local.values.step_summaries import MODEL, lane_id
 from mesh.telemetry import costs
 from mesh.telemetry.step_titles import NOUNS, state_of, title_of
 from mesh.telemetry.stories import MICROS, TaskStory, from_view
@@ -40,6 +44,9 @@ TICK_STEPS_MS = (
     *(days * 86_400_000 for days in (1, 2, 5, 10, 20, 50, 100, 1000)),
 )  # fmt: skip
 """The round distances between two ticks of the axis."""
+GROUP = "#group"
+"""Stands for the place of an agent or a graph, which is no step."""
+_OPERATION = re.compile(r"(.*)#op([0-9]{1,4})", re.DOTALL)
 Span = tuple[float, float]
 
 
@@ -55,7 +62,10 @@ class Stretch(msgspec.Struct):
 
 
 class Lane(msgspec.Struct):
-    """A task, or one of its steps."""
+    """A task, one of its steps, or the `kind` of operation or agent that an annotation names.
+
+    Its `tokens` and `usd` include those of the lanes below it in the same task.
+    """
 
     key: str
     task: str
@@ -67,6 +77,9 @@ class Lane(msgspec.Struct):
     below: list["Lane"] = []
     peers: list[str] = []
     is_critical: bool = False
+    kind: str = ""
+    tokens: int = 0
+    usd: float = 0
 
     def spent(self, *kinds: str) -> float:
         """Seconds in stretches of these kinds."""
@@ -80,7 +93,12 @@ class Lane(msgspec.Struct):
 
 
 def tree_of(
-    top: str, tasks: Mapping[str, Mapping[str, Any]], logged: Mapping[str, TaskStory], now: float
+    top: str,
+    tasks: Mapping[str, Mapping[str, Any]],
+    logged: Mapping[str, TaskStory],
+    now: float,
+    *,
+    with_internal: bool = False,
 ) -> Lane:
     """The lanes of a run, from its `tasks` as `mesh why` has them and what their peers logged."""
     children: dict[str, list[str]] = {}
@@ -102,12 +120,110 @@ def tree_of(
         waits = [it for it in steps if it.stretches[0].kind == WAITING and it.key not in timeouts]
         awaited = _union((each.begin, each.end) for each in (*lane.below, *waits))
         lane.stretches = _joined(_stretches(from_view(task, logged.get(key)), end, awaited))
-        lane.below = sorted((*lane.below, *steps), key=lambda each: (each.begin, each.key))
+        _Nesting(task, lane).arrange(steps, with_internal=with_internal)
         return lane
 
     root = lane_of(top, 0)
     _mark_critical(root)
     return root
+
+
+class _Nesting:
+    """Puts the steps and the children of one task below the agents, nodes and tools around them."""
+
+    def __init__(self, task: Mapping[str, Any], top: Lane) -> None:
+        self._task, self._top = task, top
+        self._groups: dict[tuple[str, ...], Lane] = {}
+        self._by_id: dict[int, list[Lane]] = {}
+        self._offsets: dict[int, float] = {}
+        """What turns each attempt's clock into the leader's, by the step that arrived soonest."""
+        for step in task["journal"]:
+            for operation in step.get("operations", ()):
+                clock, reading = operation["clock"]
+                offset = operation["begun"] - reading
+                self._offsets[clock] = min(offset, self._offsets.get(clock, offset))
+
+    def arrange(self, steps: list[Lane], *, with_internal: bool) -> None:
+        lanes, self._top.below = {it.key: it for it in (*self._top.below, *steps)}, []
+        journal = self._task["journal"]
+        for step in journal:
+            if "scope" in step and (lane := lanes.pop(_key(self._task, step), None)):
+                self._add_annotated(step, lane, with_internal=with_internal)
+        for step in journal:
+            if lane := lanes.pop(step.get("task") or _key(self._task, step), None):
+                self._around(step["place"], lane.begin).below.append(lane)
+        self._top.below += lanes.values()
+        self._complete(self._top)
+
+    def _add_annotated(self, step: Mapping[str, Any], lane: Lane, *, with_internal: bool) -> None:
+        own = [each for each in step["operations"] if each["own"]]
+        is_explained = lane.state == "done" or (lane.state == "failed" and own and own[-1]["error"])
+        # The step of `Model.ask` has that name, and is nothing but its request.
+        is_covered = step["label"] == MODEL and own
+        is_shown = with_internal or not (is_explained and (step["internal"] or is_covered))
+        if is_shown:
+            self._group(step["scope"], lane.begin).below.append(lane)
+        for number, operation in enumerate(step["operations"]):
+            clock, reading = operation["clock"]
+            # What a fork has inherited took none of its time.
+            at = reading + self._offsets[clock]
+            begin, end = (max(self._top.begin, it) for it in (at, at + operation["seconds"]))
+            shown = self._group(operation["scope"], begin)
+            if operation["kind"] == MODEL or shown is self._top:
+                above = lane if is_shown and not step["internal"] else shown
+                shown = Lane("", lane.task, operation["name"], "", begin, end, kind=MODEL)
+                above.below.append(shown)
+            error = operation["error"]
+            shown.key, shown.state = f"{lane.key}#op{number}", "failed" if error else "done"
+            shown.tokens = (operation["input_tokens"] or 0) + (operation["output_tokens"] or 0)
+            shown.usd = operation["usd"] or 0
+            kind = FAILED if error else WORKING
+            shown.stretches.append(Stretch(begin, end, kind, error or shown.kind))
+
+    def _group(self, scope: Sequence[Mapping[str, Any]], begin: float) -> Lane:
+        lane, path = self._top, tuple[str, ...]()
+        for each in scope:
+            path = (*path, f"{each['id']} {each['name']}")
+            if path not in self._groups:
+                key = lane_key(lane.task, f"{GROUP}{lane_id(repr(path))}")
+                new = Lane(key, lane.task, each["name"], "", begin, begin, kind=each["kind"])
+                lane.below.append(self._groups.setdefault(path, new))
+                self._by_id.setdefault(each["id"], []).append(new)
+            lane = self._groups[path]
+        return lane
+
+    def _around(self, place: str, begin: float) -> Lane:
+        """Returns the innermost group of a step without an annotation, such as a question."""
+        while self._by_id and (place := place.rpartition(".")[0]):
+            if groups := self._by_id.get(lane_id(f"{place}.")):  # Handoffs make several.
+                return next((it for it in reversed(groups) if it.begin <= begin), groups[0])
+        return self._top
+
+    def _complete(self, lane: Lane) -> None:
+        for each in lane.below:
+            if each.task == lane.task:
+                self._complete(each)
+                lane.tokens, lane.usd = lane.tokens + each.tokens, lane.usd + each.usd
+        lane.below.sort(key=lambda each: (each.begin, each.key))
+        if not lane.kind:
+            return
+        inside = [stretch for each in lane.below for stretch in each.stretches]
+        spans = [(it.begin, it.end) for it in lane.stretches]
+        spans += [(it.begin, it.end) for it in lane.below]
+        lane.begin, lane.end = min(spans)[0], max(end for _, end in spans)
+        if not lane.stretches:
+            lane.state = max(lane.below, key=lambda each: each.end).state
+            at = lane.begin
+            for first, last in _union((it.begin, it.end) for it in inside if it.kind != WAITING):
+                lane.stretches += [Stretch(at, first, WAITING, WAITING)]
+                lane.stretches += [Stretch(first, at := last, WORKING, lane.kind)]
+            lane.stretches = _joined([*lane.stretches, Stretch(at, lane.end, WAITING, WAITING)])
+
+
+def operation_at(place: str) -> tuple[str, int | None]:
+    """Splits the place in a lane's key into that of a step, and the number of its operation."""
+    found = _OPERATION.fullmatch(place)
+    return (found[1], int(found[2])) if found else (place, None)
 
 
 def _steps(task: Mapping[str, Any], end: float) -> Iterator[Lane]:

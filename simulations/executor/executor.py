@@ -509,7 +509,7 @@ class HandlerExecutor:
                     fraction = round(message.fraction * 1_000_000)
                     said = JobProgress(*job.key, fraction, message.text[:TEXT_LIMIT])
                     self.later(SOCKET_NS, job, lambda: self._tell(said))
-            case Log():
+            case Log(is_span=False):
                 fields = msgspec.msgpack.decode(message.fields) or {}
                 line = (job.run.task, job.run.attempt, message.level, message.text, fields)
                 self.agents.logs.append(LogLine(self.agents.clock(), self._peer.name, *line))

@@ -31,6 +31,7 @@ from mesh.agent.records.step_records import (
     WITHDRAW,
     Noted,
 )
+from mesh.agent.workflow.annotations import Annotator
 from mesh.agent.workflow.deferred_steps import DeferredSteps
 from mesh.agent.workflow.event_loop import time_until
 from mesh.agent.workflow.failure_causes import FailureCauses
@@ -106,6 +107,7 @@ class StepRunner:
         thread: that of its loop.
         mesh_version: the one in which the history began, or 0 before version 9. It is the same in
             every attempt, so it decides whatever would change the steps that a handler records.
+        annotator: what adds prompts, tokens and names to the steps.
         failure: what the attempt ends with, whatever the handler makes of it.
         refusal: the same error, if it is a refusal at which a replay would end too.
         abandoned: the places of the steps that this attempt has stopped waiting for.
@@ -143,6 +145,7 @@ class StepRunner:
         is_redriven = progress is not None and progress.is_redriven
         self.history = History(job.task, is_strict=is_strict, is_redriven=is_redriven)
         self.mesh_version = progress.mesh_version if progress else 0
+        self.annotator = Annotator(self.mesh_version)
         self.causes = FailureCauses()
         self._listener = Listener(
             self._read_ends, self._abandoned, self._send_withdrawals, self._stuck, may_leave,
@@ -489,7 +492,7 @@ class StepRunner:
                 # A replay does not run the function, so it would not repeat a cancel made there.
                 for confirmed in tuple(self._cancels.values()):
                     await confirmed.wait()
-                await self.record(wait, request, noted.body())
+                await self.record(wait, request, self.annotator.body(request, noted))
             finally:
                 for made in self._making.pop(place):
                     made.set()
@@ -525,13 +528,13 @@ class StepRunner:
 
         return await self._step(request, step, work)
 
-    async def keep(self, place: str, kind: str, label: str, body: msgspec.Raw = NIL) -> KeptStep:
+    async def keep(self, place: str, label: str, noted: Noted) -> KeptStep:
         """For frameworks: record the end of work that is done, and go on in its turn."""
-        request = Request(place, kind, label)
+        request = Request(place, NOTE, label)
 
         async def work(wait: Wait) -> None:
             wait.withdraws = None
-            await self.record(wait, request, body)
+            await self.record(wait, request, self.annotator.body(request, noted, is_internal=True))
 
         await self.wait(self.waiting_for((place,)), work)
         return self.history.steps[place]

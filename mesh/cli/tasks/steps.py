@@ -29,12 +29,14 @@ def steps(
 ) -> None:
     """Show the steps of a workflow, with their arguments, values, errors and timing.
 
-    The steps are listed in the order in which they began. Sensitive values are masked.
+    The steps are listed in the order in which they began. Sensitive values are masked. A request
+    to a model has its tokens and cost, and with --place also its prompt and answer.
 
     Notes:
         --json prints lines of `{"place", "kind", "name", "state", "value", "arguments", "error",
         "begun", "ended", "seconds", "until", "task", "attempts", "by", "role", "withdrawn",
-        "inherited"}`.
+        "inherited"}`. The steps of models and frameworks also have `"scope"`, `"internal"` and
+        `"operations"`.
 
         `kind` is `call`, `note` (a function), `begin` (an unfinished function that is not
         repeatable, or write that counts once), `sleep`, `ask`, `receive` or `close`. `arguments` is
@@ -91,6 +93,31 @@ def _heading(task: dict[str, Any]) -> str:
     return f"{task['skill']}: {', '.join(filter(None, facts))}"
 
 
+def _operation_lines(
+    operation: dict[str, Any], of_step: list[dict[str, Any]], *, is_whole: bool
+) -> Iterator[str]:
+    from mesh.telemetry.operations import WITHHELD, dollars, spelt_out, tokens_of
+
+    names = [each["name"] for each in operation["scope"]]
+    names += [operation["name"]] if operation["kind"] == "model" else []
+    facts = (
+        " > ".join(names), f"{operation['seconds']:.3f} s", tokens_of(operation),
+        dollars(operation["usd"]), operation["error"],
+    )  # fmt: skip
+    yield f"{INDENT}{operation['kind']}: {', '.join(filter(None, facts))}"
+    if not is_whole or operation["kind"] == "node":
+        return
+    if reason := operation["withheld"]:
+        yield INDENT * 2 + WITHHELD.get(reason, reason)
+    for message in spelt_out(operation["input"] + operation["output"], of_step):
+        for part in message["parts"]:
+            said = part.get("content", part.get("response", part.get("arguments")))
+            first, *rest = (said if isinstance(said, str) else json_text(said, None)).split("\n")
+            calls = f" calls {part['name']}" if "name" in part else ""
+            yield f"{INDENT * 2}{message['role']}{calls}: {first}"
+            yield from (INDENT * 3 + line for line in rest)
+
+
 def _lines(step: dict[str, Any], *, is_whole: bool) -> Iterator[str]:
     from mesh.telemetry.step_titles import state_of, title_of
 
@@ -101,6 +128,9 @@ def _lines(step: dict[str, Any], *, is_whole: bool) -> Iterator[str]:
     child = f", task {step['task']}" if step["task"] else ""
     title = title_of({**step, "label": step["name"]})
     yield f"{step['place']}  {title}, {state_of(step)}{took}{by}{child}"
+    operations = step.get("operations", ())
+    for operation in operations:
+        yield from _operation_lines(operation, operations, is_whole=is_whole)
     value, error = step["value"], step["error"]
     parts = {
         "arguments": step["arguments"],

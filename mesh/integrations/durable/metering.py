@@ -13,12 +13,14 @@ from json import JSONDecodeError
 from genai_prices import Usage, calc_price
 
 from mesh.agent import Context, Refused
+from mesh.agent.context.observing import Messages, Observation
 from mesh.agent.outcome import ASKED_PAUSE
 from mesh.agent.workflow.model_requests import check_recorded
 from mesh.agent.workflow.step_positions import LANE, STEP
 from mesh.integrations.durable.answer_ends import BROKEN
 from mesh.integrations.durable.clients import Sending, limit_ignored, retry_after, sending
 from mesh.integrations.durable.failures import IS_TRANSIENT, causes_of, is_transient, status_of
+from mesh.local.values.step_summaries import MODEL
 from mesh.models.answers import ABORTED, AT_LIMIT, FILTERED, OUT_OF_CONTEXT
 from mesh.models.bounds import answer_bound
 from mesh.models.errors import ModelFailed, ModelRefused
@@ -71,9 +73,12 @@ class Meter:
         max_tokens: The user's limit on the length of an answer, or None.
         answers: The number of answers that the request asks for.
         is_default_limit: The framework has chosen `max_tokens`, so nobody wants a shortened answer.
+        messages: A function that returns the prompt, for the run's view.
+        vendor: The provider's name in traces, where `provider` is not known.
 
     Attributes:
         cap: The ``max_tokens`` that must be added to the request, or None if none is needed.
+        observation: What shows the request in the run's view and trace. Set its `answer`.
 
     Raises:
         Refused: A budget in dollars applies, and the model's price is not known.
@@ -89,7 +94,10 @@ class Meter:
         answers: int = 1,
         *,
         is_default_limit: bool = False,
+        messages: Messages = list,
+        vendor: str = "",
     ) -> None:
+        self.observation = Observation(MODEL, model, messages, provider or vendor)
         self._ctx, self._model, self._provider = ctx, model, provider
         self._most_tokens, self._most_usd = 0, 0.0
         self._read = self._written = 0
@@ -161,7 +169,9 @@ class Meter:
             cache_read_tokens=cache_read,
             cache_write_tokens=min(cache_write, read - cache_read),
         )
-        self._pay(tokens=read + written, usd=self._usd(usage) or 0)
+        usd = self._usd(usage)
+        self.observation.used(read, written, usd, cache_read)
+        self._pay(tokens=read + written, usd=usd or 0)
 
     def check(
         self, finish_reason: str | None, *, is_empty: bool, needs_reason: bool = False
@@ -183,6 +193,7 @@ class Meter:
             self._sending.lengths.is_ignored = True
             raise limit_ignored(model)
         end = self._sending.end
+        self.observation.finished((end and end.reason) or finish_reason)
         if end and (failure := end.failure):
             raise (ModelRefused if failure.is_final else ModelFailed)(f"model {model}: {failure}")
         if needs_reason and not (end or finish_reason):
@@ -216,7 +227,7 @@ class Meter:
     @contextmanager
     def _settling(self) -> Iterator[None]:
         try:
-            with sending(self._sending):
+            with self.observation.running(), sending(self._sending):
                 yield
         except Exception as error:
             if (end := self._sending.end) and end.failure:

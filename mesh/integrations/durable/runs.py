@@ -15,6 +15,7 @@ from mesh.agent import StepFailed
 from mesh.agent.failures.error_text import name_of, shortened, text_of
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.records.step_records import NOTE, Noted
+from mesh.agent.workflow.annotations import within
 from mesh.agent.workflow.step_positions import Branch
 from mesh.agent.workflow.step_runner import StepRunner
 from mesh.integrations.durable import units
@@ -24,6 +25,7 @@ from mesh.integrations.durable.failures import PLACE, causes_of, error_of, marke
 from mesh.local.errors import MeshError
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import KeptStep
+from mesh.local.values.step_summaries import AGENT, GRAPH
 
 BLAMED, FAILURE, RETRY = _LABELS = ("blamed answers", "failure", "retry")
 REASON_LIMIT = 1000
@@ -40,7 +42,7 @@ class _Failure:
         return self._step_runner.recorded(self._place(label), NOTE, label)
 
     async def keep(self, label: str, noted: Noted) -> KeptStep:
-        return await self._step_runner.keep(self._place(label), NOTE, label, noted.body())
+        return await self._step_runner.keep(self._place(label), label, noted)
 
     def _place(self, label: str) -> str:
         return f"{self._lane.place}{_LABELS.index(label) + 1}"
@@ -63,6 +65,7 @@ async def durable_run(
     outer, is_nested = step_runner.branch, units.in_run()
     with (
         units.run(name, prompt) as lane,
+        within(GRAPH if runs_nodes else AGENT, name, lane.place),
         current_watch().run(lane.place, contexts or {}, has_gone_on=step_runner.has_gone_on(outer)),
     ):
         if is_nested:

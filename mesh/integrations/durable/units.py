@@ -9,7 +9,7 @@ a replay skips the unit.
 
 import math
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from functools import partial
 from threading import get_ident
@@ -20,6 +20,7 @@ from anyio import sleep
 
 from mesh.agent import Cancelled, Context, Refused, WorkflowChanged, current_context
 from mesh.agent.context.live_feeds import Emit, Feed, Producer
+from mesh.agent.context.observing import Observation, observed_tool
 from mesh.agent.context.steps import step_runner_of
 from mesh.agent.context.streaming_steps import StepParts
 from mesh.agent.functions import BACKOFF, RETRIES, noted_value
@@ -126,6 +127,12 @@ async def kept(label: str, identity: str, body: Body, *, keeps_errors: bool = Tr
     """
     own = workflow()[1].branch.lane(f"{label}/{identity}")
     return _value_of(*await _ended(own, label, body, keeps_errors=keeps_errors))
+
+
+def observed_call(name: str, id: str, arguments: Any) -> AbstractContextManager[Observation]:
+    """Shows the unit whose body runs here as the call of a tool."""
+    own = workflow()[1].branch.place
+    return observed_tool(name, id, arguments, own, f"{own}0")
 
 
 async def kept_request(
@@ -238,6 +245,7 @@ async def _ended(
             return step, None
         await step_runner.until_new_work(place)
         raised: Exception | None = None
+        began = step_runner.host.clock()
         try:
             with _running(own), watch.unit(place, label):
                 noted = noted_plain(await body())
@@ -247,7 +255,9 @@ async def _ended(
             raised, noted = error, noted_error(error)
         if amend is not None:
             noted = amend(noted)
-        return await step_runner.keep(place, NOTE, label[-LABEL_LIMIT:], noted.body()), raised
+        elapsed_us = max(0, round((step_runner.host.clock() - began) * 1e6))
+        noted = msgspec.structs.replace(noted, elapsed_us=elapsed_us)
+        return await step_runner.keep(place, label[-LABEL_LIMIT:], noted), raised
 
 
 @contextmanager

@@ -111,7 +111,7 @@ class RecordSteps:
             raise Refused(
                 noted.error_kind, f"{self._what} could not be saved: {noted.error_message}"
             )
-        step = await self._step_runner.keep(self._lane.following, NOTE, self._label, noted.body())
+        step = await self._step_runner.keep(self._lane.following, self._label, noted)
         self._take(found := decode_value(step.value))
         return bool(found == record)
 

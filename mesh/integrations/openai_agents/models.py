@@ -14,6 +14,7 @@ from pydantic import TypeAdapter
 
 from mesh.agent import Context, current_context
 from mesh.agent.context.live_feeds import Emit
+from mesh.agent.workflow.annotations import as_agent
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.descriptions import fingerprint
@@ -123,10 +124,21 @@ class _Proxy:
     async def _stream(self, request: dict[str, Any]) -> AsyncGenerator[Any]:
         meter, request = self._meter(request)
         usage, is_empty = None, True
+        items: list[Any] = []
+        unfinished: list[str] = []
+        meter.observation.answer = lambda: _as_data(
+            [*items, {"role": "assistant", "content": "".join(unfinished)}]
+        )
         async with meter.reserved():
             async for event in self._model.stream_response(**request):
                 usage = getattr(getattr(event, "response", None), "usage", usage)
                 is_empty &= event.type != "response.output_text.delta"
+                if event.type == "response.output_text.delta":
+                    unfinished.append(event.delta)
+                elif event.type == "response.output_item.done":
+                    items, unfinished = [*items, event.item], []
+                elif event.type == "response.completed" and event.response.output:
+                    items, unfinished = list(event.response.output), []
                 yield event
             _spend(meter, usage or Usage())
             meter.check(None, is_empty=is_empty)
@@ -135,6 +147,7 @@ class _Proxy:
         meter, request = self._meter(request)
         async with meter.reserved():
             response = await self._model.get_response(**request)
+            meter.observation.answer = lambda: _as_data(response.output)
             _spend(meter, response.usage)
             parts = [
                 part for item in response.output if item.type == "message" for part in item.content
@@ -157,11 +170,24 @@ class _Proxy:
                 schemas.append(output.json_schema())
             return prompt_bound([request["system_instructions"], *request["input"]], schemas)
 
+        def messages() -> Any:
+            system = {"role": "system", "content": request["system_instructions"]}
+            return _as_data([system, *request["input"]])
+
         settings: ModelSettings = request["model_settings"]
-        meter = Meter(self._ctx, self._name, "", prompt, settings.max_tokens)
+        limit, is_openai = settings.max_tokens, type(self._model).__name__.startswith("OpenAI")
+        vendor = "openai" if is_openai else self._name.rpartition("/")[0]
+        with as_agent(self._agent):
+            meter = Meter(
+                self._ctx, self._name, "", prompt, limit, messages=messages, vendor=vendor
+            )
         if meter.cap:
             settings = dataclasses.replace(settings, max_tokens=meter.cap)
         return meter, {**request, "model_settings": settings}
+
+
+def _as_data(items: list[Any]) -> Any:
+    return [it.to_dict(warnings=False) if hasattr(it, "to_dict") else it for it in items]
 
 
 def _identity(request: dict[str, Any]) -> str:

@@ -13,11 +13,14 @@ from agents.tool_context import ToolContext
 from pydantic import TypeAdapter
 from pydantic_core import to_json, to_jsonable_python
 
+from mesh.agent.context.observing import tool_result
+from mesh.agent.workflow.annotations import as_agent, within
 from mesh.integrations.durable import units
 from mesh.integrations.openai_agents.conversation import own_conversation
 from mesh.integrations.openai_agents.models import IN_TOOL, USAGE, sent_by
 from mesh.integrations.openai_agents.patches import Invoked, invoke, is_agent_tool
 from mesh.integrations.openai_agents.session import note_call
+from mesh.local.values.step_summaries import TOOL
 
 
 async def call_tool(
@@ -30,9 +33,14 @@ async def call_tool(
     if (conversation := own_conversation()) and conversation.session is not None:
         await note_call(conversation.session, function_tool.name, context.tool_call_id, arguments)
     identity = f"{context.tool_call_id}/{arguments}"
+    tool, id, agent = function_tool.name, context.tool_call_id, getattr(context.agent, "name", "")
     if is_agent_tool(function_tool):
         # Its run may stop for approval, which no output tells. It is replayed from its own steps.
-        with units.lane(f"{function_tool.name}/{identity}"):
+        with (
+            units.lane(f"{tool}/{identity}") as own,
+            as_agent(agent),
+            within(TOOL, tool, own.place),
+        ):
             return await call()
 
     shared, types = context.usage, partial(_output_types, function_tool, context)
@@ -42,8 +50,15 @@ async def call_tool(
         own = context.usage = copy.deepcopy(shared)
         before = USAGE.dump_python(own, mode="json")
         try:
-            with sent_by(IN_TOOL):
+            with (
+                sent_by(IN_TOOL),
+                as_agent(agent),
+                units.observed_call(tool, id, arguments) as seen,
+            ):
                 invoked = await call()
+                seen.answer = lambda: tool_result(id, str(invoked.output))
+                if invoked.is_sdk_generated_error:
+                    seen.failed("ToolError")
         finally:
             context.usage = shared
         output = invoked.output

@@ -4,6 +4,7 @@ import copy
 import json
 from collections.abc import Awaitable, Callable, Mapping
 from contextvars import ContextVar
+from functools import partial
 from typing import Any
 
 from pydantic_ai import (
@@ -35,6 +36,7 @@ from pydantic_ai.models import Model
 from pydantic_ai.tools import AgentDepsT
 
 from mesh.agent import WorkflowChanged, current_context
+from mesh.agent.context.observing import tool_result
 from mesh.agent.functions import RETRIES
 from mesh.agent.workflow.step_positions import Branch
 from mesh.integrations.durable import units
@@ -246,10 +248,23 @@ class _Backend(JournalCallableOperationBackend[dict[str, int]]):
                 kept = kept_events if is_live else units.kept_request
                 return await kept(name, identity, run, details=details, retries=config["retries"])
             if isinstance(operation_id, ToolsetCallToolId) and ctx is not None:
-                return await _kept_call(name, identity, run, ctx)
+                return await _kept_call(name, identity, partial(_observed, run, ctx), ctx)
             return await units.kept(name, identity, run)
         finally:
             record_durable_unit(executed=has_run)
+
+
+async def _observed(run: units.Body, ctx: RunContext[Any]) -> Any:
+    """Calls a tool, and shows the call with the arguments that the model has written."""
+    id = ctx.tool_call_id or ""
+    parts = (part for message in reversed(ctx.messages) for part in message.parts)
+    calls = (it.args for it in parts if isinstance(it, ToolCallPart) and it.tool_call_id == id)
+    with units.observed_call(ctx.tool_name or "", id, next(calls, None)) as observation:
+        record = await run()
+        observation.answer = lambda: tool_result(id, record.get("result", record))
+        if isinstance(record, dict) and record.get("kind") == "model_retry":
+            observation.failed("ModelRetry")
+    return record
 
 
 async def _kept_call(name: str, identity: str, run: units.Body, ctx: RunContext[Any]) -> object:

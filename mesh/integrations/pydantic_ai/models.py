@@ -44,6 +44,7 @@ class _Metered(WrapperModel):
         meter, settings = self._meter(messages, model_settings, model_request_parameters)
         async with meter.reserved():
             response = await super().request(messages, settings, model_request_parameters)
+            meter.observation.answer = lambda: as_json(response)
             _spend(meter, response)
         return response
 
@@ -58,6 +59,7 @@ class _Metered(WrapperModel):
         meter, settings = self._meter(messages, model_settings, model_request_parameters)
         request = super().request_stream(messages, settings, model_request_parameters, run_context)
         async with meter.reserved(), request as stream:
+            meter.observation.answer = lambda: as_json(stream.get())
             yield stream
             _spend(meter, stream.get())
 
@@ -80,8 +82,14 @@ class _Metered(WrapperModel):
                 schemas.append([parameters.output_object, parameters.prompted_output_template])
             return prompt_bound(as_json([instructions, *parts]), as_json(schemas))
 
+        def said() -> Any:
+            parts = [part.content for part in parameters.instruction_parts or ()]
+            instructions = parts or getattr(messages[-1], "instructions", None)
+            return [{"role": "system", "content": instructions}, *as_json(messages)]
+
         merged: ModelSettings = {**(self.settings or {}), **(settings or {})}
-        meter = Meter(self._ctx, self.model_name, self.system, prompt, merged.get("max_tokens"))
+        limit = merged.get("max_tokens")
+        meter = Meter(self._ctx, self.model_name, self.system, prompt, limit, messages=said)
         return meter, {**(settings or {}), "max_tokens": meter.cap} if meter.cap else settings
 
 

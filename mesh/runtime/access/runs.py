@@ -135,9 +135,10 @@ async def look_up(request: Request) -> Any:
 
 
 async def steps(request: Request) -> Any:
-    """Answer ``steps``."""
+    """Answer ``steps``. Prompts hold an agent's instructions, which are not for its callers."""
     await _named_task(request)
-    return await request.ask_raw(request.verb, request.arguments)
+    arguments = request.arguments | {"prompts": request.grant.all_runs}
+    return await request.ask_raw(request.verb, arguments)
 
 
 async def results(request: Request) -> Any:

@@ -256,7 +256,7 @@ def stop_status(reason: str) -> str:
 def log_event(message: Log, task: str, attempt: int) -> dict[str, Any]:
     """A handler's log line as watchers see it."""
     event: dict[str, Any] = {
-        "event": "agent.log",
+        "event": "agent.span" if message.is_span else "agent.log",
         "task": task,
         "attempt": attempt,
         "level": message.level,

@@ -5,9 +5,10 @@ from typing import Any
 
 from nicegui import ui
 
-from mesh.web.timeline import FAILED, WAITING, WORKING, Axis, Lane
+from mesh.telemetry.operations import dollars
+from mesh.web.timeline import FAILED, GROUP, WAITING, WORKING, Axis, Lane
 from mesh.web.widgets import Row, Rows, Table, asset, badge, box, button, card, text, tone_of
-from mesh.web.wording import duration, exact_duration
+from mesh.web.wording import counted, duration, exact_duration
 
 LANES_SHOWN = 100
 """At first, and so many more with each click."""
@@ -28,14 +29,19 @@ ZOOM_BY_WHEEL = "(e) => { if (e.ctrlKey) { e.preventDefault(); emit(e.deltaY); }
 class Chart:
     """Zooming widens the lanes, so that panning is scrolling: by touch, wheel or arrow keys."""
 
-    def __init__(self, select: Callable[[str, str], None]) -> None:
-        """Takes a callback for the task that the user selects, and its step's place or ""."""
+    def __init__(self, select: Callable[[str, str], None], rebuild: Callable[[], None]) -> None:
+        """Takes two callbacks.
+
+        Args:
+            select: Gets the task that the user selects, and its step's place or "".
+            rebuild: Shows the run again, because the box `internal` has changed.
+        """
         self._select = select
         self._root: Lane | None = None
         self._selected = ""
         self._closed: set[str] = set()
         self._zoom, self._most = 1, LANES_SHOWN
-        with card("Timeline"):
+        with card("Timeline").classes("timeline"):
             with box("bar tools"):
                 self._folded = ui.checkbox("Collapse idle time", value=True, on_change=self._draw)
                 self._as_table = ui.checkbox("As a table", on_change=self._draw)
@@ -51,6 +57,7 @@ class Chart:
             with box("bar legend"):
                 for kind, meaning in LEGEND.items():
                     text(meaning, kind, "span")
+                self.internal = ui.checkbox("Internal steps", on_change=rebuild).props("dense")
                 self._more = button("", self._show_more)
         self._lanes.add_slot("header", asset("axis.html"))
         self._lanes.add_slot("body", asset("lane.html"))
@@ -66,7 +73,7 @@ class Chart:
         self._draw()
 
     def _acted(self, action: str, key: str) -> None:
-        if action == "toggle":
+        if action == "toggle" or key.partition("/")[2].startswith(GROUP):
             self._closed ^= {key}
             self._draw()
         else:
@@ -120,7 +127,9 @@ class Chart:
             title = f"{where}{each.what}, {took}"
             said = {"kind": each.kind, "title": title, "text": each.peer}
             bars.append(_bar(axis, each.begin, each.end) | said)
+        spent = (counted(lane.tokens, "token") if lane.tokens else "", dollars(lane.usd))
         return {
+            "kind": lane.kind, "spent": " · ".join(filter(None, spent)) if lane.kind else "",
             "key": lane.key, "name": lane.name, "depth": depth, "state": lane.state,
             "tone": tone_of(lane.state), "bars": bars,
             "took": duration(lane.end - lane.begin) if lane.end > lane.begin else "",
@@ -137,7 +146,7 @@ def _bar(axis: Axis, begin: float, end: float) -> dict[str, Any]:
 
 def _row(lane: Lane, root: Lane) -> Row:
     return lane.key, (
-        {"text": lane.name, "act": "select"},
+        {"text": lane.name, "act": "select", "note": lane.kind},
         badge(lane.state),
         ", ".join(lane.peers),
         duration(lane.begin - root.begin),

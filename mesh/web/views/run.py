@@ -20,6 +20,7 @@ from mesh.web.views.step import StepCard
 from mesh.web.views.task import Steering, TaskCard
 from mesh.web.widgets import Facts, Row, Table, badge, box, card, remember, run_url, text
 from mesh.web.wording import amounts, counted, duration, line, tags_of, whole
+from protocols.tasks.parameters import STEPS_SHOWN
 
 TASKS_LIMIT = 1_000
 """Of one run; those nearest to its top."""
@@ -57,10 +58,11 @@ class RunView:
             with box("card"):
                 self._facts = Facts("About the run")
             self._cut = text(classes="notice warn")
-            self._chart = Chart(self._select)
+            with box("stack inspector"):
+                self._chart = Chart(self._select, self._draw)
+                self._step = StepCard(viewer)
             with box("halves"):
                 with box("stack"):
-                    self._step = StepCard(viewer)
                     self.task = TaskCard(viewer)
                 with box("stack"):
                     with card("Spent"):
@@ -163,12 +165,19 @@ class RunView:
             }
         )
         cut = f"The timeline and log omit {counted(left, 'task')}: “mesh trace” shows all tasks."
-        self._cut.text = cut if left else ""
+        is_long = any(task["steps"] > STEPS_SHOWN for task in self._tasks.values())
+        long = f"The timeline has each task's latest {STEPS_SHOWN} steps: “mesh steps” shows all."
+        self._cut.text = cut if left else long if is_long else ""
         spent = [(skill, amounts(each)) for skill, each in top["spent_by"].items()]
         self._spent.show([(row[0], row) for row in spent if row[1]], "No spending was reported.")
 
     def _draw(self) -> None:
-        root = tree_of(self._top, self._tasks, self._events.stories.tasks, time.time())
+        tasks, internal = self._tasks, self._chart.internal
+        internal.visible = any(
+            it.get("internal") for task in tasks.values() for it in task["journal"]
+        )
+        logged = self._events.stories.tasks
+        root = tree_of(self._top, tasks, logged, time.time(), with_internal=bool(internal.value))
         self._chart.show(root, lane_key(self._selected, self._place))
 
     async def read_events(self) -> float:

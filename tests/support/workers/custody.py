@@ -14,6 +14,7 @@ from mesh.agent.jobs.parking import Parking
 from mesh.agent.process.coroutine_handlers import CoroutineRunner
 from mesh.agent.process.execution import end_away, end_with_error, end_with_value, metered
 from mesh.agent.process.loop import LoopHost
+from mesh.agent.records.step_records import Noted
 from mesh.local.messages import (
     NIL,
     Accepted,
@@ -204,7 +205,8 @@ class Port:
 
     def send(self, message: Any) -> None:
         if isinstance(message, Log):
-            self.custody.told.append(message.text)
+            if not message.is_span:
+                self.custody.told.append(message.text)
         elif isinstance(message, Park):
             self.custody.parked.append(message.waiting)
             if not message.waiting:
@@ -265,10 +267,8 @@ class Port:
             )  # fmt: skip
         if asked.kind == "note" and step.state == "open":
             await anyio.sleep(custody.pause(place))
-            _, value, kind, message, _ = decode(
-                asked.body, type=tuple[str, msgspec.Raw, str, str, int]
-            )
-            step = custody.end(place, decode(value), kind, message)
+            noted = decode(asked.body, type=Noted)
+            step = custody.end(place, decode(noted.value), noted.error_kind, noted.error_message)
         if asked.kind == "sleep" and step.state == "open":
             await anyio.sleep(decode(asked.body) / 1000)
             step = custody.end(place)

@@ -80,8 +80,12 @@ class Nodes:
         """The lane of a node, or of one tool call in it."""
         with self._lock:
             if (node, call) not in self.lanes:
-                self.lanes[node, call] = below(self._place).lane(f"{node}/{call}" if call else node)
+                self.lanes[node, call] = self.new_lane(node, call)
             return self.lanes[node, call]
+
+    def new_lane(self, node: str, call: str = "") -> Branch:
+        """The same lane as it is before its first step."""
+        return below(self._place).lane(f"{node}/{call}" if call else node)
 
     def count(self, name: str) -> int:
         """Counts from 1 how often a name has come up since the current node began to run."""

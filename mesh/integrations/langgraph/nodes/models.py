@@ -15,7 +15,12 @@ from typing import Any
 
 from anyio import to_thread
 from langchain_core.language_models import BaseChatModel
-from langchain_core.messages import BaseMessage, convert_to_messages, messages_from_dict
+from langchain_core.messages import (
+    AIMessageChunk,
+    BaseMessage,
+    convert_to_messages,
+    messages_from_dict,
+)
 from langchain_core.messages.ai import UsageMetadata, add_usage
 from langchain_core.outputs import ChatGeneration, LLMResult
 from langchain_core.prompt_values import PromptValue
@@ -90,7 +95,14 @@ class _Request:
         answers = len(prompts) * (setting("n") or 1)
         limit = setting(*LIMITS)
         is_default = limit == _default_limit(model)
-        self.meter = Meter(ctx, self._name, "", prompt, limit, answers, is_default_limit=is_default)
+        package = type(model).__module__.partition(".")[0]
+        self.meter = Meter(
+            ctx, self._name, "", prompt, limit, answers, is_default_limit=is_default,
+            messages=lambda: [*chain.from_iterable(self._sent())],
+            vendor=package.partition("langchain_")[2],
+        )  # fmt: skip
+        self._received: list[Any] = []
+        self.meter.observation.answer = self._answer
         field = next((each for each in LIMITS if each in type(model).model_fields), None)
         self.model = model
         if self.meter.cap and field:
@@ -109,7 +121,14 @@ class _Request:
             raise blocking()
         return self.meter.reserved_sync()
 
+    def _answer(self) -> Any:
+        messages = self._received
+        if messages and all(isinstance(each, AIMessageChunk) for each in messages):
+            messages = [messages[0] + messages[1:]]
+        return _as_json(messages)
+
     def count(self, message: Any) -> None:
+        self._received.append(message)
         self._usage = add_usage(self._usage, getattr(message, "usage_metadata", None))
         self._reason = _finish_reason(message) or self._reason
         self._is_empty &= not getattr(message, "text", "")

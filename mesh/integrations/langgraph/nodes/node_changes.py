@@ -4,10 +4,17 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any
 
+from langgraph.constants import START
+from langgraph.errors import GraphBubbleUp
+
+from mesh.agent.context.observing import Observation
+from mesh.agent.workflow.annotations import within
 from mesh.integrations.langgraph import patches
 from mesh.integrations.langgraph.digests import GENERATED_SETTINGS
 from mesh.integrations.langgraph.history.current_node import RUN
 from mesh.integrations.langgraph.history.log import LOG, Log
+from mesh.integrations.langgraph.nodes.interrupts import INTERRUPTS
+from mesh.local.values.step_summaries import NODE
 from mesh.patching import Function
 
 
@@ -38,7 +45,22 @@ def _as_unit(task: Any) -> Iterator[None]:
         return
     name = settings["checkpoint_ns"]
     context = getattr(settings.get(patches.CONFIG_KEY_RUNTIME), "context", None)
-    with log.watch.unit(name, f"the node {task.name}"), log.watch.guarding(name, context):
+    with (
+        log.watch.unit(name, f"the node {task.name}"),
+        log.watch.guarding(name, context),
+        _shown(task.name, name),
+    ):
+        yield
+
+
+@contextmanager
+def _shown(name: str, namespace: str) -> Iterator[None]:
+    """Shows a node in the run's view, with its steps below it."""
+    if name == START or (interrupts := INTERRUPTS.get()) is None:
+        yield
+        return
+    lane = interrupts.nodes.new_lane(namespace).place
+    with within(NODE, name, lane), Observation(NODE, name).running(signals=(GraphBubbleUp,)):
         yield
 
 

@@ -12,10 +12,12 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from typing import Any
 
-from langgraph.errors import GraphInterrupt
+from langchain_core.messages import ToolMessage
+from langgraph.errors import GraphBubbleUp, GraphInterrupt
 from langgraph.prebuilt import ToolNode
 
 from mesh.agent import Refused
+from mesh.agent.context.observing import Observation, observed_tool, tool_result
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
 from mesh.integrations.durable.descriptions import fingerprint
@@ -44,23 +46,25 @@ class _Call:
 
     def __init__(self, nodes: Nodes, log: Log, call: dict[str, Any]) -> None:
         self._nodes, self._log = nodes, log
-        self._label = call["name"]
+        self._label, self._call = call["name"], call
         self._node, outer = position()
         name = fingerprint([outer, call["id"], call["name"], call["args"]])
         numbered = f"{self._node}/{name}/{nodes.count(name)}"
         self.id = hashlib.blake2b(numbered.encode(), digest_size=12).hexdigest()
 
     @contextmanager
-    def running(self) -> Iterator[None]:
-        """The tool runs within this block."""
+    def running(self) -> Iterator[Callable[[Any], None]]:
+        """The tool runs within this block, which gets the function that shows its output."""
         current_answers().settle(self._nodes.lane())
         if not self._log.has_shared_lanes:
             self._nodes.open_lane(self._node, self.id)
         reset = TOOL_CALL.set((self._node, self.id))
         reset_lasting = LASTING_CALL.set(self._nodes.lasting_position()[1])
+        id, lane = self._call["id"], self._nodes.new_lane(self._node, self.id).place
+        seen = observed_tool(self._label, id, self._call["args"], lane, signals=(GraphBubbleUp,))
         try:
-            with self._log.watch.unit(self.id, self._label):
-                yield
+            with self._log.watch.unit(self.id, self._label), seen as observation:
+                yield partial(_show_output, observation, id)
         except Exception as error:
             current_answers().blame(self._nodes.lane(), error)
             raise
@@ -76,6 +80,13 @@ class _Call:
                 await self._log.append("tool", self.id, output, check=check)
 
 
+def _show_output(observation: Observation, id: str, output: Any) -> None:
+    is_message = isinstance(output, ToolMessage)
+    observation.answer = lambda: tool_result(id, output.content if is_message else output)
+    if is_message and output.status == "error":
+        observation.failed("ToolError")
+
+
 def _run_one(original: Method) -> Method:
     def run(node: ToolNode, call: Any, input_type: Any, tool_runtime: Any) -> Any:
         if (interrupts := running_interrupts()) is None:
@@ -84,8 +95,8 @@ def _run_one(original: Method) -> Method:
         if own.id in log.outputs:
             return log.output_of(own.id)
         try:
-            with own.running():
-                output = original(node, call, input_type, tool_runtime)
+            with own.running() as show:
+                show(output := original(node, call, input_type, tool_runtime))
         except GraphInterrupt as interrupt:
             return interrupt
         # Not awaited, for a coroutine that invokes the node holds up the loop. The log keeps its
@@ -104,8 +115,8 @@ def _arun_one(original: Method) -> Method:
         if own.id in log.outputs:
             return log.output_of(own.id)
         try:
-            with own.running():
-                output = await original(node, call, input_type, tool_runtime)
+            with own.running() as show:
+                show(output := await original(node, call, input_type, tool_runtime))
         except GraphInterrupt as interrupt:
             return interrupt
         if units.in_workflow():

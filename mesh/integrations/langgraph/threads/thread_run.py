@@ -145,7 +145,7 @@ class ThreadRun:
         await self._note(units.noted_plain(None))
 
     async def _note(self, noted: Noted) -> None:
-        await self._step_runner.keep(self._failures.following, NOTE, FAILURE, noted.body())
+        await self._step_runner.keep(self._failures.following, FAILURE, noted)
         self._failures.count += 1
 
     def _has_released(self) -> bool:

@@ -46,6 +46,7 @@ class _Steps(msgspec.Struct, forbid_unknown_fields=True):
     place: PlaceField = ""
     after: tuple[CountField, PlaceField] = (0, "")
     unread: bool = False
+    prompts: bool = True
 
 
 class _Export(msgspec.Struct, forbid_unknown_fields=True):
@@ -113,7 +114,9 @@ class RunService:
         page = (await self._ask(wanted)).details
         if page is None:
             raise Refused("Malformed", "the reply from the run's leader lacks the requested steps")
-        return (message_rows if asked.unread else step_rows)(page, self._name_of)
+        if asked.unread:
+            return message_rows(page, self._name_of)
+        return step_rows(page, self._name_of, prompts=asked.prompts)
 
     async def export(self, arguments: Any) -> dict[str, Any]:
         """Returns one page of the history of a run."""

@@ -16,6 +16,7 @@ import msgspec
 from mesh.core.peer import PeerCore
 from mesh.local.amounts import by_unit
 from mesh.local.requests.partition_status import kept
+from mesh.local.values.step_summaries import read_summary, summary_row
 from mesh.runtime.installed import installed_version
 from mesh.runtime.local_server.views.award_views import award_view
 from mesh.runtime.local_server.views.partition_rows import rough_row
@@ -481,6 +482,7 @@ class Views:
             "role": role_of(step),
             "withdrawn": step.is_withdrawn,
             "question": step.question or None,
+            **summary_row(read_summary(step.summary), seconds(step.ended_wall_ns)),
         }
 
     def person(self, by: str) -> str | None:

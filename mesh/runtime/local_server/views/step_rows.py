@@ -11,14 +11,17 @@ from mesh.local.values.json_values import json_bytes
 from mesh.local.values.sensitive import MASK
 from mesh.runtime.local_server.views.core_views import BOOKKEEPING, person_of, role_of, seconds
 from mesh.runtime.local_server.views.step_masks import StepMasks
+from mesh.runtime.local_server.views.step_operations import FORBIDDEN, MASKED, operation_rows
 from protocols.machine import SECOND_NS
 from protocols.tasks.messages import ASK, CALL, DONE, NIL, DetailsPage, StepDetail
 
 
-def step_rows(page: DetailsPage, name_of: Callable[[bytes], str]) -> dict[str, Any]:
-    """Returns the answer to the verb ``steps``."""
+def step_rows(
+    page: DetailsPage, name_of: Callable[[bytes], str], *, prompts: bool = True
+) -> dict[str, Any]:
+    """Returns the answer to the verb ``steps``, for a caller who may see `prompts` or not."""
     masks = StepMasks(page.marked)
-    rows = [_row(detail, masks, name_of) for detail in page.steps]
+    rows = [_row(detail, masks, name_of, prompts) for detail in page.steps]
     last = page.steps[-1] if page.steps and page.left else None
     return {
         "steps": [row for row in rows if row["role"] != BOOKKEEPING],
@@ -42,7 +45,9 @@ def message_rows(page: DetailsPage, name_of: Callable[[bytes], str]) -> dict[str
     return {"messages": rows, "next": [0, rows[-1]["key"]] if rows and page.left else None}
 
 
-def _row(detail: StepDetail, masks: StepMasks, name_of: Callable[[bytes], str]) -> dict[str, Any]:
+def _row(
+    detail: StepDetail, masks: StepMasks, name_of: Callable[[bytes], str], prompts: bool
+) -> dict[str, Any]:
     step, begun, ended = detail.step, detail.begun_wall_ns, detail.ended_wall_ns
     recorded = Fingerprint.of_text(step.fingerprint.decode(errors="replace")).description
     # A function that takes something sensitive may return it.
@@ -58,6 +63,8 @@ def _row(detail: StepDetail, masks: StepMasks, name_of: Callable[[bytes], str]) 
         arguments = masks.arguments(recorded) if recorded else None
     hides_error = masks.hides_all or takes_secrets
     message = MASK if hides_error and step.error_message else masks.text(step.error_message)
+    withheld = FORBIDDEN if not prompts else MASKED if hides_error else None
+    annotation = detail.annotation
     return {
         "place": step.place,
         "kind": step.kind,
@@ -76,6 +83,7 @@ def _row(detail: StepDetail, masks: StepMasks, name_of: Callable[[bytes], str]) 
         "role": role_of(step),
         "withdrawn": step.is_withdrawn,
         "inherited": detail.is_inherited,
+        **(operation_rows(annotation, seconds(ended), masks, withheld) if annotation else {}),
     }
 
 

@@ -2,6 +2,7 @@
 
 import pytest
 
+from mesh.local.values.step_summaries import Operation, Summary, lane_id, summary_row
 from mesh.web.timeline import Axis, tree_of
 from mesh.web.wording import exact_duration
 
@@ -115,3 +116,18 @@ def test_what_runs_reaches_to_now_whatever_the_viewers_clock_says(now, worked):
     root = tree(task("top", 10, None, (10, None, "running")), now=now)
     assert root.spent("working") == worked
     assert Axis(root, is_folded=True).place(10) == 0
+
+
+def test_nodes_keep_their_order_whatever_their_records_took_and_hold_their_questions():
+    def recorded(name, reading, ended):
+        scope = (("graph", "g", lane_id("1.")), ("node", name, lane_id(f"1.@{name}.")))
+        node = Operation("node", name, scope, ago_us=10**6, elapsed_us=10**6, clock=(1, reading))
+        step = {**ASKED, "kind": "note", "place": f"1.@log.{reading}", "ended": ended}
+        return step | summary_row(Summary(scope[:1], True, (node,)), ended)
+
+    asked = {**ASKED, "place": "1.@second.1", "begun": 12.2, "ended": 12.4}
+    journal = [recorded("first", 501, 15), recorded("second", 502, 13), asked]
+    root = tree(task("top", 10, 30, parent=None, journal=journal))
+    assert [(lane.name, depth, lane.begin) for lane, depth in root.walk()][1:] == [
+        ("g", 1, 11), ("first", 2, 11), ("second", 2, 12), ("question: Go?", 3, 12.2),
+    ]  # fmt: skip

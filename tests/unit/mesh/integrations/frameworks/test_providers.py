@@ -5,6 +5,7 @@ from contextlib import AsyncExitStack, suppress
 import agents
 import anthropic
 import httpx2
+import msgspec
 import openai
 import pydantic_ai
 import pytest
@@ -21,6 +22,8 @@ from mesh.integrations.durable.failures import is_transient
 from mesh.integrations.langgraph import MeshSaver, run_graph, stream_graph
 from mesh.integrations.openai_agents import run_agent, run_agent_streamed
 from mesh.integrations.pydantic_ai import MeshDurability
+from mesh.local.values.step_summaries import read_summary
+from protocols.tasks.messages import Noted
 from tests.support.frameworks.attempts import Workflow
 from tests.support.frameworks.providers import APIS, WHOLE, reply
 from tests.support.frameworks.scripted_model import ScriptedModel
@@ -139,6 +142,21 @@ def test_a_passing_failure_is_retried(workflow, server, is_streamed):
         workflow.run()
     assert workflow.run() == WHOLE
     assert len(server.requests) == 2
+
+
+@pytest.mark.parametrize("end", ["whole"])
+def test_a_request_is_recorded_with_its_conversation_and_duration(workflow):
+    workflow.run()
+    bodies = [each.body for each in workflow.asked if getattr(each, "kind", "") == "note"]
+    ends = [msgspec.msgpack.decode(body, type=Noted) for body in bodies]
+    (noted,) = [each for each in ends if each.annotation.messages]
+    assert [*map(msgspec.msgpack.decode, noted.annotation.messages)] == [
+        {"role": role, "parts": [{"type": "text", "content": text}]}
+        for role, text in (("user", "go"), ("assistant", WHOLE))
+    ]
+    (request,) = read_summary(noted.annotation.summary).operations
+    assert noted.elapsed_us >= request.elapsed_us > 0
+    assert request.scope[-1][1] in ("a", "node")
 
 
 @pytest.mark.parametrize("end", ["invalid", "long", "filtered"])

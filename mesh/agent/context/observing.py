@@ -1,0 +1,176 @@
+"""Observes requests to models, calls of tools and graphs' nodes, for a run's view and its trace.
+
+In a workflow, an operation and its masked messages become part of a step's annotation. In any
+handler, a request or a call is also reported as a span, which never has messages.
+"""
+
+import os
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import msgspec
+from msgspec.msgpack import encode
+
+from mesh.agent.current import current_context
+from mesh.agent.masking.redaction import SensitiveValues, redactor
+from mesh.agent.workflow.annotations import SCOPE, Ended, shown_name, within
+from mesh.agent.workflow.step_positions import STEP
+from mesh.limits import AMOUNT_LIMIT
+from mesh.local.messages import Log
+from mesh.local.values.chat_messages import TOOL_CALL, Message, messages_of, notice
+from mesh.local.values.step_summaries import AGENT, GRAPH, MODEL, NODE, TOOL, Operation, lane_id
+
+RECORD_PROMPTS = "MESH_RECORD_PROMPTS"
+"""The environment variable that keeps a worker's messages out of histories, if it is 0."""
+TEXT_LIMIT = 40_000
+"""Characters of one text, or of a tool's arguments or result. A longer one loses its middle."""
+MESSAGES_LIMIT, MESSAGES_BYTES = 1000, 900 * 1024
+"""The limits of one prompt or answer. A longer one keeps its first message and its last ones."""
+
+Messages = Callable[[], Any]
+"""Returns data for `messages_of`. It is called only if messages are recorded."""
+
+
+class Observation:
+    """One operation of the running handler. Outside handlers, it has no effect.
+
+    Attributes:
+        answer: Gives its output, or what there is of it when it fails.
+    """
+
+    def __init__(self, kind: str, name: str, prompt: Messages = list, provider: str = "") -> None:
+        self._context, self._prompt = current_context(), prompt
+        self._operation = Operation(
+            kind, shown_name(name), SCOPE.get(), provider=shown_name(provider)
+        )
+        self.answer: Messages = list
+
+    def used(self, read: int, written: int, usd: float | None, cached: int = 0) -> None:
+        """Notes the tokens that a provider has reported, and their cost if that is known."""
+        operation = self._operation
+        counts = (min(max(int(each), 0), AMOUNT_LIMIT) for each in (read, written, cached))
+        operation.input_tokens, operation.output_tokens, operation.cached_tokens = counts
+        operation.usd = None if usd is None else float(usd)
+
+    def finished(self, reason: object) -> None:
+        """Notes why a model has ended its answer."""
+        self._operation.finish_reason = shown_name(reason or "")
+
+    def failed(self, kind: str) -> None:
+        """Notes an error that a framework has turned into a result."""
+        self._operation.error = shown_name(kind)
+
+    @contextmanager
+    def running(self, place: str = "", signals: tuple[type, ...] = ()) -> Iterator[None]:
+        """Observes a block, which may span the yields of a generator.
+
+        Args:
+            place: The step whose work this is. The default is the function that runs as one here.
+            signals: The exceptions with which a framework steers its run, and which are no errors.
+        """
+        if (context := self._context) is None:
+            yield
+            return
+        clock, runner, values = context._clock, context._step_runner, context._sensitive  # noqa: SLF001
+        annotator = runner.annotator if runner is not None and runner.annotator.is_on else None
+        is_kept = annotator is not None and _records_prompts()
+        inputs = _encoded(self._prompt, values) if is_kept else []
+        operation, place, began = self._operation, place or STEP.get(), clock()
+        operation.clock = (lane_id(f"{context.task}/{context.attempt}"), began)
+        self.failed("")
+        try:
+            yield
+        except BaseException as error:
+            if not isinstance(error, (GeneratorExit, *signals)):
+                self.failed(type(error).__name__)
+            raise
+        finally:
+            operation.elapsed_us = max(0, round((clock() - began) * 1e6))
+            if annotator is not None:
+                outputs = _encoded(self.answer, values) if is_kept else []
+                own = msgspec.structs.replace(operation, inputs=len(inputs), outputs=len(outputs))
+                annotator.add(Ended(own, place, inputs + outputs, lambda: clock() - began))
+            if operation.kind != NODE:
+                span = _span(context._job.job, context.traceparent, context.tracestate, operation)  # noqa: SLF001
+                context._port.send(span)  # noqa: SLF001
+
+
+@contextmanager
+def observed_tool(
+    name: str, id: str, arguments: Any, lane: str, place: str = "", signals: tuple[type, ...] = ()
+) -> Iterator[Observation]:
+    """Observes the call of a tool, and shows the steps in its `lane` below it."""
+    call = {"type": TOOL_CALL, "id": id, "name": name, "arguments": arguments}
+    with within(TOOL, name, lane):
+        observation = Observation(TOOL, name, lambda: call)
+        with observation.running(place, signals):
+            yield observation
+
+
+def tool_result(id: str, result: Any) -> Message:
+    """Returns the `Observation.answer` of a tool."""
+    return {"role": "tool", "id": id, "content": result}
+
+
+def _records_prompts() -> bool:
+    # Whoever sets it to something unknown more likely meant "off".
+    return os.environ.get(RECORD_PROMPTS, "").strip().lower() in ("", "1", "true", "yes", "on")
+
+
+def _encoded(source: Messages, values: SensitiveValues | None) -> list[bytes]:
+    try:
+        messages = messages_of(source())
+        kept, room = [], MESSAGES_BYTES
+        for message in [*messages[:1], *reversed(messages[1:])][:MESSAGES_LIMIT]:
+            parts = [
+                {key: it if key == "type" else _shown(it, values) for key, it in part.items()}
+                for part in message["parts"]
+            ]
+            encoded = encode({"role": message["role"], "parts": parts})
+            if (room := room - len(encoded)) < 0:
+                break
+            kept.append(encoded)
+    except Exception as error:  # noqa: BLE001  # Users' objects run their own code when converted.
+        return [encode(notice(f"These messages could not be read ({type(error).__name__})."))]
+    if len(kept) < len(messages):
+        kept.append(encode(notice("Some messages are left out here, because of their size.")))
+    return [*kept[:1], *reversed(kept[1:])]
+
+
+def _shown(value: Any, values: SensitiveValues | None) -> Any:
+    # It is masked before it is cut, because half of a secret is not recognised.
+    value = redactor.plain(value, values, numbers=True)
+    text = value if isinstance(value, str) else msgspec.json.encode(value).decode()
+    if (more := len(text) - TEXT_LIMIT) <= 0:
+        return value
+    half = TEXT_LIMIT // 2
+    return f"{text[:half]}\n[{more:,} characters are left out]\n{text[-half:]}"
+
+
+def _span(job: int, traceparent: str, tracestate: str, operation: Operation) -> Log:
+    """Follows OpenTelemetry's semantic conventions for generative AI."""
+    is_model, reason = operation.kind == MODEL, operation.finish_reason
+    verb = "chat" if is_model else "execute_tool"
+    names = {kind: name for kind, name, _ in operation.scope}
+    attributes = {
+        "gen_ai.operation.name": verb,
+        "gen_ai.request.model" if is_model else "gen_ai.tool.name": operation.name,
+        "gen_ai.provider.name": operation.provider,
+        "gen_ai.agent.name": names.get(AGENT) or names.get(GRAPH),
+        "gen_ai.usage.input_tokens": operation.input_tokens,
+        "gen_ai.usage.output_tokens": operation.output_tokens,
+        "gen_ai.usage.cache_read.input_tokens": operation.cached_tokens or None,
+        "gen_ai.response.finish_reasons": reason and [reason],
+        "error.type": operation.error,
+        "mesh.node": names.get(NODE),
+        "mesh.usd": operation.usd,
+    }
+    fields = {
+        "traceparent": traceparent,
+        "tracestate": tracestate,
+        "elapsed_us": operation.elapsed_us,
+        "attributes": {key: each for key, each in attributes.items() if each not in (None, "")},
+    }
+    name = f"{verb} {operation.name}"
+    return Log(job=job, level="debug", text=name, fields=msgspec.Raw(encode(fields)), is_span=True)

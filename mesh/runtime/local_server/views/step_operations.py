@@ -1,0 +1,49 @@
+"""The requests to models and the calls of tools in a step's annotation, with masked messages."""
+
+from collections.abc import Iterable
+from itertools import chain, islice
+from typing import Any
+
+import msgspec
+
+from mesh.limits import ANNOTATED_MESSAGES
+from mesh.local.values.chat_messages import Message, messages_of, notice
+from mesh.local.values.sensitive import MASK
+from mesh.local.values.step_summaries import read_summary, summary_row
+from mesh.runtime.local_server.views.step_masks import StepMasks
+from protocols.tasks.messages import AnnotationDetail
+
+NOT_RECORDED, MASKED, FORBIDDEN = "not recorded", "masked", "forbidden"
+"""The reasons why an operation is shown without its messages."""
+
+
+def operation_rows(
+    detail: AnnotationDetail, ended: float | None, masks: StepMasks, withheld: str | None
+) -> dict[str, Any]:
+    """Returns the keys that an annotation adds to the row of its step."""
+    summary = read_summary(detail.summary)
+    if summary is None or not (row := summary_row(summary, ended, masks.text)):
+        return {}
+    ranges = (range(first, first + count) for first, count in detail.ranges)
+    numbers = islice(chain.from_iterable(ranges), ANNOTATED_MESSAGES)
+    unread = dict(detail.messages)
+    for operation, shown in zip(summary.operations, row["operations"], strict=True):
+        shown["withheld"] = withheld if operation.inputs and detail.ranges else NOT_RECORDED
+        for name, count in (("input", operation.inputs), ("output", operation.outputs)):
+            own = list(islice(numbers, count))
+            shown[name] = [] if shown["withheld"] else _messages(own, unread, masks)
+    return row
+
+
+def _messages(numbers: Iterable[int], unread: dict[int, bytes], masks: StepMasks) -> list[Message]:
+    """Spells out each message once. A repetition has only its first and last number."""
+    shown: list[Message] = []
+    for number in numbers:
+        if (encoded := unread.pop(number, None)) is not None:
+            read = messages_of(masks.value(msgspec.Raw(encoded))) or [notice(MASK)]
+            shown.append({"number": number, **read[0]})
+        elif shown and shown[-1].get("repeats", [None])[-1] == number - 1:
+            shown[-1]["repeats"][-1] = number
+        else:
+            shown.append({"repeats": [number, number]})
+    return shown

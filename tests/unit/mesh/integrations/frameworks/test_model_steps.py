@@ -1,0 +1,129 @@
+"""What a real peer shows of each framework's run: conversations, nested steps and spans."""
+
+import time
+
+import pytest
+from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
+
+from mesh.telemetry.operations import spelt_out
+from mesh.telemetry.otel import Sender
+from mesh.telemetry.reading import events
+from mesh.telemetry.spans import Spans
+from mesh.web.timeline import tree_of
+from tests.support.frameworks import forecasters
+from tests.support.frameworks.forecasters import FRAMEWORKS, INSTRUCTIONS
+from tests.support.frameworks.scripted_model import Reply
+from tests.support.processes.rig import local_mesh, until
+
+pytestmark = pytest.mark.processes
+LOOK = Reply(calls=[("weather", {"city": "Oslo"})], usage=(1000, 10))
+SCRIPT = [LOOK, Reply("Take a coat.", usage=(2000, 20))]
+CONVERSATION = [
+    ("system", INSTRUCTIONS), ("user", "Oslo?"), ("assistant", {"city": "Oslo"}),
+    ("tool", "-3 °C and snow in Oslo"), ("assistant", "Take a coat."),
+]  # fmt: skip
+
+
+@pytest.fixture(scope="module")
+def mesh(tmp_path_factory):
+    with local_mesh(tmp_path_factory.mktemp("view"), 1, [forecasters.__file__]) as made:
+        yield made
+
+
+@pytest.fixture
+def client(mesh):
+    with mesh.client() as made:
+        yield made
+
+
+def advised(client, model, framework, script=SCRIPT, **how):
+    model.script = script
+    run = client.submit("advise", framework=framework, url=model.url, question="Oslo?", **how)
+    run.result()
+    return run.id
+
+
+def operations(client, task, kind):
+    for listed in client.steps(task):
+        every = client.steps(task, listed["place"])[0].get("operations", ())
+        for each in (it for it in every if it["kind"] == kind):
+            messages = spelt_out(each["input"] + each["output"], every)
+            said = [(it["role"], [*part.values()][-1]) for it in messages for part in it["parts"]]
+            yield each | {"said": said, "step": listed}
+
+
+def outline(client, task):
+    root = tree_of(task, {task: client.why(task)}, {}, time.time())
+    return " ".join("." * (depth - 1) + lane.name for lane, depth in root.walk() if depth)
+
+
+@pytest.mark.parametrize("is_streamed", [False, True])
+@pytest.mark.parametrize("framework", FRAMEWORKS)
+def test_a_run_reads_as_a_conversation_below_its_agent(client, model, framework, is_streamed):
+    task = advised(client, model, framework, is_streamed=is_streamed)
+    first, last = operations(client, task, "model")
+    (tool,) = operations(client, task, "tool")
+    assert first["said"] == CONVERSATION[:3]
+    assert (tool["said"], last["said"]) == (CONVERSATION[2:4], CONVERSATION)
+    assert (last["input_tokens"], last["output_tokens"], last["provider"]) == (2000, 20, "openai")
+    assert first["usd"] + last["usd"] == pytest.approx(client.task(task)["spent"]["usd"], abs=1e-5)
+    assert not last["own"] or last["step"]["seconds"] >= last["seconds"] > 0
+    assert last["step"]["operations"][0]["input"] == [{"repeats": [0, 3]}]
+    assert outline(client, task) == (
+        "adviser .think ..gpt-4o .tools ..weather ...step: read_station .think ..gpt-4o"
+        if framework == "langgraph"
+        else "adviser .gpt-4o .weather ..step: read_station .gpt-4o"
+    )
+
+
+def test_an_agent_as_a_tool_is_nested_and_one_that_takes_over_is_not(client, model):
+    replies = iter([
+        Reply(calls=[("ask_local", {"input": "Well?"})]), "Cold.",
+        Reply(calls=[("transfer_to_expert", {})]), *SCRIPT,
+    ])  # fmt: skip
+    assert outline(client, advised(client, model, "agents-sdk", lambda _: next(replies))) == (
+        "adviser .gpt-4o .ask_local ..local ...gpt-4o .gpt-4o "
+        "expert .gpt-4o .weather ..step: read_station .gpt-4o"
+    )
+
+
+def test_our_own_client_is_shown_with_each_try(client, model):
+    busy = Reply("busy", status=429, headers={"retry-after": "0"})
+    replies = iter([busy, Reply("Yes.", usage=(1000, 10)), "Not at all."])
+    model.script = lambda _: next(replies)
+    (run := client.submit("ask_twice", url=model.url)).result()
+    refused, plain, streamed = operations(client, run.id, "model")
+    assert (bool(refused["error"]), plain["error"]) == (True, None)
+    assert plain["said"] == [CONVERSATION[0], ("user", "One?"), ("assistant", "Yes.")]
+    assert plain["usd"] == pytest.approx(0.00102)
+    assert streamed["said"][1:] == [("user", "Two?"), ("assistant", "Not at all.")]
+    assert outline(client, run.id) == "small small step: stream .small"
+
+
+def test_spans_have_models_and_tokens_and_no_prompts(mesh, client, model):
+    task = advised(client, model, "pydantic-ai")
+
+    def spans():
+        made = Spans()
+        every = (span for entry in events(mesh.path) for span in made.take(entry))
+        return [span for span in every if span.attributes.get("mesh.task") == task]
+
+    until(lambda: "run advise" in [each.name for each in spans()], "the run's span")
+    sender = Sender(exporter := InMemorySpanExporter(), "test")
+    for span in spans():
+        sender.send(span)
+    sender.close()
+    named = {span.name: span for span in exporter.get_finished_spans()}
+    chat, run = named["chat gpt-4o"], named["run advise"].context
+    assert (chat.parent.trace_id, chat.parent.span_id) == (run.trace_id, run.span_id)
+    assert {key: it for key, it in chat.attributes.items() if key.startswith("gen_ai")} == {
+        "gen_ai.operation.name": "chat",
+        "gen_ai.provider.name": "openai",
+        "gen_ai.request.model": "gpt-4o",
+        "gen_ai.agent.name": "adviser",
+        "gen_ai.usage.input_tokens": 2000,
+        "gen_ai.usage.output_tokens": 20,
+        "gen_ai.response.finish_reasons": ("stop",),
+    }
+    assert named["execute_tool weather"].attributes["gen_ai.tool.name"] == "weather"
+    assert INSTRUCTIONS not in str(list(events(mesh.path)))
