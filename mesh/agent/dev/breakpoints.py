@@ -51,7 +51,7 @@ class _Dialogue(io.StringIO):
         self.commands: SimpleQueue[str] = SimpleQueue()
         self._channel = channel
 
-    def readline(self, size: int = -1, /) -> Any:
+    def readline(self, size: int | None = -1, /) -> Any:
         text = written(self.getvalue())
         self.truncate(self.seek(0))
         self._channel.send(Prompt(threading.get_ident(), self._channel.task(), text))
@@ -64,9 +64,17 @@ class _Debugger(pdb.Pdb):
         self._dialogue = _Dialogue(channel)
         super().__init__(stdin=self._dialogue, stdout=self._dialogue, nosigint=True)
 
-    def interaction(self, frame: FrameType | None, *rest: Any) -> None:  # type: ignore[override]
-        files = {each.f_code.co_filename for each, _ in traceback.walk_stack(frame)}
-        if self._file not in files and not any(map(is_project_file, files)):
+    def _is_users(self, frame: FrameType) -> bool:
+        return frame.f_code.co_filename == self._file or is_project_file(frame.f_code.co_filename)
+
+    def get_stack(self, f: FrameType | None, t: Any) -> tuple[list[tuple[FrameType, int]], int]:
+        """Leave out the worker's frames above the handler."""
+        stack, current = super().get_stack(f, t)
+        first = next((at for at in range(current) if self._is_users(stack[at][0])), current)
+        return stack[first:], current - first
+
+    def interaction(self, frame: FrameType | None, *rest: Any) -> None:
+        if not any(self._is_users(each) for each, _ in traceback.walk_stack(frame)):
             self.set_continue()  # The user has stepped out of the handler, into the worker.
             return
         thread = threading.get_ident()

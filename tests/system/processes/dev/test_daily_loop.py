@@ -41,6 +41,7 @@ def noisy(ctx: Context) -> str:
 
 @agent.skill(timeout=2, retries=0, slots=2)
 def plain(n: int) -> str:
+    print('begun', n)
     breakpoint()
     text = prompts.TEXT
     return text
@@ -157,17 +158,20 @@ def test_paused_handlers_outlast_timeouts_reloads_and_each_other(project):
         dev.expect("ready: ")
         with dev.client() as client:
             suspended = client.submit("waits")
+            dev.debug("where")
+            dev.expect(r"where\n> \S+app.py")
             dev.debug("c")
             dev.expect("suspended")
 
             first = client.options(exclusive="key").submit("plain", n=1)
             dev.expect("paused")
             second = client.submit("plain", n=2)
+            dev.expect("begun 2")
             dev.save("prompts.py", "TEXT = 'b'")
             assert client.call("prompt") == "b"
             time.sleep(13)  # This is longer than an exclusive key's lease.
-            dev.screen.write(b"p n * 111\n")
-            dev.expect("\n111\n|\\) 111\n")
+            dev.debug("p n * 111")
+            dev.expect("\n111\n")
             for _ in range(3):  # The last step leaves the handler.
                 dev.debug("n")
             dev.expect(rf"{second.id}\] paused")
