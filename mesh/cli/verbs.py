@@ -238,13 +238,13 @@ MESH = Group(
     "Run a decentralised mesh of agents, without a broker, head node or database server.",
     {
         "Start here": {
+            "dev": Verb("dev.command:dev"),
             "demo": Verb("demo:demo"),
             "skills": Verb("tasks.skills:skills", remote=True),
             "call": Verb("tasks.call_and_submit:call", remote=True),
             "tasks": Verb("tasks.search:tasks", remote=True),
             "why": Verb("tasks.tasks:why", remote=True),
             "ui": Verb("servers.ui:ui"),
-            "dev": Verb("dev.command:dev"),
             "up": Verb("cluster.up_and_down:up"),
             "down": Verb("cluster.up_and_down:down"),
         },
