@@ -239,7 +239,6 @@ MESH = Group(
     {
         "Start here": {
             "dev": Verb("dev.command:dev"),
-            "demo": Verb("demo:demo"),
             "skills": Verb("tasks.skills:skills", remote=True),
             "call": Verb("tasks.call_and_submit:call", remote=True),
             "tasks": Verb("tasks.search:tasks", remote=True),
@@ -247,6 +246,7 @@ MESH = Group(
             "ui": Verb("servers.ui:ui"),
             "up": Verb("cluster.up_and_down:up"),
             "down": Verb("cluster.up_and_down:down"),
+            "demo": Verb("demo:demo"),
         },
         "Peers on this machine": {
             "peers": Verb("cluster.up_and_down:peers"),

@@ -5,10 +5,15 @@ token, the task and what is hosted. `tests/behaviour/access/test_offers.py` comp
 """
 
 from collections.abc import Collection
+from contextlib import suppress
 from typing import Any
+
+import msgspec
 
 from mesh.local.grants import ANY, Grant
 from mesh.local.requests.schedules import SCHEDULE
+from protocols.blackboard.values.policies import THE_POLICIES, Policy
+from protocols.blackboard.values.replica import POLICIES_PREFIX
 from protocols.tasks.state.people import PEOPLE
 
 Row = dict[str, Any]
@@ -89,6 +94,12 @@ class Offers:
         """Whether an actor can be deleted."""
         return self.may_operate and not (actor["busy"] or actor["queued"] or actor["released"])
 
+    def write(self, key: str, policies: Row) -> bool:
+        """Whether an entry of the blackboard can be changed. `policies` maps keys to values."""
+        wanted = _writers_of(key, policies)
+        has_role = not wanted or self.roles is None or any(each in self.roles for each in wanted)
+        return self._grant is None and has_role
+
     def _may_call(self, skill: str) -> bool:
         is_named = self._grant is None or self._grant.may_call(skill)
         return self.may_act and is_named and skill not in (PEOPLE, SCHEDULE)
@@ -100,6 +111,18 @@ class Offers:
 def is_workflow(task: Row) -> bool:
     """Whether a task runs a handler that a user wrote as a workflow."""
     return bool(task["workflow"]) and _name(task["skill"]) not in (PEOPLE, SCHEDULE)
+
+
+def _writers_of(key: str, policies: Row) -> Collection[str]:
+    """Returns the roles that the policy with the longest prefix of a key names."""
+    if key.startswith(POLICIES_PREFIX):
+        return THE_POLICIES.roles
+    while key:
+        for name in (POLICIES_PREFIX + key, f"{POLICIES_PREFIX}{key}/"):
+            with suppress(msgspec.ValidationError):
+                return msgspec.convert(policies.get(name), Policy).roles
+        key = key.rpartition("/")[0]
+    return ()
 
 
 def _name(skill: str) -> str:

@@ -4,9 +4,9 @@ from typing import Annotated
 
 import typer
 
-from mesh.cli.data.topics import client_of
 from mesh.cli.terminal.options import DirOption, JsonOption
 from mesh.cli.terminal.output import FAILED, fail, print_json, print_table, say
+from mesh.cli.terminal.target import connect
 
 COLUMNS = ["skill", "version", "kind", "hosts", "inputs"]
 
@@ -34,7 +34,7 @@ def skills(
     from mesh.local.wording.skills import inputs_in_words, skill_row
 
     rows = []
-    with client_of(folder) as client:
+    with connect(folder) as client:
         for hosted in client.ask("skills"):
             name, _, version = hosted["skill"].rpartition("@")
             if hosted["skill"].startswith(prefix):

@@ -25,6 +25,7 @@ from mesh.web.widgets import (
 )
 from mesh.web.wording import TEXT_LIMIT, as_json, duration, line, whole
 from protocols.blackboard.keys import KEY_BYTES_LIMIT, PHEROMONE
+from protocols.blackboard.values.replica import POLICIES_PREFIX
 
 Entry = dict[str, Any]
 FOLDER_LOOKS = 24
@@ -53,6 +54,7 @@ class BlackboardView:
         self._read_at: Any = None
         """What was asked last, and where the blackboard stood then."""
         self._entries: list[Entry] = []
+        self._policies: dict[str, Any] = {}
         self._folders: list[str] = []
         self._strongest = 0.0
         """Of the marks seen on this page: bars are relative to it, so that they shrink."""
@@ -103,6 +105,7 @@ class BlackboardView:
             page, empty = Page([]), str(error)
         if stand != self._read_at:
             await self._show_folders(wanted.prefix)
+            await self._read_policies()
         if wanted != self._wanted():  # This page's cursor is not one of the new search.
             return PAUSE_S
         self._entries = entries = page.entries
@@ -112,6 +115,12 @@ class BlackboardView:
         self._table.show(map(self._row, entries), "No match so far." if page.following else empty)
         self._pager.show(page.said, page.following)
         return SEARCH_PAUSE_S if is_search else PAUSE_S
+
+    async def _read_policies(self) -> None:
+        if self._viewer.grant is None:
+            await self._viewer.read_offers()
+            found = await self._viewer.ask("board.scan", prefix=POLICIES_PREFIX)
+            self._policies = {each["key"]: each["value"] for each in found}
 
     async def _show_folders(self, prefix: str) -> None:
         folders = [prefix[: prefix.rstrip("/").rfind("/") + 1]] if prefix else []
@@ -142,7 +151,7 @@ class BlackboardView:
                 "bar": round(entry["value"] / (self._strongest or 1), 3),
                 "note": f"halves in {duration(entry.get('half_life_ms', 0) / 1000)}",
             }
-        may_write = self._viewer.grant is None
+        may_write = self._viewer.offers.write(entry["key"], self._policies)
         return entry["key"], (
             {"text": entry["key"], "act": "Edit"} if may_write else entry["key"],
             {"text": "mark" if entry["type"] == PHEROMONE else entry["type"], "tone": "plain"},

@@ -8,7 +8,8 @@ from nicegui import ui
 
 from mesh.telemetry.event_text import Names
 from mesh.web.certificates import NAME_DIGITS, Certificate, Certificates
-from mesh.web.viewer import Skill, Viewer
+from mesh.web.skills import Skill
+from mesh.web.viewer import Viewer
 from mesh.web.widgets import Facts, Pager, Row, Table, badge, box, button, card, code, text
 from mesh.web.wording import counted, line, whole
 

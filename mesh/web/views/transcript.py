@@ -37,10 +37,10 @@ class TranscriptCard:
         self.name = ""
         self.turns = Turns(viewer, self._draw)
         with card("Transcript") as self._card:
-            self._lists = ui.select([], label="List", on_change=lambda: self._pager.reset())
-            self._lists.props("outlined dense")
+            self._lists = ui.select([], label="List").props("outlined dense")
             self._pager = Pager("Later", "Earlier", viewer.refresh)
             self._messages = Conversation("Messages")
+        self._lists.on_value_change(self._pager.reset)
         self._card.visible = False
 
     async def show(self, memory: list[dict[str, Any]]) -> None:

@@ -90,3 +90,13 @@ def test_what_is_offered_is_what_is_accepted(holder):
             assert offers.run_again(task) == is_accepted(client.submit, skill, **task["input"])
             assert offers.redrive(task) == is_accepted(client.redrive, id)
             assert offers.cancel(task) == (not task["settled"] and is_accepted(client.cancel, id))
+
+
+def test_an_entry_can_be_edited_only_with_a_role_that_its_policy_names():
+    policies = {"mesh/policies/rates/": {"roles": ["curator"]}, "mesh/policies/rates/open": {}}
+    keys = ("rates/tea", "rates/open/tea", "ratesx/tea", "mesh/policies/other")
+    offers = Offers(None)
+    offers.roles = ["policies"]
+    assert [offers.write(key, policies) for key in keys] == [False, True, True, True]
+    offers.roles = ["curator"]
+    assert [offers.write(key, policies) for key in keys] == [True, True, True, False]
