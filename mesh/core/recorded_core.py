@@ -32,6 +32,9 @@ BLOCK_BYTES = 64 * 1024
 """A block is closed when it holds so much."""
 BLOCK_NS = 20 * MILLISECOND_NS
 """A block is closed by the first step that ends so long after the block before."""
+EARLY_NS = 17 * MILLISECOND_NS
+"""From this age on, a block is closed when the driver asks for the deadline. It has sent its
+messages by then, so they do not wait for the encoding."""
 RESUME_NS = 60 * SECOND_NS
 """A recording that stopped is begun anew after so long."""
 _SUBMITTED, _RECEIVED, _WOKEN, _RECORDED, _TOOK, _SIGNED, _DREW, _ASKED = range(8)
@@ -269,6 +272,9 @@ class RecordedCore:
 
     def deadline(self) -> Instant | None:
         """When `wake` is wanted."""
+        entries, is_due = self._tape.entries, self._now.monotonic_ns - self._closed_at >= EARLY_NS
+        if is_due and entries and entries[-1][0] == _TOOK:
+            self._guard(self._end_block)
         if self._is_unasked and self._tape.entries is not None:
             self._is_unasked = False
             self._tape.entries.append((_ASKED,))

@@ -4,6 +4,8 @@ A class derives from `Part` and overrides the methods that concern it. It is the
 Parts are called in the order of their registration, and only for the methods that they override.
 """
 
+from collections.abc import Callable
+
 from protocols.machine import Now
 from protocols.signals import MemberDown, MemberUp
 from protocols.tasks.parameters import NEVER
@@ -64,6 +66,8 @@ class Parts:
             name: [] for name in vars(Part) if not name.startswith("_")
         }
         self._timed: list[TimedPart] = []
+        self._deadlines: list[Callable[[], int]] = []
+        """Bound methods, because looking one up in each of many classes is slow."""
 
     def register(self, *parts: Part) -> None:
         """Add parts after those that are registered already."""
@@ -73,12 +77,13 @@ class Parts:
                     overriding.append(part)
             if isinstance(part, TimedPart):
                 self._timed.append(part)
+        self._deadlines = [part.deadline for part in self._with["deadline"]]
 
     def deadline(self) -> int:
         """Return the earliest deadline of any part."""
         least = NEVER
-        for part in self._with["deadline"]:
-            if (due := part.deadline()) < least:
+        for deadline in self._deadlines:
+            if (due := deadline()) < least:
                 least = due
         for timed in self._timed:
             if (due := timed.due) < least:

@@ -9,8 +9,8 @@ comes to an end, `InboundLimits` sees to that.
 
 The loop drains until nothing is left, hands over in batches, and lets other tasks run after each
 batch. A batch is limited in time as well as in frames, because one frame may hold many signatures
-to check, and clients leave a peer that does not answer their pings. While frames come one at a
-time, each is answered before the socket is asked for another, because finding it empty is slow.
+to check, and clients leave a peer that does not answer their pings. The frames of a batch are
+answered together, so they share one write.
 """
 
 import contextlib
@@ -25,7 +25,7 @@ from mesh.runtime.driver import FrameSink
 from mesh.runtime.overload import LONG_WAIT_S
 from mesh.runtime.transport.handshake import skip_rest
 from mesh.runtime.transport.inbound_limits import InboundLimits
-from mesh.runtime.transport.sockets import Socket, Sockets, descriptor
+from mesh.runtime.transport.sockets import Socket, Sockets, descriptor, events
 from mesh.runtime.transport.zap import DATA_DOMAIN, AdmittedPeers
 from protocols.wire import FRAME_LIMIT
 
@@ -37,10 +37,8 @@ TURN_S = 0.015
 TURN_MOST_S = 0.25
 """Once frames have waited long, a turn takes twice as long as the work before it, up to this. They
 carry Raft and gossip, and their senders, unlike clients and workers, do not slow down."""
-LONE_BATCHES = 8
-"""Frames count as coming one at a time after this many batches of one. Until then they are
-answered together, which lets them share a write."""
 NOBLOCK = int(zmq.NOBLOCK)
+POLLIN = int(zmq.POLLIN)
 SRCFD = int(zmq.SRCFD)
 """A frame's property: ZeroMQ's descriptor of the connection it came by."""
 
@@ -77,7 +75,6 @@ class Inbound:
             sockets, self._socket, SOCKET_MESSAGE_LIMIT, self._wake, self._dismiss
         )
         self._port = 0
-        self._lone_batches = 0
 
     def bind(self, host: str, port: int) -> int:
         """Listens, and returns the port.
@@ -108,7 +105,7 @@ class Inbound:
             self._receiver.flush()
             self._limits.batch_ended(is_drained)
             if is_drained:
-                # A receive that found nothing has read the socket's events, and nothing
+                # Finding the socket empty has read its events, and nothing
                 # else uses the socket, so its descriptor tells of the next message.
                 with contextlib.suppress(trio.ClosedResourceError):
                     await trio.lowlevel.wait_readable(fd)
@@ -137,8 +134,7 @@ class Inbound:
         """Takes a batch of frames; whether there were no more."""
         counters, receive, limits = self._counters, self._receiver.receive, self._limits
         hear, ends = limits.hear, time.monotonic() + self._turn_s
-        expects_one = self._lone_batches >= LONE_BATCHES
-        for taken in range(1, FRAMES_PER_TURN + 1):
+        for _ in range(FRAMES_PER_TURN):
             try:
                 frame = recv(NOBLOCK, copy=False)
             except zmq.Again:
@@ -162,9 +158,8 @@ class Inbound:
             counters.frames += 1
             counters.bytes += len(data)
             receive(peer, data)
-            self._lone_batches = self._lone_batches + 1 if taken == 1 else 0
-            if expects_one and taken == 1:
-                self._receiver.flush()
+            if not events(self._socket) & POLLIN:  # A receive that fails takes three times as long.
+                return True
             if time.monotonic() >= ends:
                 break
         return False

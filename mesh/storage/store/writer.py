@@ -211,13 +211,16 @@ class StoreWriter:
         if write.keeps_copy:
             with self._reporting("keep a copy of"):
                 self._keep_copy()
-        with self._reporting("write to"):
+        self._database.refuse_after_failure()
+        try:  # As `_reporting`, whose generator every commit would wait for.
             self._follow_load()
             if write.overwrites:
                 with self._database.overwriting():
                     self._commit(statements, write.sync)
             else:
                 self._commit(statements, write.sync)
+        except (sqlite3.Error, OSError) as error:
+            raise self._database.judge("write to", error) from error
         if completes_retirement:
             self.is_copy = False
         if DropSpace in map(type, write.operations):

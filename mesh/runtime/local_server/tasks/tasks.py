@@ -46,6 +46,7 @@ from mesh.runtime.local_server.token_link import TokenLink
 from protocols.errors import Refused
 from protocols.identity import PEER_ID_BYTES, text_id
 from protocols.machine import MILLISECOND_NS
+from protocols.partitions.events import Committed
 from protocols.tasks import events
 from protocols.tasks.bounds import Terms
 from protocols.tasks.commands import (
@@ -481,8 +482,8 @@ class TaskService:
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event, and ignores those that nobody here asked for."""
         match event:
-            case events.AttemptsStarted() | events.AttemptsRan():
-                pass  # every task has them
+            case Committed() | events.AttemptsStarted() | events.AttemptsRan():
+                pass  # every step or task has them
             case events.TasksSettled():
                 self._settled(event.settled, b"")
             case events.ChildrenSettled():
