@@ -16,7 +16,7 @@ import trio
 from mesh.core.peer import PeerCore
 from mesh.runtime.disk_space import DiskSpace
 from mesh.runtime.driver import CommandSink, Driver, end_hung_process
-from mesh.storage.disk_epoch import disk_epoch
+from mesh.storage.store.disk_epoch import disk_epoch
 from mesh.storage.store.reader import StoreReader
 from mesh.storage.store.threads import StoreThreads
 from mesh.storage.store.writer import StoreWriter

@@ -4,6 +4,7 @@ from unittest.mock import patch
 
 from protocols.blackboard.log import segments
 from protocols.blackboard.log.causal_delivery import HeldOps
+from protocols.blackboard.records import GenerationKept
 from protocols.blackboard.sync.anti_entropy import AntiEntropy
 from protocols.blackboard.sync.garbage_collection import GarbageCollector
 from protocols.blackboard.sync.repair import Repair
@@ -35,8 +36,10 @@ class _Anything:
 def _old_copies_write() -> Patch:
     resume = LocalWrites.resume
 
-    def resume_at_once(self: LocalWrites, generation: int, others: list[bytes], now: Now) -> None:
-        resume(self, generation, others, now)
+    def resume_at_once(
+        self: LocalWrites, kept: GenerationKept, others: list[bytes], now: Now
+    ) -> None:
+        resume(self, kept, others, now)
         self._become_ready()
 
     return Patches(
