@@ -21,6 +21,8 @@ from protocols.tasks.state.task import Task, steps_of
 
 _PART_OF_A_STEP = re.compile(r"(.*)#[rtp]\d+")
 """The place of a pause before a retry, of a retry, or of parts that were read from a call."""
+_END_OF_A_UNIT = re.compile(r"[@~][0-9a-f]{24}\.0$")
+"""The outcome of a framework's tool call or graph, which depends on the steps that ran in it."""
 
 
 class HistorySplit:
@@ -83,6 +85,7 @@ class HistorySplit:
             self._cut = step
         if is_forward and step.state == DONE and not (step.is_withdrawn or is_later):
             is_beside = step.begun_wall_ns < self._cut.ended_wall_ns
+            is_beside = is_beside and not _END_OF_A_UNIT.search(step.place)
             if is_beside or any(number < path.get(branch, 0) for branch, number in theirs):
                 self._past[step.place] = step
 
