@@ -6,6 +6,7 @@ from typing import Any
 
 import typer
 
+from docs.tools.guides import GUIDES
 from docs.tools.markup import link_to, paragraphs, prose, table
 from mesh.cli.commands import PROGRAM, command_line
 from mesh.cli.verbs import MESH, Group, Verb
@@ -52,3 +53,5 @@ def _command(name: str, verb: Verb | Group, command: Any) -> Iterator[str]:
     yield prose(cleandoc(command.help))
     yield table(("Argument", "Meaning"), rows)
     yield prose(cleandoc(command.epilog or ""))
+    if name in GUIDES:
+        yield f"See {GUIDES[name]}."

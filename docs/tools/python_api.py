@@ -152,7 +152,7 @@ def _definition(path: str) -> Iterator[str]:
     if found.is_function:
         code.append(_signature(found))
     elif found.is_attribute:
-        code.append(f"{name} = {found.value}")
+        code.append(f"{name} = {_double_quoted(str(found.value))}")
     elif "__init__" in members and "\nArgs:" in found.docstring.value:
         code.append(_call(name, _parameters(members["__init__"])))
     elif any(str(base).endswith(("Struct", "NamedTuple")) for base in found.bases):
@@ -182,6 +182,11 @@ def _definition(path: str) -> Iterator[str]:
 
 def _code(text: str) -> str:
     return text and f"```python\n{text}\n```"
+
+
+def _double_quoted(value: str) -> str:
+    """Quotes strings as `ruff format` does, because it also formats the code in pages."""
+    return value if '"' in value else value.replace("'", '"')
 
 
 def _typed(name: str, annotation: object, default: object = None) -> str:

@@ -125,8 +125,6 @@ def demo(
         With --ask, --json prints `{"question", "model", "text", "report", "sources", "asked",
         "spent", "spent_by", "peers_killed", "seconds"}`; `report` is the file's path, and `text` is
         its content.
-
-        See docs/start/demo.md.
     """
     if ui:
         need_ui()

@@ -96,8 +96,6 @@ def revoke(
         is still one. `stored_by` names the peers that are known to have it. `replicated` is false
         if that is only the peer `told`, and null if that peer could not ask the others. In both
         cases there is a warning on stderr, and the status is still 0.
-
-        See docs/operate/credentials.md.
     """
     from mesh.storage import authorities
     from protocols.identity import peer_of_text, text_id
@@ -412,8 +410,6 @@ def rotate(
 
         `electors_named_anew` is false if the current electors have not yet committed their list
         under the new root.
-
-        See docs/operate/credentials.md.
     """
     from mesh.storage import authorities, succession
     from protocols.errors import ConfigurationError

@@ -78,8 +78,6 @@ def backup(
 
         `taken` is when it began. --list prints a line for each complete backup, oldest first,
         without `deleted`, and --verify adds `"verified"`.
-
-        See docs/operate/back-up.md.
     """
     from mesh.archive.errors import ArchiveError, StoreUnavailable
     from mesh.backup.format import BackupError

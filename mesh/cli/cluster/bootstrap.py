@@ -88,8 +88,6 @@ def prepare(
         --json prints `{"outcome", "mesh", "name", "id"}`.
 
         `outcome` is founded, joined or unchanged.
-
-        See docs/operate/kubernetes.md.
     """
     from mesh.bootstrap import preparation
     from mesh.bootstrap.store import NotYet
@@ -191,8 +189,6 @@ def roll(
 
     Notes:
         --json prints a line for each pod that it stops: `{"done", "subject"}`.
-
-        See docs/operate/kubernetes.md.
     """
     import signal
 

@@ -25,8 +25,6 @@ def compact(
         Exits with status 1 if one of the peers is running.
 
         --json prints `{"peer", "before_bytes", "after_bytes"}` for each peer.
-
-        See docs/operate/limit-disk-space.md.
     """
     from mesh.local.ipc.discovery import running_pid
     from mesh.storage.board_file import BOARD_STORE

@@ -280,8 +280,6 @@ def drain(
         replicas, tasks or blobs still have to move. `blocked` says why they cannot move now, or is
         empty. `only_copy` is true for the last peer of a mesh, whose data stays in its folder.
         `blobs_left` is present if blobs stay there because no peer took them, and counts them.
-
-        See docs/operate/many-hosts.md.
     """
     from mesh.local.wording.drain_warnings import drain_notice, quorum_warning
 

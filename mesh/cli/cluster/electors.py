@@ -148,8 +148,6 @@ def recover(
     Notes:
         --json prints `{"epoch", "electors": [id], "quorum", "tolerates", "height", "lost": [id],
         "before"}`.
-
-        See docs/build/decide.md.
     """
     folder = open_folder(at)
     row = recover_electorate(folder, root_key, peers, allow_empty, ignore_clocks)

@@ -88,8 +88,6 @@ def init(
         It uses --dir, $MESH_DIR or ./.mesh as the folder, and does not search for one.
 
         --json prints `{"mesh", "name", "id", "dir"}`.
-
-        See docs/operate/many-hosts.md.
     """
     from mesh.runtime.process.launcher import PROBE, discard, place_agents
     from mesh.storage.authority import create_mesh, enrol
@@ -199,8 +197,6 @@ def invite(
         "hosting_limit", "elector", "issuer"}`, `not_after` in seconds since 1970.
 
         With --workers it also has `"name"` and `"id"`.
-
-        See docs/operate/many-hosts.md.
     """
     from mesh.cli.terminal.options import parse_seconds
     from protocols.credentials import ROLE_NO_REPLICAS
@@ -303,8 +299,6 @@ def join(
         It uses --dir, $MESH_DIR or ./.mesh as the folder, and does not search for one.
 
         --json prints `{"mesh", "name", "id", "dir"}`.
-
-        See docs/operate/many-hosts.md.
     """
     import trio
 
@@ -438,13 +432,11 @@ def serve(
     """Run one peer in the foreground, under systemd, in a container or in a terminal.
 
     Notes:
-        The options override the keys of the configuration file, of which docs/deploy/mesh.toml is
-        an example. Its exit status says whether a restart can help.
+        The options override the keys of the configuration file. The exit status says whether a
+        restart can help.
 
         --json prints one line when it is up, `{"name", "id", "address", "pid", "dir"}`, and
         `"monitor_port"` with --monitor.
-
-        See docs/operate/monitor.md.
     """
     import msgspec
 
@@ -571,8 +563,6 @@ def connect(
 
     Notes:
         --json prints `{"by", "id", "name", "address", "state"}`.
-
-        See docs/operate/many-hosts.md.
     """
     (door,) = addresses_of([address], "HOST:PORT")
     entry, _ = some_peer(open_folder(at))

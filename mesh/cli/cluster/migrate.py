@@ -55,8 +55,6 @@ def migrate(
 
         `migrated` is false if nothing had to change; `registers` counts budgets, rate limits and
         schedule names; `skipped` counts unreadable records.
-
-        See docs/operate/migrate.md.
     """
     import msgspec
 

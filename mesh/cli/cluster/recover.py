@@ -42,8 +42,6 @@ def recover(
         missing peers that are neither running nor revoked. `separate` lists the members whose
         replicas are ignored because they are on the other side of a split mesh. `unwritable` gives
         the reason for each local peer in whose folder the recovery could not be recorded.
-
-        See docs/operate/recover.md.
     """
     entry, _ = some_peer(open_folder(at))
     wanted = {"dry_run": dry_run, "allow_empty": allow_empty}

@@ -66,8 +66,6 @@ def reload(
 
     Notes:
         --json prints a line per peer and file: `{"peer", "target", "replaced", "error", "kept"}`.
-
-        See docs/operate/run-agents.md.
     """
     from mesh.local.ipc.discovery import find_folder
     from mesh.runtime.process import launcher

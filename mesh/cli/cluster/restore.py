@@ -60,8 +60,6 @@ def restore(
 
         `may_run_again` counts the unfinished tasks by skill. A dry run lacks the last four keys.
         --resume prints `{"resumed": [partition], "missing": [partition]}`.
-
-        See docs/operate/restore.md.
     """
     if resume:
         if any((source, backup, paused, dry_run, name, mesh_name, agents)):

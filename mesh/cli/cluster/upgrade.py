@@ -44,8 +44,6 @@ def status(
         newest], "blocks"}]}`.
 
         `blocks` says why a peer prevents finalising, or is null.
-
-        See docs/operate/upgrade.md.
     """
     entry, _ = some_peer(open_folder(at, guess=True))
     if wait:
@@ -75,8 +73,6 @@ def finalize(
         Exits with status 1 if a peer is not ready.
 
         --json prints the keys of `upgrade status`.
-
-        See docs/operate/upgrade.md.
     """
     entry, _ = some_peer(open_folder(at))
     ask_peer(entry, "upgrade.finalize", {"without": without or []})

@@ -86,8 +86,6 @@ def worker(
         It exits with 78 if the token or the agents are refused.
 
         --json prints `{"name", "peer", "pid"}` once it takes work.
-
-        See docs/operate/run-workers.md.
     """
     import gc
 

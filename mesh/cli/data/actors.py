@@ -61,8 +61,6 @@ def ls(
         `busy` is true while a turn, the `holder`, has the key. `queued` and `released` count the
         other unfinished turns. `bytes` is the size of the memory, and `expire` is how many seconds
         the actor may be idle. `used` and `expires` are in seconds since 1970.
-
-        See docs/operate/manage-actors.md.
     """
     limit = limit or (LONG_PAGE if every else PAGE)
     with connect(folder) as client:

@@ -52,8 +52,6 @@ def put(
 
     Notes:
         --json prints `{"blob", "size", "at": id of the peer}`, which can be passed as an input.
-
-        See docs/build/share-state.md.
     """
     content = _content(file)
     with _client(at, peer) as client:

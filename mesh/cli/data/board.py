@@ -200,8 +200,6 @@ def export(
 
         Export adds `not_finite`, the paths to NaN and the infinities in a value, so that import
         makes them numbers again.
-
-        See docs/build/share-state.md.
     """
     from mesh.cli.data.board_files import exported
 
@@ -236,8 +234,6 @@ def import_entries(
         an outage can still stop an import halfway, and it is safe to repeat or to resume.
 
         --json prints `{"written"}`, and with --resume also `"skipped"`.
-
-        See docs/build/share-state.md.
     """
     from mesh.cli.data.board_import import BoardImport
     from mesh.cli.inputs.input_files import BadInput
@@ -278,8 +274,6 @@ def copy(
 
     Notes:
         --json prints `{"replicated"}`.
-
-        See docs/build/share-state.md.
     """
     _write(at, as_json, lambda board: board.copy(key, to))
 
@@ -546,8 +540,6 @@ def sql(
 
     Notes:
         --json prints a line for each row, with the columns as keys.
-
-        See docs/operate/ask-in-sql.md.
     """
     from mesh.cli.inputs.arguments import parse_inputs
     from mesh.client import Refused
@@ -621,8 +613,6 @@ def search(
 
     Notes:
         --json prints lines of `{"key", "score", "type", "value"}`.
-
-        See docs/build/search.md.
     """
     from mesh.client import Refused
     from mesh.where import InvalidWhere

@@ -58,8 +58,6 @@ def get(key: KeyArgument, at: DirOption = None, as_json: JsonOption = False) -> 
 
     Notes:
         --json prints `{"key", "value"}`.
-
-        See docs/build/decide.md.
     """
     value = _asked(at, lambda board: board.get(key))
     if as_json:

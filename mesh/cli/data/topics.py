@@ -54,8 +54,6 @@ def publish(
 
     Notes:
         --json prints `{"topic", "id", "offset"}`.
-
-        See docs/build/publish-and-subscribe.md.
     """
     data = parse_inputs(fields or [])
     with (
@@ -83,8 +81,6 @@ def ls(
 
         A topic without subscriptions has a line whose `subscription` is null. `stalled` is a reason
         or null.
-
-        See docs/build/publish-and-subscribe.md.
     """
     with client_of(folder) as client:
         rows = client.topics(topic)
@@ -138,8 +134,6 @@ def retain(
         "retention_bytes"}`.
 
         `events` and `bytes` are what it keeps now.
-
-        See docs/build/publish-and-subscribe.md.
     """
     from mesh.cli.tasks import why
     from mesh.web.wording import exact_duration

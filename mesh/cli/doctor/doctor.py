@@ -49,8 +49,6 @@ def doctor(at: DirOption = None, as_json: JsonOption = False) -> None:
 
         --json prints lines of `{"check", "subject", "level": "ok" or "warning" or "problem",
         "found", "why", "remedy"}`.
-
-        See docs/operate/limit-disk-space.md.
     """
     import msgspec
 

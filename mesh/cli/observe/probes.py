@@ -27,8 +27,6 @@ def live(
 
     Notes:
         --json prints lines of `{"name", "probe", "ok", "why"}`.
-
-        See docs/operate/monitor.md.
     """
     _probe("live", name, timeout, at, as_json)
 
@@ -43,8 +41,6 @@ def ready(
 
     Notes:
         --json prints lines of `{"name", "probe", "ok", "why"}`.
-
-        See docs/operate/monitor.md.
     """
     _probe("ready", name, timeout, at, as_json)
 

@@ -67,8 +67,6 @@ def backlog(
     Notes:
         --json prints lines of `{"skill", "backlog", "queued", "running", "paused",
         "oldest_seconds", "wait_for_workers", "complete"}`.
-
-        See docs/operate/scale-workers.md.
     """
     if forget and not skill:
         fail("--forget needs the name of a skill", USAGE)

@@ -96,8 +96,6 @@ def mcp(
 
         A generated token is included in `url`. A token from `$MESH_MCP_TOKEN` is never printed, and
         `token` is then null.
-
-        See docs/build/mcp.md.
     """
     import anyio
 

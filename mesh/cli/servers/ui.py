@@ -51,8 +51,6 @@ def ui(
         --json prints `{"url", "token"}` once it serves, then nothing.
 
         A generated token is included in `url`. One from $MESH_UI_TOKEN is never printed.
-
-        See docs/operate/look-and-steer.md.
     """
     need_ui()
     import asyncio

@@ -56,8 +56,6 @@ def archive(
 
         --json prints `{"runs", "redriven", "files", "missed", "unavailable"}`; with --follow, a
         line for each pass that found something.
-
-        See docs/operate/archive-runs.md.
     """
     _require_extra()
     from mesh.archive.archiver import Archiver
@@ -163,8 +161,6 @@ def sql(
         It needs the extra `archive`. Exits with status 4 if a partition does not answer.
 
         --json prints a line for each row.
-
-        See docs/operate/archive-runs.md.
     """
     _require_extra()
     from mesh.archive.files import Archive

@@ -66,8 +66,6 @@ def budget(
         With --reset, it shows the amounts from before the reset.
 
         --json prints `{"principal", "spent", "reserved", "raised"}`.
-
-        See docs/build/keep-within-bounds.md.
     """
     with connect(folder) as client:
         told = client.budget(principal, reset=reset)

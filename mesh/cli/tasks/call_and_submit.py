@@ -192,8 +192,6 @@ def call(
         After a submission that ends as `OutcomeUnknown` (status 1), the task may have been
         accepted, so retry with the key that the message names. Any other refused submission was
         never accepted.
-
-        See docs/build/stream-results.md.
     """
     values, alone = parse_inputs(inputs or []), exclusive_of(exclusive)
     begun = time.monotonic()
@@ -241,8 +239,6 @@ def read_stream(
     Notes:
         --json prints lines of `{"part", "number", "position"}` or `{"rewind", "position"}`, and
         last the line of `call`.
-
-        See docs/build/stream-results.md.
     """
     from mesh.local.requests.resumed_streams import parse_start
 

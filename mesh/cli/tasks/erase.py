@@ -39,8 +39,6 @@ def erase(
         `tasks` counts what is erased, `kept` lists shared children that stay, `key` is the run's
         idempotency key, and `keys` counts it together with those of its descendants. After
         --dry-run, `erased` is false, and `wait_s` is how long the command would wait.
-
-        See docs/operate/erase-a-run.md.
     """
     from mesh.client import Client, Refused
 

@@ -37,8 +37,6 @@ def export(
         Exits with status 1 if the history holds sensitive values, unless you pass --sensitive.
 
         --json prints `{"task", "skill", "version", "state", "steps", "blobs", "file"}`.
-
-        See docs/build/change-a-workflow.md.
     """
     from mesh.client import Refused
 
@@ -92,8 +90,6 @@ def move(
     Notes:
         --json prints `moved` (ids), `refused` (`task`, `kind`, `reason`), `silent`, `unavailable`
         (partitions), `dry_run`.
-
-        See docs/build/change-a-workflow.md.
     """
     from mesh.local.requests.partition_status import unheard
 

@@ -50,8 +50,6 @@ def fork(
 
         Each --key forks a run once; if it is used again, only `task` and `version` are filled in.
         `task` is null after --dry-run.
-
-        See docs/build/change-a-workflow.md.
     """
     from mesh.client import Refused
     from mesh.local.wording.fork_preview import consequences

@@ -48,8 +48,6 @@ def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
     Notes:
         --json prints lines of `{"kind", "by", "reason", "since"}`, with `"task"`, `"skill"`,
         `"actor"` and `"key"`, or `"topic"` and `"subscription"`.
-
-        See docs/operate/pause-and-prioritise.md.
     """
     with connect(folder) as client:
         rows = client.paused()

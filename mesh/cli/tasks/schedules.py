@@ -67,8 +67,6 @@ def add(
 
     Notes:
         --json prints the keys of `schedule ls`.
-
-        See docs/build/later-and-again.md.
     """
     from mesh.client import Client
 
@@ -102,8 +100,6 @@ def ls(folder: DirOption = None, as_json: JsonOption = False) -> None:
         "copies", "waits_for"}`.
 
         `next` is in seconds since 1970.
-
-        See docs/build/later-and-again.md.
     """
     from mesh.local.requests.schedules import LISTED, schedule_row
 
@@ -116,8 +112,6 @@ def pause(name: NameArgument, folder: DirOption = None, as_json: JsonOption = Fa
 
     Notes:
         --json prints the keys of `schedule ls`.
-
-        See docs/build/later-and-again.md.
     """
     from mesh.client import Client
 
@@ -130,8 +124,6 @@ def resume(name: NameArgument, folder: DirOption = None, as_json: JsonOption = F
 
     Notes:
         --json prints the keys of `schedule ls`.
-
-        See docs/build/later-and-again.md.
     """
     from mesh.client import Client
 
@@ -156,8 +148,6 @@ def trigger(
 
     Notes:
         --json prints the keys of `schedule ls`.
-
-        See docs/build/later-and-again.md.
     """
     from mesh.client import Client
 
@@ -232,8 +222,6 @@ def rm(
 
     Notes:
         --json prints `{"name", "next"}`.
-
-        See docs/build/later-and-again.md.
     """
     from mesh.client import Client
 

@@ -85,8 +85,6 @@ def tasks(
         Partitions without a leader, and peers that did not answer within 2 s, are named on stderr.
 
         --json prints lines with the keys of `task` except `"result"`.
-
-        See docs/build/find-tasks.md.
     """
     from mesh.local.requests.task_search import selection
 

@@ -44,8 +44,6 @@ def steps(
 
         With --unread, which a token may not use, each line is `{"key", "name", "value", "sent",
         "by"}`.
-
-        See docs/operate/see-what-happens.md.
     """
     from mesh.client import Refused
     from mesh.telemetry.step_titles import ALL_MASKED

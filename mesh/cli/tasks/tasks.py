@@ -181,8 +181,6 @@ def cancel(
         who cancelled.
 
         --json prints a line for each task.
-
-        See docs/build/steer-a-task.md.
     """
     from mesh.client import Refused
     from mesh.client.generated.calls import COMPENSATING
@@ -314,8 +312,6 @@ def why(task_id: TaskArgument, folder: DirOption = None, as_json: JsonOption = F
         For a ballot, it prints `{"ballot", "skill", "outcome", "status", "margin", "needed",
         "rule", "certificate", "voters": [{"peer", "answer", "confidence", "contradicts", "reason",
         "story"}], "missing", "look_alikes"}`.
-
-        See docs/operate/see-what-happens.md.
     """
     from mesh.client import Client
     from mesh.local.ipc.discovery import find_folder
@@ -462,8 +458,6 @@ def redrive(
         true if a peer that did not answer may have redriven it), `more` (true, with status 1, if
         there are more tasks than the 10,000 or so that one command takes), `unavailable` (the
         partitions that did not answer, for which --all and --skill exit with status 4).
-
-        See docs/build/when-tasks-fail.md.
     """
     from mesh.local.requests.redrives import after_lost_answer, with_nonce
 

@@ -37,8 +37,6 @@ def workflows(
     Notes:
         --json prints lines of `{"task", "skill", "version", "state", "waits_for", "steps",
         "custodian", "steps_bytes"}`.
-
-        See docs/build/write-workflows.md.
     """
     for word in state or []:
         if word not in STATES:
@@ -85,8 +83,6 @@ def send(
 
     Notes:
         --json prints `{"task", "name"}`.
-
-        See docs/build/ask-people.md.
     """
     from mesh.client import Refused
 
