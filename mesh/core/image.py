@@ -15,6 +15,7 @@ image that changed a class, as a pickle may, is refused, and the class is as bef
 """
 
 import copyreg
+import enum
 import functools
 import gc
 import hashlib
@@ -91,7 +92,13 @@ def freeze(core: PeerCore, write: Callable[[bytes], object]) -> None:
 def _reducers() -> dict[type, Callable[[Any], Any]]:
     """How objects with slots are taken apart; by default that takes twice as long."""
     kinds = (kind for kind in _classes() if kind.__bases__ == (object,) and _slots(kind))
-    return {kind: _reducer(kind) for kind in kinds}
+    enums = {kind: _by_value for kind in _classes() if issubclass(kind, enum.Enum)}
+    return {kind: _reducer(kind) for kind in kinds} | enums
+
+
+def _by_value(member: enum.Enum) -> object:
+    """Early releases of Python 3.11 would look a member up with `getattr`, which `thaw` refuses."""
+    return type(member), (member.value,)
 
 
 def _classes() -> dict[type, None]:
