@@ -1,11 +1,11 @@
-"""A research assistant: a planner, writers, a critic, voters, and a person with the last word.
+"""A research assistant that plans, writes and reviews a report, and asks a person to approve it.
 
     mesh up -n 4 --agents docs/examples/assistant.py --detach
     mesh submit research question="Why are there tides?"
     mesh questions                     # once the report is written: mesh answer ID yes
 
-Kill any peer meanwhile, or all: what was written stays written. `complete` only pretends to be a
-model: put a real one there, and nothing else changes, the tests in test_assistant.py neither.
+You can kill any or all of the peers meanwhile, and no finished work is lost. `complete` stands in
+for a model. To use a real one, change only that skill.
 """
 
 import os
@@ -19,7 +19,7 @@ DAY_S = 24 * 3600
 
 @agent.skill(timeout=120, retries=5, slots=2)
 def complete(prompt: str) -> str:
-    """A pretend model. The only skill that would talk to the outside."""
+    """Stands in for a model. This is the only skill that would call an outside service."""
     task, _, text = prompt.partition(": ")
     if task == "plan":
         return f"the moon; the sun; {text.rstrip('?').split()[-1]} today"
@@ -30,14 +30,14 @@ def complete(prompt: str) -> str:
 
 @agent.skill(slots=4)
 async def plan(ctx: Context, question: str) -> list[str]:
-    """The parts of a report."""
+    """Returns the parts that the report should have."""
     answer = await ctx.call(complete, prompt=f"plan: {question}")
     return answer.split("; ")
 
 
 @agent.skill(slots=4)
 async def write(ctx: Context, part: str) -> str:
-    """One part, written, criticised, and written again where the critic says so."""
+    """Writes one part, and revises it if the critic objects."""
     draft = await ctx.call(complete, prompt=f"write: {part}")
     if await ctx.call(criticise, draft=draft) == "fine":
         return draft
@@ -46,18 +46,18 @@ async def write(ctx: Context, part: str) -> str:
 
 @agent.skill(slots=4)
 async def criticise(ctx: Context, draft: str) -> str:
-    """``fine`` or ``unclear``."""
+    """Judges a draft as ``fine`` or ``unclear``."""
     return await ctx.call(complete, prompt=f"judge: {draft}")
 
 
 @agent.skill(slots=4)
 async def may_appear(ctx: Context, report: str) -> str:
-    """What one voter says of a report: ``yes`` or ``no``."""
+    """Votes ``yes`` or ``no`` on publishing a report."""
     return "yes" if await ctx.call(criticise, draft=report) == "fine" else "no"
 
 
 def publish(report: str, key: str) -> str:
-    """Writes a report down, once: it has the same name however often this runs."""
+    """Saves a report. The key names the file, so a retry does not create a second one."""
     file = Path(os.environ.get("REPORTS", "."), f"{key.replace('/', '-')}.txt")
     file.write_text(report, encoding="utf-8")
     return file.name
@@ -65,7 +65,7 @@ def publish(report: str, key: str) -> str:
 
 @agent.workflow(version="1", strict=True)
 async def research(ctx: Context, question: str) -> str:
-    """Answers a question with a report; returns where it was published, or why it was not."""
+    """Answers a question with a report, and returns its file name or ``not published``."""
     parts = await ctx.call(plan, question=question)
     report = "\n".join(await ctx.map(write, [{"part": part} for part in parts]))
     verdict = await ctx.decide(may_appear, {"report": report}, options=("yes", "no"))

@@ -1,8 +1,9 @@
 #!/bin/sh
-# Calls a skill and prints its end as JSON: call.sh SOCKET SKILL '{"its": "inputs"}'
+# Calls a skill and prints the outcome as JSON. Usage: call.sh SOCKET SKILL '{"name": "value"}'
 #
-# CONNECT is what joins a Unix socket to this pipe, and says so when the pipe has ended:
-# OpenBSD's nc, or "socat -t 3600 - UNIX-CONNECT:$1" in its place.
+# CONNECT is a command that connects a pipe to a Unix socket, and passes on the end of the input.
+# It defaults to OpenBSD's nc. To use socat, edit the last line to run
+# socat -t 3600 - "UNIX-CONNECT:$1" instead.
 set -eu
 
 {

@@ -17,7 +17,7 @@ agent = Agent("librarian")
 
 @dataclass
 class Note:
-    """What agents write. Blank lines separate the paragraphs of the text."""
+    """A note that an agent has written. Blank lines separate the paragraphs of the text."""
 
     text: str
     team: str = ""

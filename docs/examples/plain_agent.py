@@ -1,8 +1,8 @@
-"""An agent that has sockets and JSON and nothing else: plain_agent.py SOCKET.
+"""An agent that needs only a socket and JSON. Run it as `plain_agent.py SOCKET`.
 
-A pattern for any language. It runs one job at a time, and hears what it is told meanwhile
-when that has ended. A job that is to stop and does not, within two seconds, may cost it its
-connection, and so its end: whoever keeps agents running starts it anew.
+You can follow this pattern in any language. The agent runs one job at a time, and reads no messages
+meanwhile. If a cancelled job does not stop within two seconds, the peer may close the connection.
+The agent then exits, so run it under a supervisor that restarts it.
 """
 
 import json

@@ -1,12 +1,12 @@
-"""Agents that answer a question from a folder of documents: what `mesh demo --ask` runs.
+"""Agents that answer a question from a folder of documents. `mesh demo --ask` runs them.
 
     mesh up -n 5 --agents researchers.py --detach
     mesh submit research question="How do I cancel a task?" folder="$PWD/docs"
     mesh questions
 
-Without RESEARCH_MODEL (and RESEARCH_URL, with a key in MESH_SECRET_MODEL) they think with
-a small model on this host. A small model invents things and cannot tell when it does,
-so code checks each sentence against the sources, and code does the citing.
+By default they use a small model on this host. To use another, set RESEARCH_MODEL and RESEARCH_URL,
+and put its key in MESH_SECRET_MODEL. A small model invents things, so ordinary code checks each
+sentence against the sources and adds the citations.
 """
 
 import ast
@@ -34,9 +34,9 @@ if URL:
     model = Model(NAME, url=URL, secret=secret)
     SENTENCE, PARAGRAPH = None, None
     Question = Annotated[str, Meta(description="One short question")]
-else:  # a small model rambles, unless it is cut short or held to a form
+else:  # A small model rambles unless its answers have a length limit or a pattern.
     model = Model(NAME, temperature=0, max_tokens=1000)
-    SENTENCE, PARAGRAPH = 60, 120  # tokens
+    SENTENCE, PARAGRAPH = 60, 120  # These limits are in tokens.
     FORM = r"^(What|How|When|Why|Which|Who|Where) [A-Za-z0-9_ (),.'-]{5,120}[?]$"
     Question = Annotated[str, Meta(pattern=FORM)]
 
@@ -48,16 +48,16 @@ reviewers = Agent("reviewers")
 merger = Agent("merger")
 editor = Agent("editor")
 
-ROUNDS = 3  # of criticism, at most
-SOURCES = 3  # passages for a section
-SENTENCES = 4  # of a section, at most
-BACKED = 0.7  # the share of a sentence's words that one passage must have
-VERBATIM = 0.9  # and from which the critic takes it for a quotation
-ALIKE = 0.5  # the share of words by which two texts say the same
-REPEATED = 0.8  # and by which a sentence says nothing new
+ROUNDS = 3  # The most rounds of criticism for one section.
+SOURCES = 3  # The most passages that a section is based on.
+SENTENCES = 4  # The most sentences in a section.
+BACKED = 0.7  # A passage supports a sentence if it has this share of the sentence's words.
+VERBATIM = 0.9  # With this share, the critic accepts the sentence as a quotation.
+ALIKE = 0.5  # Two texts agree if they have this share of words in common.
+REPEATED = 0.8  # A sentence is a repetition if more than this share of its words came earlier.
 CONCERNS = ("accuracy", "completeness", "relevance")
 PASSAGE_CHARACTERS = 600
-FILE_BYTES = 5_000_000  # what follows is not read
+FILE_BYTES = 5_000_000  # The rest of a longer file is ignored.
 SUFFIXES = (".md", ".rst", ".txt", ".py")
 SKIPPED = {"site-packages", "node_modules", "test", "tests", "idlelib", "lib2to3", "encodings"}
 CODE = re.compile(r"^```.*?^```|^ *(>>>|\w+ +::=) .*?(?=\n\s*\n|\Z)", re.M | re.S)
@@ -72,17 +72,17 @@ FILLERS = re.compile(
 
 @dataclass(frozen=True)
 class Passage:
-    """A piece of a document, and where it stands."""
+    """A piece of a document, with its location."""
 
     source: str
     title: str
     text: str
-    opens: bool  # the first one under its title
+    opens: bool  # Whether this is the first passage under its title.
 
 
 @dataclass
 class Section:
-    """One question of the report, and what has become of it."""
+    """One question of the report, with its sources, its draft and its reviews."""
 
     question: str
     passages: list[Passage]
@@ -93,12 +93,12 @@ class Section:
     kept: bool = False
 
 
-# The workflow. Whoever is killed, no call that has ended is made again.
+# The workflow. If a peer is killed, it continues without repeating any finished call.
 
 
 @editor.workflow(version="1", strict=True)
 async def research(ctx: Context, question: str, folder: str = "") -> dict:
-    """Writes a report with sources on a question, from a folder's documents or else Python's."""
+    """Writes a report with citations from a folder's documents, or from Python's by default."""
     found = await ctx.call(search, question=question, folder=folder)
     if not found:
         raise NoRetry("no document has a word of the question: try other words, or another folder")
@@ -120,7 +120,7 @@ async def research(ctx: Context, question: str, folder: str = "") -> dict:
 
 
 async def revise(ctx: Context, section: Section, draft: str) -> None:
-    """Critic and writer take turns. What is still objected to in the end is struck out."""
+    """Lets the critic and the writer take turns, and then drops any sentence still in dispute."""
     section.text = draft
     while True:
         section.rounds += 1
@@ -132,7 +132,7 @@ async def revise(ctx: Context, section: Section, draft: str) -> None:
 
 
 async def put_to_vote(ctx: Context, section: Section) -> None:
-    """The reviewers decide where they agree, and a person where they do not."""
+    """Lets the reviewers vote on a section, and asks a person if they disagree."""
     votes = await ctx.gather(*(ctx.call(f"review_{each}", section=section) for each in CONCERNS))
     section.votes = dict(zip(CONCERNS, votes, strict=True))
     section.kept = all(votes)
@@ -157,7 +157,7 @@ class Plan:
 
 @planner.skill
 def plan(ctx: Context, section: Section) -> list[str]:
-    """Thinks of further questions, given what a first search has found."""
+    """Suggests further questions, based on the results of the first search."""
     planned = model.ask_sync(
         f"{quoted(section)}Topic: {section.question}\n"
         "Write two short questions on different details of this topic that the text above answers.",
@@ -181,21 +181,21 @@ def search(ctx: Context, question: str, folder: str = "") -> list[Passage]:
         (json.dumps(vars(each)), " ".join(stems(f"{each.title} {each.text}")))
         for each in passages(folder)
     )
-    with closing(sqlite3.connect("")) as index:  # on disk, once it is large
+    with closing(sqlite3.connect("")) as index:  # SQLite moves a large index to disk.
         index.execute("CREATE VIRTUAL TABLE texts USING fts5(passage UNINDEXED, words)")
         count = index.executemany("INSERT INTO texts VALUES (?, ?)", rows).rowcount
         hits = index.execute("SELECT passage, -rank FROM texts(?) ORDER BY rank LIMIT 200", [query])
         bm25 = {Passage(**json.loads(passage)): score for passage, score in hits}
 
     def worth(passage: Passage) -> float:
-        """What explains is no one-liner, has the subject for its title, and comes first there."""
+        """Scores a passage higher if it is long, has a matching title, and opens its section."""
         length = 100 + min(len(passage.text), 300)
         title = 1 + share(passage.title, question) * (1.5 if passage.opens else 0.75)
         return bm25[passage] * length * title * (0.75 if ".py:" in passage.source else 1)
 
     found: list[Passage] = []
     for passage in sorted(bm25, key=worth, reverse=True):
-        if len(found) < SOURCES and not source_of(passage.text, found):  # no copies
+        if len(found) < SOURCES and not source_of(passage.text, found):  # Skip duplicates.
             found.append(passage)
     ctx.log(f"searcher: {len(found)} of {count} passages: {question}")
     return found
@@ -222,7 +222,7 @@ def write(ctx: Context, section: Section) -> str:
 
 
 def quotation(prompt: str, section: Section, draft: str) -> str:
-    """A writer's last resort: the type lets it say nothing but a sentence of the sources."""
+    """Makes the model choose a sentence from the sources, as a last resort."""
     said = sentences("\n".join(passage.text for passage in section.passages).replace('"', "'"))
     new = [each for each in said if len(each) < 300 and share(each, draft) <= REPEATED]
     choices = tuple(each for each in new if share(section.question, each) >= ALIKE)
@@ -233,7 +233,7 @@ def quotation(prompt: str, section: Section, draft: str) -> str:
 
 @critic.skill
 def criticise(ctx: Context, section: Section) -> list[str]:
-    """Names the sentences that the sources do not back."""
+    """Returns the sentences that the sources do not support."""
     objections = [each for each in sentences(section.text) if not is_backed(each, section)]
     verdict = f"{len(objections)} to replace" if objections else "no objection"
     ctx.log(f"critic: round {section.rounds}, {verdict}: {section.question}")
@@ -241,7 +241,7 @@ def criticise(ctx: Context, section: Section) -> list[str]:
 
 
 def is_backed(sentence: str, section: Section) -> bool:
-    """The words decide clear cases, and the model those in between."""
+    """Checks a sentence by comparing words, and asks the model only in unclear cases."""
     source = source_of(sentence, section.passages)
     if source is None:
         return False
@@ -251,26 +251,26 @@ def is_backed(sentence: str, section: Section) -> bool:
     return model.ask_sync(prompt, type=Literal["yes", "no"]) == "yes"
 
 
-# Asked whether a text is good, a small model says yes. So each reviewer sets it a test.
+# A small model approves of any text if you ask it directly, so each reviewer gives it a test.
 
 
 @reviewers.skill
 def review_accuracy(ctx: Context, section: Section) -> bool:
-    """Answers the question anew from the sources. Does the section say the same?"""
+    """Answers the question again from the sources, and checks that the section agrees."""
     answer = brief_answer(quoted(section), section.question)
     return vote(ctx, section, share(answer, section.text) >= ALIKE)
 
 
 @reviewers.skill
 def review_completeness(ctx: Context, section: Section) -> bool:
-    """Answers the question from the section alone. Was that enough, or did it have to guess?"""
+    """Answers the question from the section alone, and checks that the model did not guess."""
     answer = brief_answer(f"{section.text}\n\n", section.question)
     return vote(ctx, section, share(answer, section.text) >= ALIKE)
 
 
 @reviewers.skill
 def review_relevance(ctx: Context, section: Section) -> bool:
-    """Guesses the question from the section. Is it the one that was asked?"""
+    """Guesses the question from the section, and checks that it matches the real one."""
     guess = model.ask_sync(f"{section.text}\n\nWhich question does this answer?", type=Question)
     return vote(ctx, section, share(section.question, guess) >= ALIKE)
 
@@ -283,7 +283,7 @@ def vote(ctx: Context, section: Section, yes: bool) -> bool:
 
 @merger.skill
 def merge(question: str, sections: list[Section]) -> dict:
-    """Makes one report of the sections: a summary first, nothing twice, every sentence cited."""
+    """Merges the sections into a report with a summary and citations, and drops repetitions."""
     kept = [section for section in sections if section.kept]
     cited: dict[Passage, int] = {}
     said: list[str] = []
@@ -330,7 +330,7 @@ def brief_answer(text: str, question: str) -> str:
 
 
 def quoted(section: Section) -> str:
-    """How prompts on a section begin, so that the model's server reads it only once."""
+    """Returns the common prefix of a section's prompts, which the model's server can cache."""
     return "".join(f"{passage.title}: {passage.text}\n\n" for passage in section.passages)
 
 
@@ -342,13 +342,13 @@ def tally(section: Section) -> str:
 
 
 def stems(text: str) -> list[str]:
-    """The words that tell what a text is about, without their English endings."""
+    """Returns the significant words of a text, without their English endings."""
     words = re.findall(r"[^\W_]+", text.lower())
     return [ENDING.sub("", word) for word in words if not FILLERS.fullmatch(word)]
 
 
 def sentences(text: str) -> list[str]:
-    """The whole sentences of a text, each once; code and what was cut off are left out."""
+    """Returns the distinct, complete sentences of a text, and leaves out code."""
     prose = re.sub(r"(?s)```.*?(```|$)", "", text)
     parts = re.split(r"(?<=[.!?])(?<!e\.g\.)(?<!i\.e\.)\s+|\n+", prose)
     parts = [part.strip(" -") for part in parts]
@@ -356,19 +356,19 @@ def sentences(text: str) -> list[str]:
 
 
 def share(text: str, other: str) -> float:
-    """How many of a text's words the other has too, from 0 to 1."""
+    """Returns the share of a text's words that the other text has too, from 0 to 1."""
     words = set(stems(text))
     return len(words.intersection(stems(other))) / max(1, len(words))
 
 
 def source_of(sentence: str, among: list[Passage]) -> Passage | None:
-    """The passage that has most of a sentence's words, if it has enough of them."""
+    """Returns the passage that has most of a sentence's words, if it has enough of them."""
     shares = {each: share(sentence, f"{each.title} {each.text}") for each in among}
     return max((each for each in among if shares[each] >= BACKED), key=shares.get, default=None)
 
 
 def escaped(text: str) -> str:
-    """Text that stays text in Markdown: one line, and what could be a tag or a link as code."""
+    """Returns the text as one line of Markdown, with possible tags and links quoted as code."""
     line = " ".join(re.sub(r"\B\*+(\w[^*]*)\*+\B", r"\1", text.replace("`", "")).split())
     return re.sub(r"\S*([\\<*]|\][(:]|\b_|^[#>~])\S*?(?=[.,;]?( |$))", r"`\g<0>`", line)
 
@@ -377,7 +377,7 @@ def escaped(text: str) -> str:
 
 
 def passages(folder: str) -> Iterator[Passage]:
-    """All passages of a folder; without one, of Python's language reference and docstrings."""
+    """Yields the passages of a folder, or by default those of Python's reference and docstrings."""
     if not folder:
         from pydoc_data.topics import topics
 
@@ -411,7 +411,7 @@ def documents(root: Path) -> Iterator[Path]:
 
 
 def docstrings(node, name: str) -> Iterator[tuple[str, int, str]]:
-    """Name, line and docstring of a module or class, and of what is public in it."""
+    """Yields the name, line and docstring of a module or class, and of its public members."""
     if text := ast.get_docstring(node, clean=False):
         yield name, node.body[0].lineno, text.encode(errors="replace").decode()
     for child in node.body:
@@ -421,7 +421,7 @@ def docstrings(node, name: str) -> Iterator[tuple[str, int, str]]:
 
 
 def pieces(text: str, heading: str) -> Iterator[tuple[int, str, str, bool]]:
-    """Paragraphs, short ones joined and long ones split: a line from 0, and a passage's rest."""
+    """Yields the line (from 0), title, text and `opens` of each passage in a text."""
     piece, first, opens = "", 0, True
     prose = CODE.sub(lambda code: "\n" * code[0].count("\n"), LINK.sub(r"\1", text))
     for number, (line, below) in enumerate(pairwise([*prose.split("\n"), ""])):

@@ -1,4 +1,4 @@
-"""Questions find the right agent, although no code routes them.
+"""Agents that bid for questions, so that each reaches the right agent without a router.
 
     mesh up -n 3 --agents docs/examples/specialists.py --detach
     mesh call answer topic=databases text="Why is this query slow?"

@@ -1,4 +1,4 @@
-"""Tests of assistant.py: the whole of it, with its voters and its person, under faults."""
+"""Tests of assistant.py under faults, including its vote and its question to a person."""
 
 import random
 
@@ -18,7 +18,7 @@ def reports(tmp_path, monkeypatch):
 
 
 def asked(mesh):
-    """The question that the assistant comes to; the report is written by then."""
+    """Waits for the question that the assistant asks once the report is written."""
     mesh.run_until(mesh.questions)
     (question,) = mesh.questions()
     return question

@@ -1,4 +1,4 @@
-"""Tests of foragers.py: in a simulated mesh, and with real peers of which one is killed."""
+"""Tests of foragers.py, in a simulated mesh and on real peers."""
 
 import subprocess
 import sys

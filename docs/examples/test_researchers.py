@@ -1,4 +1,4 @@
-"""Tests of researchers.py, with a scripted model in the place of the real one."""
+"""Tests of researchers.py, with a scripted model in place of the real one."""
 
 from typing import get_args
 
@@ -17,7 +17,7 @@ AGENTS = [each for each in vars(researchers).values() if isinstance(each, resear
 
 
 def script(prompt):
-    """Its first draft invents a sentence, and one reviewer misreads the second section."""
+    """Invents a sentence in the first draft, and makes one reviewer misread the second section."""
     if "two short questions" in prompt:
         return {"questions": [FURTHER, QUESTION]}
     if "Which question" in prompt:
@@ -30,10 +30,10 @@ def script(prompt):
 
 
 class Scripted:
-    """As much of a model as the agents use."""
+    """A fake model with the one method that the agents call."""
 
     def ask_sync(self, prompt, type=None, **_):
-        """What the script says, as the type asked for."""
+        """Returns the script's answer as the requested type."""
         said = script(prompt)
         if type is researchers.Plan:
             return type(**said)

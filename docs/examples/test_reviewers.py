@@ -1,6 +1,6 @@
 """Tests of reviewers.py under faults. They need no model, no network, and hardly any time.
 
-`RECORD=1 pytest test_reviewers.py -k complete` asks the real model, and keeps its answers.
+`RECORD=1 pytest test_reviewers.py -k complete` asks the real model, and records its answers.
 """
 
 import os
@@ -30,7 +30,7 @@ def test_a_review_survives_the_death_of_the_peer_that_runs_it(seed):
     ) as mesh:
         handle = mesh.client.submit("review", files=FILES)
         mesh.run_until(lambda: mesh.running(handle))
-        mesh.run(1)  # its questions are on their way
+        mesh.run(1)  # By now the review has called the model.
         mesh.kill(mesh.running(handle)[0])
         assert handle.result() == EXPECTED
         assert mesh.now < 60
@@ -43,7 +43,7 @@ def test_a_review_survives_a_partition_and_a_bad_network():
         mesh.run(2)
         mesh.partition(["peer-1", "peer-2", "peer-3"], ["peer-4", "peer-5"])
         mesh.run(60)
-        mesh.heal()  # it goes on where two of its holders are, which may be the other side
+        mesh.heal()  # Most of the task's replicas may have been on the other side.
         assert handle.result() == EXPECTED
 
 
@@ -51,4 +51,4 @@ def test_a_model_that_hangs_fails_the_review_in_time():
     with LocalMesh(peers=1, agents=reviewers.agent, replay=ANSWERS, takes={"ask": 9999}) as mesh:
         with pytest.raises(TaskFailed, match="ask"):
             mesh.client.call("review", files=FILES)
-        assert mesh.now < 1000  # virtual seconds, which pass in no time
+        assert mesh.now < 1000  # These seconds are virtual, so the test does not wait.

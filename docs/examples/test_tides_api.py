@@ -1,4 +1,4 @@
-"""Tests of tides_api.py on a mesh of its own: real peers, and requests without a socket."""
+"""Tests of tides_api.py on real peers. The HTTP requests go straight to the application."""
 
 import subprocess
 import sys

@@ -1,4 +1,4 @@
-"""An agent that knows tides: the one that tides_api.py calls."""
+"""An agent that reports the height of tides. tides_api.py calls it."""
 
 from dataclasses import dataclass
 
@@ -18,7 +18,7 @@ class Tide:
 
 @agent.skill(timeout=5, slots=4)
 def tide(place: str) -> Tide:
-    """How high the water comes."""
+    """Returns the height of high water at a place."""
     if place not in METRES:
         raise NoRetry(f"no gauge at {place}")
     return Tide(place, METRES[place])

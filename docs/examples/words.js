@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// An agent in JavaScript, without any package: words.js SOCKET
+// An agent in JavaScript that needs no packages. Usage: node words.js SOCKET
 "use strict";
 
 const net = require("node:net");
@@ -32,7 +32,7 @@ const skills = {
 const peer = net.connect(process.argv[2]);
 const say = (message) => peer.write(JSON.stringify(message) + "\n");
 const waiting = [];
-const stopped = new Map(); // from a job's number to the reason why it was stopped
+const stopped = new Map(); // Maps a job's number to the reason why it was stopped.
 let running = 0;
 let leaving = false;
 
@@ -50,7 +50,7 @@ async function work(job) {
     if (!stopped.has(job.job)) end.value = await skills[job.skill].run(job.input);
     end.status = "ok";
   } catch (error) {
-    end.status = "failed"; // it is tried again, as often as the skill or the caller says
+    end.status = "failed"; // The mesh retries it as often as the skill or the caller allows.
     end.error_kind = error.name;
     end.error_message = String(error.stack);
   }

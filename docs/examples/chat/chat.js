@@ -9,7 +9,7 @@ const PROBLEMS = {
 const find = (selector) => document.querySelector(selector);
 const [log, input, button] = ["#log", "input", "button"].map(find);
 
-// A fragment is never sent to a server. The tab keeps it, and the address bar loses it.
+// A fragment is never sent to a server. The page saves it, and removes it from the address bar.
 const session = location.hash
   ? Object.fromEntries(new URLSearchParams(location.hash.slice(1)))
   : JSON.parse(sessionStorage.chat ?? "{}");
