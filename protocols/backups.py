@@ -126,7 +126,7 @@ class Backups:
         return ()
 
     def restore(self, records: Iterable[msgspec.Struct], now: Now) -> None:
-        """Do nothing, because a restart spoils a cut."""
+        """Restore nothing, because a backup's capture does not survive a restart."""
 
     def check(self) -> None:
         """Check the invariant in the module docstring."""

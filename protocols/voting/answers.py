@@ -95,7 +95,7 @@ def is_choice(folding: str, answer: SignedAnswer) -> bool:
 
 
 def encode_set(answers: Sequence[Answered]) -> bytes:
-    """A set as it is proposed, and digested."""
+    """Encode a set of answers as the payload that a leader proposes and electors hash."""
     return encode(tuple(answers))
 
 

@@ -289,7 +289,7 @@ class LogReadmission(Readmission):
         return self.is_asking and not self._is_stuck
 
     def may_sign(self, height: int) -> bool:
-        """Whether it may sign at a height now."""
+        """Return whether this elector may sign votes for the log's block at `height`."""
         return not self.is_asking and height > self.bar
 
     def disk_found_old(self, height: int) -> None:

@@ -453,7 +453,7 @@ class HandshakeLimits:
     """
 
     def __init__(self, sockets: Sockets, watched: Socket, lifetime_s: float = LIFETIME_S) -> None:
-        """Watches from now on; made before the socket is bound."""
+        """Start monitoring the connections of `watched`, which must not be bound yet."""
         self.ended = 0
         self._connections = TcpConnections(sockets, watched)
         self._lifetime_s = lifetime_s

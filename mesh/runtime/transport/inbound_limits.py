@@ -81,11 +81,11 @@ class InboundLimits:
         wake: Callable[[], None],
         dismiss: Callable[[str], None],
     ) -> None:
-        """Watches from now on; made before the socket is bound.
+        """Start monitoring the connections of `watched`, which must not be bound yet.
 
         Args:
             sockets: where the monitor's socket is made.
-            watched: the bound socket.
+            watched: the socket that will accept the connections.
             frame_limit: the longest part that the socket lets pass.
             wake: has somebody look for messages, and say so if there is none.
             dismiss: has somebody, by `User-Id`, not listened to until it comes again.

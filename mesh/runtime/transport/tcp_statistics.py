@@ -113,7 +113,7 @@ class TcpConnections:
     """
 
     def __init__(self, sockets: Sockets, watched: Socket) -> None:
-        """Watches from now on; made before the socket is bound."""
+        """Start monitoring the connections of `watched`, which must not be bound yet."""
         self.open: dict[int, TcpConnection] = {}
         self._events = sockets.monitor(watched, _EVENTS)
 

@@ -163,10 +163,10 @@ class HostedSkills(Generic[L]):
             del self._agents[skill]
 
     def ail(self, link: L, process: WorkerProcess | None, agent: str, reason: str) -> str:
-        """An agent of a worker cannot work, or can where there is no reason why not.
+        """Mark a worker's agent as sick for `reason`, or as healthy if `reason` is empty.
 
         Returns:
-            Why it could not before; "" where it could.
+            The previous reason, or "" if the agent was healthy.
         """
         key = (process or link, agent)
         before = self._sick.pop(key, "")

@@ -47,7 +47,9 @@ class Founding(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Origin(msgspec.Struct, frozen=True, array_like=True):
-    """What a lone peer's store was a copy of when it was refounded.
+    """The founding and log positions that a single peer's store had when it was copied.
+
+    The restored peer compares routes with these, to notice that its mesh has grown since.
 
     Attributes:
         positions: For each partition, the generation, term and index of the copy's last entry.

@@ -134,7 +134,7 @@ class BallotService:
     def __init__(
         self, core: PeerCore, driver: CommandSink, views: Views, waits: Waits | None = None
     ) -> None:
-        """Takes the core, the way to it, who knows names, and how to wait."""
+        """Read ballots from `core`, send commands to `driver`, and name peers with `views`."""
         self._waits = waits or TrioWaits()
         self._me = core.peer
         self._driver = driver

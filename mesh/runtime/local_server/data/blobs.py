@@ -177,7 +177,7 @@ class BlobService:
         folder: Path,
         is_temporary: bool = False,
     ) -> None:
-        """Takes the core, the way to it, who knows peers, and the folder of the files."""
+        """Serve the blobs in `folder`, reading from `core` and sending commands to `driver`."""
         self._core = core
         self._driver = driver
         self._find_peer = find_peer
