@@ -29,7 +29,7 @@ from tests.support.frameworks.graph_threads import (
 from tests.support.frameworks.scripted_model import Reply, ScriptedModel
 from tests.support.paths import ROOT
 
-MANUAL = ROOT / "docs/build/langgraph-chatbots.md"
+MANUAL = ROOT / "docs/reference/frameworks.md"
 
 
 @pytest.fixture
