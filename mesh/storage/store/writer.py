@@ -37,6 +37,9 @@ STATEMENT_ROWS = 128
 """Rows that one statement sets or deletes."""
 SMALL_STATEMENT_ROWS = 16
 """Up to this many rows always share one statement."""
+SHORT_BYTES = 64
+"""Values up to this length are written last, so that new ones share pages. Counters and the state
+of actors are short and change often, and each changed page is written whole."""
 LARGE_BYTES = 32 * 1024
 """A longer value is compressed, and is written by itself, so that only one statement keeps a copy
 of such a value."""
@@ -359,12 +362,15 @@ def _change_statements(
     For each `bytes`, the `sqlite3` module first looks for an adapter, and fails to find one twice.
     """
     deleted: list[object] = []
+    short: list[object] = []
     for space, changed in changes.items():
         prefix = bytearray(prefix_of(space))
         for key, value in changed.items():
             stored_key = prefix + key
             if value is None:
                 deleted.append(stored_key)
+            elif len(value) <= SHORT_BYTES:
+                short += (stored_key, crc_of(stored_key, value), _EMPTY + value)
             elif len(value) > LARGE_BYTES:
                 yield _upsert(1), long_row(bytes(stored_key), value)
             else:
@@ -374,6 +380,7 @@ def _change_statements(
                     columns = []
     for start, end in _portions(len(deleted)):
         yield _DELETE_KEYS.format(",".join("?" * (end - start))), deleted[start:end]
+    columns += short
     for start, end in _portions(len(columns) // 3):
         yield _upsert(end - start), columns[3 * start : 3 * end]
 
