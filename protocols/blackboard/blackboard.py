@@ -495,6 +495,8 @@ class Blackboard:
         self._position = self.replica.position
         others = [writer for writer in self._writers.known if writer != self._me]
         self._local_writes.resume(generation, others, now)
+        if self.unread and self._local_writes.generation == generation.generation > 0:
+            self._local_writes.begin_generation(0, now)  # A backup may have the ops that are lost.
         self._ends_at = now.monotonic_ns  # or never, as the first step finds out
 
     def _replay(self, journal: list[msgspec.Struct]) -> None:

@@ -228,3 +228,19 @@ def test_a_peer_with_a_full_disk_acknowledges_nothing_and_catches_up_later():
     boards.carry(full, full.board.submit(RoomMeasured(10**6), boards.now))
     boards.wait(20)
     assert boards.are_equal
+
+
+@pytest.mark.parametrize("peers", [1, 2])
+def test_the_numbers_of_ops_that_only_a_lost_store_had_are_not_used_again(peers):
+    boards = Boards(peers)
+    peer = boards.peers[0]
+    boards.loses = lambda *_: True
+    boards.put(peer, "in a backup", 1)
+    boards.wait(20)
+    checkpoint(peer)
+    used = set(peer.board.prefixes())
+    peer.store.restore(StoreImage())
+    boards.loses = lambda *_: False
+    restart(boards, peer)
+    boards.put(peer, "new", 2)
+    assert set(peer.board.prefixes()) - used
