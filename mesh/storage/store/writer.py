@@ -293,10 +293,10 @@ class StoreWriter:
     def _commit(self, statements: Iterable[Statement], sync: bool) -> None:
         database, started = self._database, time.monotonic()
         rest = iter(statements)  # They are made one by one, because each has copies of its values.
-        statements = first = list(islice(rest, 2))
-        if len(first) > 1:
-            statements = chain([("BEGIN IMMEDIATE", ()), *first], rest, [("COMMIT", ())])
         try:
+            statements = first = list(islice(rest, 2))
+            if len(first) > 1:
+                statements = chain([("BEGIN IMMEDIATE", ()), *first], rest, [("COMMIT", ())])
             for sql, parameters in statements:
                 database.execute(sql, parameters)
         except MemoryError as error:  # Making a statement may fail inside the transaction.

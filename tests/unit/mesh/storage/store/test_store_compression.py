@@ -76,9 +76,10 @@ def test_a_store_of_version_1_opens_whole(tmp_path, monkeypatch):
     assert query(path, "SELECT value FROM meta WHERE key = 'version'") == [(6,)]
 
 
-def test_nothing_is_written_after_a_statement_could_not_be_made(path, monkeypatch):
+@pytest.mark.parametrize("before", [0, 300])
+def test_nothing_is_written_after_a_statement_could_not_be_made(path, monkeypatch, before):
     monkeypatch.setattr("mesh.storage.store.writer.long_row", mock.Mock(side_effect=MemoryError))
-    short = {b"%d" % number: b"" for number in range(300)}
+    short = {b"%d" % number: bytes(100) for number in range(before)}
     with contextlib.closing(StoreWriter(path, MESH, PEER)) as writer:
         for rows in (short | ROWS, {b"later": b""}):
             with pytest.raises(StorageFailed, match="memory"):
