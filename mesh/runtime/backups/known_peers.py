@@ -14,16 +14,12 @@ from mesh.core.peer import PeerCore
 from mesh.runtime.backups.descriptions import Boots
 from mesh.storage.files import write_atomically
 from protocols.errors import ConfigurationError
-from protocols.gossip.events import PeerRevoked
-from protocols.signals import MemberDown, MemberUp
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.wire import encode
 
 FILE = "known-peers"
 KNOWN_LIMIT = 4096
 """The most peers that are remembered. Those that were met first make room."""
-MEMBERSHIP_EVENTS = (MemberUp, MemberDown, PeerRevoked)
-"""Departures are stored too, or the last peer would count on others for its damaged blackboard."""
 
 
 class KnownPeers:
@@ -48,7 +44,7 @@ class KnownPeers:
         return self._boots
 
     def note_change(self) -> None:
-        """Have the file brought up to date."""
+        """Have the file brought up to date. `damaged_board.py` relies on it for departures."""
         self._has_changed.set()
 
     async def run(self) -> None:

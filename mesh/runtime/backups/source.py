@@ -7,7 +7,7 @@ import msgspec
 import trio
 
 from mesh.core.peer import PeerCore
-from mesh.runtime.backups.known_peers import MEMBERSHIP_EVENTS, KnownPeers
+from mesh.runtime.backups.known_peers import KnownPeers
 from mesh.runtime.backups.spool import FAILED, FOLDER, Spool, refusal_of
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.leaders import LeaderClient
@@ -24,6 +24,8 @@ from protocols.backups import (
     SendBackup,
 )
 from protocols.errors import MeshError, Refused
+from protocols.gossip.events import PeerRevoked
+from protocols.signals import MemberDown, MemberUp
 from protocols.wire import TEXT_LIMIT, encode
 
 SPOOLS_LIMIT = 2
@@ -47,7 +49,7 @@ def require_right(core: PeerCore, peer: bytes) -> None:
 class BackupSource:
     """This peer's side of the backups that any peer coordinates."""
 
-    hears = (BackupReceived, *MEMBERSHIP_EVENTS)
+    hears = (BackupReceived, MemberUp, MemberDown, PeerRevoked)
 
     def __init__(
         self,
@@ -72,7 +74,7 @@ class BackupSource:
 
     def notify(self, event: msgspec.Struct) -> None:
         """Take an event of the core."""
-        if isinstance(event, MEMBERSHIP_EVENTS):
+        if isinstance(event, MemberUp | MemberDown | PeerRevoked):
             self._known.note_change()
         elif isinstance(event, BackupReceived) and isinstance(event.message, BackupRequest):
             with contextlib.suppress(trio.WouldBlock):
