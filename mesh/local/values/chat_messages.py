@@ -63,7 +63,7 @@ def _parts_with_roles(item: dict[str, Any]) -> Iterator[tuple[str, Part]]:
         item = item["data"]
     if not isinstance(role, str) and kind.endswith((REASONING, *_CALLS, *_RESPONSES)):
         role, item = "assistant", {"parts": [item]}
-    role = _ROLES.get(role, role) if isinstance(role, str) else _ROLES.get(kind)
+    role = _ROLES.get(role, _text(role)) if isinstance(role, str) else _ROLES.get(kind)
     if role is None:
         return
     if role == "tool" and "parts" not in item:
@@ -139,6 +139,8 @@ def _plain(value: Any, depth: int = 0) -> Any:
     """Returns data that both JSON and MessagePack can hold."""
     if depth > DEPTH_LIMIT:
         return "…"
+    if (type(value) is str and value.isascii()) or (type(value) is int and abs(value) < 2**63):
+        return value  # Nearly all items end here.
     if isinstance(value, dict):
         return {_plain(str(key)): _plain(each, depth + 1) for key, each in value.items()}
     if isinstance(value, list | tuple):

@@ -4,7 +4,7 @@ import json
 
 import msgspec
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from mesh.local.values.chat_messages import messages_of
@@ -85,6 +85,7 @@ def test_other_values_hold_no_messages():
 
 
 @given(ODD)
+@example({"role": "\ud800", "content": "hi"})
 def test_whatever_is_read_can_be_sent(value):
     read = messages_of([value, {"type": "ai", "content": value, "tool_calls": [{"args": value}]}])
     assert msgspec.msgpack.decode(msgspec.msgpack.encode(read)) == json.loads(json.dumps(read))
