@@ -9,7 +9,6 @@ import re
 import secrets
 import time
 from collections.abc import Sequence
-from itertools import groupby
 from typing import Any
 
 from a2a.types import Artifact, Part
@@ -26,24 +25,13 @@ _PLACEHOLDER = re.compile(rb'\{\s*"text":\s*"([0-9a-f]{32})"\s*\}')
 class Artifacts:
     """The artifacts of one response that have not been sent yet."""
 
-    def __init__(self, *, joins_texts: bool = True) -> None:
-        self._joins_texts = joins_texts
+    def __init__(self) -> None:
         self._unsent: dict[bytes, bytes] = {}
 
     @property
     def size(self) -> int:
         """The number of bytes that `fill_in` has yet to insert."""
         return sum(map(len, self._unsent.values()))
-
-    async def add_whole(self, values: Sequence[Any]) -> Artifact:
-        """Like `add`, but neighbouring texts are one part, as clients show parts separately."""
-        if not self._joins_texts:
-            return await self.add(values)
-        joined: list[Any] = []
-        for kind, group in groupby(values, type):
-            alike = list(group)
-            joined += ["".join(alike)] if kind is str else alike
-        return await self.add(joined)
 
     async def add(self, values: Sequence[Any]) -> Artifact:
         """Return the artifact for the SDK. A2A requires a part, so no values give an empty text."""

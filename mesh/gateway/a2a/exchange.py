@@ -39,11 +39,7 @@ class Exchange:
     def __init__(self, caller: Caller) -> None:
         self.body: object = None
         self.caller = caller
-        self.tasks = Tasks(
-            client_with_headers(caller),
-            caller.gateway.settings.a2a_skills,
-            joins_texts=caller.request.headers.get("Mesh-Parts") != "separate",
-        )
+        self.tasks = Tasks(client_with_headers(caller), caller.gateway.settings.a2a_skills)
         self.may_have_acted = False
         self.delivered_to = ""
         self.refusal: Refused | None = None

@@ -4,13 +4,13 @@ The task's end and its parts arrive at once. Its questions are found by polling.
 ahead of the caller, so a slow caller makes no buffer grow.
 
 A caller that applies all events has the artifact that ``GetTask`` would return, apart from empty
-texts, and from neighbouring texts being joined there. A2A cannot take back single parts, so after a
-rewind the whole artifact is replaced.
+texts. A2A cannot take back single parts, so after a rewind the whole artifact is replaced.
 """
 
 import asyncio
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
+from itertools import groupby
 from typing import Any
 
 import msgspec
@@ -50,15 +50,20 @@ class Follower:
         self._reported = 0
         self._is_rewound = False
 
-    async def current(self, history_length: int | None) -> Task:
-        """Return the task of the latest snapshot, with its artifact and its history."""
+    async def current(self, history_length: int | None, *, joins_texts: bool = False) -> Task:
+        """Return the task of the latest snapshot, with its artifact and its history.
+
+        Only a request's last call may join texts, because later parts would not fit to them.
+        """
         await self.catch_up()
+        if joins_texts:
+            self.values = with_texts_joined(self.values)
         history = await self._tasks.history(self.task, history_length)
         return self.task.task(await self.artifacts(), history)
 
     async def artifacts(self) -> list[Artifact]:
         """Return the artifact with the values so far, if there are any."""
-        return [await self._tasks.artifacts.add_whole(self.values)] if self.values else []
+        return [await self._tasks.artifacts.add(self.values)] if self.values else []
 
     async def wait(self) -> None:
         """Wait until the task ends or requires input."""
@@ -173,6 +178,15 @@ class Follower:
             append=first > 0,
             last_chunk=is_last,
         )
+
+
+def with_texts_joined(values: list[Any]) -> list[Any]:
+    """Make one text of neighbouring ones, because clients show each part separately."""
+    joined: list[Any] = []
+    for kind, group in groupby(values, type):
+        alike = list(group)
+        joined += ["".join(alike)] if kind is str else alike
+    return joined
 
 
 async def _through_outage(read: Callable[[], Awaitable[None]]) -> None:

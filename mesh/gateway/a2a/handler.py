@@ -39,7 +39,8 @@ class MeshHandler(RequestHandler):
                 return await follower.current(length)
         with exchange.translating():
             await follower.wait()
-            task = await follower.current(length)
+            # Other replies keep the parts apart, because they are the result of a mesh's call.
+            task = await follower.current(length, joins_texts=True)
         is_reply = follower.values and not (params.message.task_id or follower.task.is_stream)
         if is_reply and (reply := message_in(follower.values[0])):
             reply.message_id = reply.message_id or f"{task.id}-reply"

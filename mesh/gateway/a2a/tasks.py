@@ -120,14 +120,12 @@ class Snapshot:
 class Tasks:
     """The A2A tasks of the offered skills, as far as the peer shows them to one caller."""
 
-    def __init__(
-        self, client: PooledClient, skills: Sequence[str], *, joins_texts: bool = True
-    ) -> None:
+    def __init__(self, client: PooledClient, skills: Sequence[str]) -> None:
         assert client.grant is not None, "the gateway acts only with a caller's token"
         self.client = client
         self.grant = client.grant
         self.skills = skills
-        self.artifacts = Artifacts(joins_texts=joins_texts)
+        self.artifacts = Artifacts()
 
     def includes(self, row: dict[str, Any]) -> bool:
         """Return whether a task is one of them. Other tasks inherit its tags, but not its key."""

@@ -88,8 +88,6 @@ class Endpoint:
         try:
             headers = httpx.Headers({k: with_secrets(v) for k, v in self._headers.items()})
             headers["Accept-Encoding"] = "identity"
-            # A mesh gateway then gives the result as it was streamed, so no reader has to restart.
-            headers.setdefault("Mesh-Parts", "separate")
             if traceparent:
                 headers["traceparent"] = traceparent
             async with (

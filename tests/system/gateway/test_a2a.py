@@ -17,6 +17,7 @@ from google.protobuf.json_format import MessageToDict, ParseDict
 
 from mesh import AsyncClient, Client
 from mesh.gateway.a2a import artifacts, following, listing, parts
+from mesh.gateway.a2a.following import with_texts_joined
 from mesh.gateway.a2a.routes import NESTING_LIMIT, VALUES_LIMIT, a2a_routes
 from mesh.gateway.a2a.tasks import Tasks
 from mesh.gateway.limits import TOKEN_STREAMS_LIMIT
@@ -217,7 +218,6 @@ def test_a_stream_is_live_and_a_rewind_replaces_the_artifact(alice, tmp_path):
     (tmp_path / "gate").touch()
     events += stream
     assert assembled(events) == text_of(alice.get(events[0].task.id)) == "kept right"
-    assert len(alice.get(events[0].task.id).artifacts[0].parts) == 1
     assert events[-2].artifact_update.last_chunk
     assert events[-1].status_update.status.state == TaskState.TASK_STATE_COMPLETED
 
@@ -476,11 +476,11 @@ def test_an_event_has_no_character_that_ends_a_line(http):
         assert json.dumps(text) in stream
 
 
-def test_neighbouring_texts_of_a_finished_answer_are_one_part():
-    unsent = artifacts.Artifacts()
-    mixed = MessageToDict(asyncio.run(unsent.add_whole(["a", "b", 1, 2, "c"])))
-    written = json.loads(unsent.fill_in(json.dumps(mixed).encode()))["parts"]
-    assert [it.get("text") or it["data"] for it in written] == ["ab", 1, 2, "c"]
+def test_neighbouring_texts_are_one_part_only_for_a_caller_that_waits(alice, tmp_path):
+    task = alice.send(str(tmp_path), "draft")
+    assert [it.text for it in task.artifacts[0].parts] == ["kept right"]
+    assert [it.text for it in alice.get(task.id).artifacts[0].parts] == ["kept ", "right"]
+    assert with_texts_joined(["a", "b", 1, 2, "c"]) == ["ab", 1, 2, "c"]
 
 
 def test_a_long_artifact_is_written_in_turns(monkeypatch):
