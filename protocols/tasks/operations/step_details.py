@@ -34,7 +34,7 @@ from protocols.tasks.skills.sensitive_schemas import (
     marked_schemas,
     question_schemas,
 )
-from protocols.tasks.state.annotations import Annotations, detail_of
+from protocols.tasks.state.annotations import Annotations, annotation_size, detail_of
 from protocols.tasks.state.people import PEOPLE
 from protocols.tasks.state.steps import NO_MAIL, told_bytes, told_of
 
@@ -42,6 +42,8 @@ INPUT_SHOWN_BYTES = 4096
 """The largest input of a call that is sent with its step."""
 APART_BYTES = PAGE_BYTES // 512
 """A child that is stored apart counts for this much of a page, because it has to be read."""
+ANNOTATION_WEIGHT = 32
+"""An annotation counts this many times in a page, because a peer examines each of its items."""
 MARKED_BYTES = 256 * 1024
 """The size of the marked values and their schemas from which all values are withheld."""
 
@@ -72,7 +74,7 @@ def details_of(
 ) -> DetailsPage:
     """Return a page of a task's steps or `unread` messages. `find` returns a child by its id.
 
-    Annotations do not shorten a page, because those of a whole history fit into one.
+    Annotations shorten a page only if their index is given. The archive takes all in one page.
 
     Raises:
         Refused: UnknownStep.
@@ -105,6 +107,8 @@ def details_of(
             )
         )  # fmt: skip
         size += told_bytes(step) + len(details[-1].input)
+        if annotations is not None:
+            size += ANNOTATION_WEIGHT * annotation_size(step.annotation)
         if child is not None and step.child_version is not None:
             size += APART_BYTES + len(child.input)
     marked = _marked_values(task, by_place, find, catalogue)

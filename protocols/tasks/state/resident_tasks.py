@@ -613,5 +613,5 @@ def size_of(task: Task) -> int:
         steps = task.steps.by_place.values()
         size += sum([len(s.value) + len(s.error_message) for s in steps if s.kind != CALL])
         size += sum([len(s.fingerprint) for s in steps]) + sum(map(len, task.steps.parts))
-        size += task.steps.mail_size
+        size += task.steps.mail_size + task.steps.annotations_size
     return size

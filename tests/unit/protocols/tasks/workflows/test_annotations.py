@@ -8,9 +8,10 @@ from protocols.tasks.parameters import TaskParameters
 from protocols.tasks.records import StepSnapshot
 from protocols.tasks.state import annotations
 from protocols.tasks.state.steps import Steps
-from tests.support.tasks.handlers import annotated, begin, note, workflow
+from tests.support.tasks.handlers import Handler, annotated, begin, note, workflow
+from tests.support.tasks.mesh import spec
 from tests.support.tasks.run_requests import answered
-from tests.support.tasks.stores import in_both_stores
+from tests.support.tasks.stores import in_both_stores, in_local_store
 
 TRANSCRIPT = [bytes([number]) * 1000 for number in range(20)]
 
@@ -64,6 +65,25 @@ def test_none_is_stored_before_the_upgrade_or_when_memory_is_short():
         handler.keep(note("1", "x" * 300))
         assert not handler.keep(annotated("2", *TRANSCRIPT)).refusal
         assert shown(made, handler, "2") is None
+
+
+def test_a_reader_gets_large_annotations_in_several_pages():
+    made, handler = begin(workflow())
+    for place in "123":
+        handler.keep(annotated(place, place.encode() * 100_000))
+    page = answered(made, DetailsWanted(0, handler.task)).answer.details
+    assert (len(page.steps), page.left) == (2, 1)
+
+
+@in_local_store
+def test_annotations_count_against_the_memory_for_ended_local_runs():
+    made, first = begin(workflow(), parameters=TaskParameters(runs_bytes=30_000))
+    second = Handler(made, made["a"], *made["a"].submit(spec("flow")))
+    second.again()
+    for handler in (first, second):
+        handler.keep(annotated("1", *TRANSCRIPT))
+        handler.end()
+    assert [made["a"].tasks.view(it.task) is None for it in (first, second)] == [True, False]
 
 
 def put(steps, place, *messages, state="done"):
