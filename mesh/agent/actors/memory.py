@@ -280,10 +280,9 @@ async def _followed(
     return results
 
 
-def note_replayed_append(memory: Memory, name: str, items: list[Any]) -> None:
-    """For integrations that pass over a recorded `Memory.append` without making the call."""
-    if (answer := memory._steps.partial) is not None:  # noqa: SLF001  # It is of this module.
-        answer.note_appended(name, items)
+def partial_answer_of(memory: Memory) -> PartialAnswer | None:
+    """For integrations that store an answer without calling `Memory.append` in each attempt."""
+    return memory._steps.partial  # noqa: SLF001  # It is of this module.
 
 
 def partial_report(steps: TurnSteps, parts: list[msgspec.Raw]) -> tuple[str, bytes, list[str]]:

@@ -4,7 +4,7 @@ A cancelled handler can record no step. So each attempt that ends without a resu
 text, and the leader appends it if the turn is cancelled (`protocols/tasks/actors/turn_steps.py`).
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any
 
 from mesh.limits import PARTIAL_TEXT_BYTES
@@ -19,11 +19,13 @@ class PartialAnswer:
 
     Attributes:
         unconfirmed: The places of its changes to that list whose outcome it has not learnt.
+        elsewhere: Functions that return the texts which a framework has stored in another place.
     """
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.unconfirmed: list[str] = []
+        self.elsewhere: list[Callable[[], Iterable[str]]] = []
         self._appended: list[Any] = []
 
     def note_appended(self, name: str, items: Iterable[Any]) -> None:
@@ -38,6 +40,9 @@ class PartialAnswer:
         message between the two.
         """
         text = "".join(part for part in parts if isinstance(part, str))
+        for stored in (each.strip() for texts in self.elsewhere for each in texts()):
+            # The handler may not have yielded such a text, so it counts only at the beginning.
+            text = "" if stored.startswith(text.strip()) else text.lstrip().removeprefix(stored)
         open_calls = 0
         for message in (each for item in self._appended for each in messages_of(item)):
             for part in message["parts"]:

@@ -13,7 +13,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
 from mesh.agent import Refused
-from mesh.agent.actors.memory import OPERATIONS_LIMIT, Memory, MemoryBatch, note_replayed_append
+from mesh.agent.actors.memory import OPERATIONS_LIMIT, Memory, MemoryBatch, partial_answer_of
 from mesh.agent.records.step_records import DONE
 from mesh.integrations.durable import units
 from mesh.integrations.durable.answers import current_answers
@@ -58,7 +58,8 @@ class Transcript:
             step = step_runner.history.steps.get(step_runner.branch.following)
             if units.in_run() and step is not None and step.state == DONE:
                 # A framework puts the time into its messages, so a replay cannot compare them.
-                note_replayed_append(_memory(), self._name, messages)
+                if answer := partial_answer_of(_memory()):
+                    answer.note_appended(self._name, messages)
                 await step_runner.answered(step.place)
             else:
                 await self._batch().append(self._name, *messages).commit()

@@ -18,6 +18,7 @@ from langgraph.checkpoint.serde.types import INTERRUPT
 from langgraph.pregel import Pregel
 
 from mesh.agent import Refused
+from mesh.agent.actors.memory import partial_answer_of
 from mesh.agent.context.live_feeds import Emit, live
 from mesh.agent.workflow.step_positions import Branch
 from mesh.integrations.durable import units
@@ -122,7 +123,7 @@ class Run:
     async def invoke(self) -> Any:
         """Runs the graph, and returns its output."""
         actors, thread_id = self._saver.actors, self._actors_thread()
-        _, step_runner = units.workflow()
+        ctx, step_runner = units.workflow()
         outer = step_runner.branch
         # LangGraph would turn a dict into another instance of the schema for each leg.
         context = coerce_context(self._graph.context_schema, self._options.get("context"))
@@ -131,6 +132,8 @@ class Run:
         async with durable_run(name, repr(self._input), contexts, runs_nodes=True) as lane:
             has_gone_on = step_runner.has_gone_on(outer)
             thread = ThreadRun(actors, thread_id, lane, has_gone_on=has_gone_on) if actors else None
+            if thread and self._chunks and (answer := partial_answer_of(ctx.memory)):
+                answer.elsewhere.append(self._chunks.finished_texts)
             async with thread.held() if thread else nullcontext():
                 with (log := Log(self._serde, thread, self._chunks)).current():
                     return await self._run_legs(lane, log)

@@ -88,6 +88,9 @@ class Chunks:
         self._messages: set[str] = set()
         """The ids of the messages so far, and in `_earlier` of those before this leg resumed."""
         self._earlier: set[str] = set()
+        self._said: dict[tuple[str, str], list[str]] = {}
+        """The text that was handed out, by the id of its outermost node and of its message."""
+        self._finished: set[str] | None = None
         self._is_tapped = False
         self._error: Exception | None = None
         self._lock = asyncio.Lock()
@@ -101,9 +104,14 @@ class Chunks:
             if leg is None or chunk.leg <= leg:
                 self._show(chunk)
 
+    def finished_texts(self) -> list[str]:
+        """Returns the messages that finished nodes have streamed, or all if no leg ran here."""
+        said, ended = self._said.items(), self._finished
+        return ["".join(texts) for (node, _), texts in said if ended is None or node in ended]
+
     async def begin_leg(self, leg: int, finished: set[str], *, has_begun: bool) -> None:
         """Hands out what earlier attempts have streamed of a leg's finished work."""
-        rejected = current_answers().rejected
+        rejected, self._finished = current_answers().rejected, finished
 
         def is_finished(owner: str) -> bool:
             if self._step_runner.has_ended(owner):
@@ -221,7 +229,12 @@ class Chunks:
 
     def _show(self, chunk: _Chunk) -> None:
         self._shown += 1
-        self._emit(self._decoded(chunk))
+        _, mode, payload = decoded = self._decoded(chunk)
+        if mode == "messages":
+            message, about = payload
+            node = id_of_node(about.get("langgraph_checkpoint_ns", "").partition("|")[0])
+            self._said.setdefault((node, message.id), []).append(getattr(message, "text", ""))
+        self._emit(decoded)
 
     def _decoded(self, chunk: _Chunk) -> Any:
         """Decodes a chunk, and notes the id of its message."""

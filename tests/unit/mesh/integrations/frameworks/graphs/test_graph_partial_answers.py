@@ -1,0 +1,64 @@
+"""A stopped turn's partial answer does not repeat what its thread has stored."""
+
+import pytest
+from langchain_core.language_models import FakeListChatModel
+from langgraph.graph import START, MessagesState, StateGraph
+from langgraph.types import interrupt
+
+from mesh import Agent, Context
+from mesh.agent import current_context
+from mesh.integrations.langgraph import MeshSaver, stream_graph
+from mesh.testing import LocalMesh
+
+
+def chatbot(stop: str) -> Agent:
+    agent = Agent("bot")
+    threads = agent.actor("chat", key="thread_id")
+
+    async def say(text):
+        return {"messages": await FakeListChatModel(responses=[text]).ainvoke("go")}
+
+    async def route(state):
+        await say("day")
+
+    async def look(state):
+        return await say("Let me look.")
+
+    async def approve(state):
+        interrupt("Go on?")
+
+    async def reply(state):
+        said = await say("It is Monday.")
+        if stop == "in a node":
+            await current_context().ask("Stop?")
+        return said
+
+    builder = StateGraph(MessagesState).add_sequence([route, look, approve, reply])
+    graph = builder.add_edge(START, "route").compile(MeshSaver(threads))
+
+    @threads.handler(keep_partial="stopped")
+    async def chat(ctx: Context, thread_id: str):
+        async for token, about in stream_graph(graph, {"messages": "?"}, stream_mode="messages"):
+            if about["langgraph_node"] != "route":
+                yield token.content
+        await ctx.sleep(600)
+        await ctx.ask("Stop?")
+
+    @threads.handler
+    async def kept(ctx: Context, thread_id: str):
+        return (await ctx.memory.pop("stopped", {})).get("content")
+
+    return agent
+
+
+@pytest.mark.parametrize(("stop", "kept"), [("in a node", "It is Monday."), ("in a replay", None)])
+def test_the_text_of_finished_nodes_is_left_out(stop, kept):
+    with LocalMesh(agents=[chatbot(stop)], peers=1) as mesh:
+        client = mesh.client
+        run = client.submit("chat", thread_id="ada")
+        mesh.run(30)
+        client.answer(client.questions()[0]["id"], "yes")
+        mesh.run(700)
+        assert "Stop?" in str(client.questions())
+        client.cancel(run.id)
+        assert client.call("kept", thread_id="ada") == kept
