@@ -245,12 +245,15 @@ def test_a_copied_folder_comes_up_with_its_tasks(tmp_path: Path, count: int) -> 
         assert_kept(mesh, tasks)
 
 
-def test_a_single_served_peer_has_its_tasks_after_its_files_changed_their_mode(
-    tmp_path: Path,
+@pytest.mark.parametrize("is_copy", [False, True])
+def test_a_single_served_peer_has_its_tasks_after_a_copy_or_a_change_of_mode(
+    tmp_path: Path, is_copy: bool
 ) -> None:
     with local_mesh(tmp_path, 1) as mesh:
         tasks = submit_keyed(mesh)
         mesh.cli("down")
+        if is_copy:
+            replace_by_a_copy(mesh.path)
         (mesh.folder.peer_folder("peer-1").path / "journal.stamp").chmod(0o640)
         process = start_serving(mesh, "peer-1", Serving())
         try:
@@ -258,7 +261,7 @@ def test_a_single_served_peer_has_its_tasks_after_its_files_changed_their_mode(
         finally:
             process.terminate()
             _, said = process.communicate(timeout=PATIENCE_S)
-        assert "recovered" in said
+        assert ("recovered" in said) == is_copy
 
 
 def test_a_recovery_names_the_separately_founded_peers_that_it_leaves_out(tmp_path: Path) -> None:
