@@ -18,6 +18,7 @@ Invariants:
 import random
 from bisect import bisect_left, insort
 from collections.abc import Callable, Mapping, Sequence
+from itertools import islice
 
 import msgspec
 
@@ -268,13 +269,13 @@ class SimulatedStore:
 
     # Backups, and what checkers look at.
 
-    def has(self, text: bytes) -> bool:
-        """Return whether these bytes are in the key or the value of any row."""
+    def has(self, text: bytes, newest: int | None = None) -> bool:
+        """Return whether these bytes are in any row, or in the `newest` rows of any space."""
         self._show(False)
         return any(
             text in key or text in value
             for rows in self._rows.values()
-            for key, value in reversed(rows.items())
+            for key, value in islice(reversed(rows.items()), newest)
         )
 
     def size(self) -> int:

@@ -44,8 +44,7 @@ class CopiesAreReal:
         elif isinstance(event, TasksAccepted | ChildrenAccepted) and event.copies > 1:
             world.coverage["a task is on two disks"] += 1
             for task in dict.fromkeys((event.tasks[0], event.tasks[-1])):
-                having = (each.name for each in world.peers if each.disk.store.has(task.encode()))
-                disks = list(islice(having, 2))
+                disks = _two_disks_with(world, task.encode())
                 if len(disks) + self._has_lost_a_store < 2:
                     raise Violation(
                         f"on-two-disks: {peer.name} says that {task} is on {event.copies} disks, "
@@ -54,6 +53,15 @@ class CopiesAreReal:
 
     def finish(self, world: World) -> None:
         """Do nothing, because each acknowledgement has been checked."""
+
+
+def _two_disks_with(world: World, task: bytes) -> list[str]:
+    """Return up to two peers that store a task. It is usually at the end of a log."""
+    for newest in (4, None):
+        having = (each.name for each in world.peers if each.disk.store.has(task, newest))
+        if len(disks := list(islice(having, 2))) == 2:
+            break
+    return disks
 
 
 class PartitionsServeTasks:
