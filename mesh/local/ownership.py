@@ -167,7 +167,7 @@ class Ownership:
         with supervisor.stdout as lines:
             for line in lines:
                 if line.strip() == READY:
-                    sys.stderr.write(said)
+                    print(said, end="", file=sys.stderr)
                     return
                 said += line
         raise NoPeer(f"cannot start the mesh in {self.folder}: {said.strip() or 'it was killed'}")
@@ -175,7 +175,9 @@ class Ownership:
 
 def open_lock(path: Path) -> FileIO:
     """Open a lock file. A forked child closes its copy, so that it keeps no mesh alive."""
-    lock = FileIO(os.open(path, os.O_RDWR | os.O_CREAT, 0o600), "r+")
+    with FileIO(os.open(path, os.O_RDWR | os.O_CREAT, 0o600)) as first:
+        # In a daemon it may have the number of a standard stream, which a child does not inherit.
+        lock = FileIO(fcntl.fcntl(first, fcntl.F_DUPFD_CLOEXEC, 3), "r+")
     _locks.add(lock)
     return lock
 

@@ -5,6 +5,7 @@ has. `Context.call` gives it back meanwhile. So does a client of a handler's own
 for clients and agents know nothing of each other.
 """
 
+import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import (
     AbstractAsyncContextManager,
@@ -34,6 +35,8 @@ JOB: ContextVar[int] = ContextVar("mesh_job", default=0)
 HOST: ContextVar[Host | None] = ContextVar("mesh_host", default=None)
 """The host of that job, in a process that may have several."""
 _hosts: list[Host] = []
+# A process that a handler forks has no slot, and none of the threads that would give one back.
+os.register_at_fork(after_in_child=lambda: JOB.set(0))
 
 
 def host_here(host: Host) -> None:

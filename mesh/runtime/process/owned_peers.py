@@ -93,6 +93,10 @@ class Supervisor:
 
 def main() -> None:
     """See the module."""
+    # These are inherited from the owner. Peers stop on SIGTERM, and read their children's status.
+    signal.pthread_sigmask(signal.SIG_SETMASK, ())
+    for number in (signal.SIGCHLD, signal.SIGTERM):
+        signal.signal(number, signal.SIG_DFL)
     supervisor, turn = Supervisor(Path(sys.argv[1])), int(sys.argv[2])
     os.set_inheritable(turn, False)
     try:

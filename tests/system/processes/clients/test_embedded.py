@@ -281,6 +281,41 @@ def test_a_killed_script_resumes_although_its_forked_child_lives_on(folder, pyth
     assert not is_running(folder)
 
 
+def test_a_process_that_a_handler_forks_can_call_the_mesh(shared, python):
+    source = f"""{SHOP}
+import multiprocessing
+
+def buy():
+    return client.call("order")
+
+@agent.skill(retries=0)
+def forks() -> list:
+    with multiprocessing.get_context("fork").Pool(1) as pool:
+        return pool.apply_async(buy).get({PATIENCE_S})
+
+with mesh.embedded(agent, dir={str(shared)!r}) as client:
+    print(client.call("forks"))
+"""
+    assert python(source).communicate()[0].splitlines()[-1] == str(DONE)
+
+
+def test_a_daemons_signals_and_closed_streams_do_not_reach_its_peer(folder, python):
+    source = """
+import os, signal, sys, mesh
+signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+signal.signal(signal.SIGCHLD, signal.SIG_IGN)
+sys.stdin = sys.stderr = None
+commands = os.dup(0)
+os.close(0)
+with mesh.embedded(dir="state"):
+    print("up", flush=True)
+    os.read(commands, 1)
+"""
+    assert lines(python(source), 1) == ["up"]
+    os.kill(running_pid(folder / "peers/peer-1"), signal.SIGTERM)
+    until(lambda: not is_running(folder), "the peer to stop")
+
+
 def test_the_first_process_hands_its_run_to_one_that_stays(folder, python):
     (folder.parent / "pack").touch()
     first = python(SCRIPT)
