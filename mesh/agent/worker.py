@@ -364,6 +364,8 @@ class Worker:
     # What the peer says, on the thread that reads, which may be the loop's.
 
     def _receive(self, message: object) -> None:
+        if self._observe is not None:
+            self._observe(message)
         match message:
             case Kept():
                 if self._children is not None:
@@ -371,8 +373,6 @@ class Worker:
                 self._loop.want()
                 self._loop.post_or_call(self._tell_children, message)
             case Run():
-                if self._observe is not None:
-                    self._observe(message)
                 self._start(message.jobs)
             case Stop():
                 for job in message.jobs:

@@ -7,7 +7,7 @@ import sys
 import threading
 import traceback
 from queue import SimpleQueue
-from types import FrameType
+from types import FrameType, TracebackType
 from typing import Any
 
 from mesh.agent.dev.channel import Channel
@@ -29,18 +29,39 @@ class Breakpoints:
         self._channel = channel
 
     def install(self) -> None:
-        """Take over ``pdb.set_trace``, which is also what ``breakpoint()`` calls by default."""
-        vars(pdb)["set_trace"] = self._set_trace
+        """Take over the ways into pdb. By default, ``breakpoint()`` calls the first."""
+        vars(pdb).update(set_trace=self._set_trace, post_mortem=self._post_mortem)
+        if hasattr(pdb, "set_trace_async"):
+            vars(pdb).update(set_trace_async=self._set_trace_async)
 
-    def _set_trace(self, *, header: str | None = None, **_: object) -> None:
-        if self._channel.is_inherited or threading.get_ident() in self.paused:
-            return
-        if not self._channel.is_replaying():
-            frame = sys._getframe(1)  # noqa: SLF001  # It is documented.
-            debugger = _Debugger(self._channel, self.paused, frame.f_code.co_filename)
-            if header is not None:
-                debugger.message(header)
-            debugger.set_trace(frame)
+    def _set_trace(self, *, header: str | None = None, **options: Any) -> None:
+        frame = sys._getframe(1)  # noqa: SLF001  # It is documented.
+        if debugger := self._debugger_for(frame, header):
+            debugger.set_trace(frame, **options)
+
+    async def _set_trace_async(self, *, header: str | None = None, **options: Any) -> None:
+        frame = sys._getframe(1)  # noqa: SLF001
+        debugger: Any = self._debugger_for(frame, header)  # The method is new in Python 3.14.
+        if debugger:
+            await debugger.set_trace_async(frame, **options)
+
+    def _post_mortem(self, t: TracebackType | BaseException | None = None) -> None:
+        last = t.__traceback__ if isinstance(t, BaseException) else t or sys.exc_info()[2]
+        if last is None:
+            raise ValueError("post_mortem needs a traceback, or an exception that is being handled")
+        if debugger := self._debugger_for(last.tb_frame, None):
+            debugger.reset()
+            debugger.interaction(None, last)
+
+    def _debugger_for(self, frame: FrameType, header: str | None) -> "_Debugger | None":
+        """Return a new debugger, unless the calling code must not pause."""
+        channel = self._channel
+        if channel.is_inherited or threading.get_ident() in self.paused or channel.is_replaying():
+            return None
+        debugger = _Debugger(channel, self.paused, frame.f_code.co_filename)
+        if header is not None:
+            debugger.message(header)
+        return debugger
 
 
 class _Dialogue(io.StringIO):
@@ -74,7 +95,7 @@ class _Debugger(pdb.Pdb):
         return stack[first:], current - first
 
     def interaction(self, frame: FrameType | None, *rest: Any) -> None:
-        if not any(self._is_users(each) for each, _ in traceback.walk_stack(frame)):
+        if frame and not any(self._is_users(each) for each, _ in traceback.walk_stack(frame)):
             self.set_continue()  # The user has stepped out of the handler, into the worker.
             return
         thread = threading.get_ident()

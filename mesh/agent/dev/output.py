@@ -1,6 +1,7 @@
 """Shows what handlers print and log, and how their attempts end. Secrets stay masked."""
 
 import codecs
+import faulthandler
 import io
 import logging
 import os
@@ -11,8 +12,8 @@ from typing import Any
 from mesh.agent.dev.channel import Channel
 from mesh.agent.process import lifetime
 from mesh.local.ipc.value_encoding import decode_value
-from mesh.local.messages import JobEnd, Log, Run
-from mesh.local.workers.dev_channel import Reported
+from mesh.local.messages import JobEnd, Log, Run, Stop
+from mesh.local.workers.dev_channel import Held, Reported
 
 ENDS = {"ok": "done", "away": "suspended", "anew": "continues as new", "compensated": "undone"}
 
@@ -51,6 +52,7 @@ def redirect_output(channel: Channel, pipe: str) -> None:
     with open(pipe, "wb") as raw:
         for number in (1, 2):
             os.dup2(raw.fileno(), number)
+    faulthandler.enable(2, all_threads=False)
     # A handler on the root logger would make the user's own `basicConfig` do nothing.
     logging.getLogger().setLevel(logging.INFO)
     if logging.lastResort is not None:
@@ -62,7 +64,14 @@ def observe(channel: Channel, message: object) -> None:
     """Take note of something that passes between the worker and its peer."""
     match message:
         case Run():
-            channel.jobs.update((job.job, job) for job in message.jobs)
+            for job in message.jobs:
+                channel.jobs[job.job] = job
+                if job.job >= 0:  # A quote is no attempt.
+                    channel.send(Held(job.job, channel.task(job.job)))
+        case Stop():  # A blocked handler will not say so itself.
+            for number in message.jobs:
+                if number >= 0 and (task := channel.task(number)).id:
+                    channel.send(Reported(task, f"told to stop: {message.reason}"))
         case Log():
             fields = decode_value(message.fields) or {}
             words = [message.text, *(f"{name}={value!r}" for name, value in fields.items())]
@@ -70,8 +79,9 @@ def observe(channel: Channel, message: object) -> None:
         case JobEnd():
             task = channel.task(message.job)
             channel.jobs.pop(message.job, None)
+            channel.send(Held(message.job, None))
             if message.status in ENDS:
-                if message.job >= 0:  # A quote is no attempt.
+                if message.job >= 0:
                     channel.send(Reported(task, ENDS[message.status]))
             elif message.status != "returned":
                 first, _, details = message.error_message.partition("\n")

@@ -88,7 +88,7 @@ class Prompts:
         finally:
             self._terminal.answered(is_echoed=line is not None and os.isatty(STDIN))
         if thread not in self._paused:
-            self._terminal.say("the paused handler has ended with its worker", DIM)
+            self._terminal.say("the debugger has ended with its worker", DIM)
             return
         if line is None:
             self._terminal.say("there is no input for the debugger, so the handler continues", DIM)

@@ -17,6 +17,7 @@ from mesh.local.workers.dev_channel import (
     TEXT_LIMIT,
     Begin,
     DevSetup,
+    Held,
     Imported,
     Loaded,
     Outdated,
@@ -78,21 +79,31 @@ class Workers:
             _remove_files(setup)
 
     async def _serve(self, reader: asyncio.StreamReader, worker: asyncio.StreamWriter) -> None:
+        held: dict[int, Task] = {}
         # Python 3.11 prints a traceback if the task of a connection ends by being cancelled.
         with closing(worker), suppress(ConnectionError, asyncio.CancelledError):
             worker.write(Begin(self.environment, self.wants_debugpy).line())
             self._loading.add(worker)
             while (line := await reader.readline()).endswith(b"\n"):
-                await self._take(worker, FROM_WORKER.decode(line))
+                await self._take(worker, FROM_WORKER.decode(line), held)
         self._loading.discard(worker)
         self.prompts.resumed(worker)
+        for task in held.values():
+            summary = f"attempt ended with its worker process: see `mesh why {task.id}`"
+            self._terminal.reported(Reported(task, summary, ""))
 
-    async def _take(self, worker: asyncio.StreamWriter, message: object) -> None:
+    async def _take(
+        self, worker: asyncio.StreamWriter, message: object, held: dict[int, Task]
+    ) -> None:
         match message:
             case Printed():
                 self._terminal.printed(message.task, message.text)
             case Reported():
                 self._terminal.reported(message)
+            case Held(task=Task() as task):
+                held[message.job] = task
+            case Held():
+                held.pop(message.job, None)
             case Imported():
                 self._sources.imported(message.path, message.stamp)
             case Prompt():

@@ -80,11 +80,18 @@ class Printed(Message, frozen=True):
 
 
 class Reported(Message, frozen=True):
-    """An attempt or a try of a step has ended. Only a failure has `details`."""
+    """An attempt or a try of a step has ended, or is to end. Only a failure has `details`."""
 
     task: Task
     summary: str
     details: str | None = None
+
+
+class Held(Message, frozen=True):
+    """The worker has received a job, or with no `task` has ended it."""
+
+    job: int
+    task: Task | None
 
 
 class Prompt(Message, frozen=True):
@@ -125,5 +132,5 @@ class Typed(Message, frozen=True):
     text: str
 
 
-FROM_WORKER = msgspec.json.Decoder(Imported | Loaded | Printed | Reported | Prompt | Resumed)
+FROM_WORKER = msgspec.json.Decoder(Imported | Loaded | Printed | Reported | Held | Prompt | Resumed)
 TO_WORKER = msgspec.json.Decoder(Begin | Editor | Outdated | Typed)

@@ -20,7 +20,7 @@ from tests.system.processes.dev.terminal import PATIENCE_S, WITHOUT_SERVERS, Dev
 pytestmark = pytest.mark.processes
 
 APP = """
-import logging, os, subprocess, time
+import logging, os, pdb, resource, subprocess, time
 from mesh import Agent, Context
 import prompts
 
@@ -45,6 +45,19 @@ def plain(n: int) -> str:
     breakpoint()
     text = prompts.TEXT
     return text
+
+@agent.skill(retries=0)
+def crashes() -> None:
+    try:
+        (lambda divisor: 1 / divisor)(0)
+    except ZeroDivisionError:
+        pdb.post_mortem()
+    resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+    os.abort()
+
+@agent.skill(timeout=1, retries=0)
+def blocks() -> None:
+    time.sleep(600)
 
 async def coroutine(n: int) -> str:
     breakpoint()
@@ -172,8 +185,8 @@ def test_paused_handlers_outlast_timeouts_reloads_and_each_other(project):
             time.sleep(13)  # This is longer than an exclusive key's lease.
             dev.debug("p n * 111")
             dev.expect("\n111\n")
-            for _ in range(3):  # The last step leaves the handler.
-                dev.debug("n")
+            dev.debug("return")
+            dev.debug("n")  # This step leaves the handler.
             dev.expect(rf"{second.id}\] paused")
             dev.debug("c")
             assert [first.result(PATIENCE_S), second.result(PATIENCE_S)] == ["a", "a"]
@@ -199,6 +212,24 @@ def test_paused_handlers_outlast_timeouts_reloads_and_each_other(project):
     with DevTerminal(project) as dev:
         dev.expect(rf"{task}\] paused")
         dev.interrupt()
+
+
+@pytest.mark.slow
+def test_a_handler_that_cannot_report_its_own_end_is_shown(project):
+    with DevTerminal(project) as dev:
+        dev.expect("ready: ")
+        with dev.client() as client:
+            client.call("prompt")
+            task = client.submit("crashes").id
+            dev.debug("p divisor + 111")
+            dev.expect("\n111\n")
+            dev.debug("c")
+            dev.expect(rf"{task}\] attempt ended with its worker")
+            task = client.submit("blocks").id
+            dev.expect(rf"{task}\] told to stop: timeout")
+            dev.expect(rf"{task}\] attempt ended with its worker")
+        assert " in crashes\n" in dev.text
+        assert dev.text.count("ended with its worker process") == 2
 
 
 @pytest.mark.slow
