@@ -57,10 +57,10 @@ def test_a_backlog_and_a_worker_token_show_in_the_metrics(tmp_path):
             until(lambda sample=sample: sample in get("/metrics")[1], sample)
 
 
-def test_a_peer_whose_files_changed_mode_is_ready_once_it_has_new_replicas(tmp_path):
+def test_a_peer_whose_disk_was_rolled_back_is_ready_once_it_has_new_replicas(tmp_path):
     with local_mesh(tmp_path, 3) as mesh:
         mesh.down()
-        (mesh.folder.peer_folder("peer-1").path / STAMP_FILE).chmod(0o660)
+        (mesh.folder.peer_folder("peer-1").path / STAMP_FILE).unlink()
         with served(mesh) as (_, get):
             assert "waiting to be replaced" in get("/readyz")[1]
             mesh.up()

@@ -143,7 +143,10 @@ def test_the_logs_say_why_a_worker_could_not_move(tmp_path):
 @pytest.mark.slow
 @pytest.mark.parametrize("is_draining", [False, True])
 def test_attempts_outlive_both_peers_of_their_worker(tmp_path, is_draining):
-    with local_mesh(tmp_path, 5) as mesh, started(invite(mesh), agents=MOVERS) as worker:
+    with (
+        local_mesh(tmp_path, 5, replicas=5) as mesh,
+        started(invite(mesh), agents=MOVERS) as worker,
+    ):
         home, process = first_line(worker)["peer"], psutil.Process(worker.pid)
         peers = {row["name"]: psutil.Process(row["pid"]) for row in mesh.cli("peers").rows}
 
