@@ -11,6 +11,7 @@ PYTEST_WORKERS ?= 3
 JOBS ?= 2
 DEMO_ARGS ?=
 BENCH_ARGS ?=
+FIGURES_ARGS ?=
 MUTANTS_ARGS ?=
 PYTEST_ARGS ?=
 LOCK_ARGS ?=
@@ -91,6 +92,10 @@ unasync: $(STAMP) ## generate the synchronous modules from the async ones
 .PHONY: bench
 bench: $(STAMP) ## run benchmarks; BENCH_ARGS="rivals --rivals FOLDER" adds JetStream and Ray
 	$(BIN)/python -m tests.benchmarks $(BENCH_ARGS)
+
+.PHONY: figures
+figures: $(STAMP) ## measure and rewrite docs/benchmarks.md; FIGURES_ARGS=--help for what it needs
+	$(BIN)/python -m docs.tools.figures $(FIGURES_ARGS)
 
 .PHONY: sweep
 sweep: $(STAMP) ## simulate 2,000 fresh seeds over all scenarios; Ctrl-C stops, and a rerun resumes

@@ -241,7 +241,7 @@ def compare(
 
 
 def figures(seeds: int) -> Iterator[Figure]:
-    """The page's table (`docs/benchmarks.md`), row by row."""
+    """The experiment's table, row by row."""
     for known, wrong in ((False, 0.0), (True, 0.0), (False, 0.5), (True, 0.5)):
         yield compare(exponential, range(seeds), known=known, wrong=wrong)
     yield compare(lognormal, range(seeds), one_way_ns=200 * MICROSECOND_NS)

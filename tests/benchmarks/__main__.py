@@ -18,6 +18,7 @@ BENCHMARKS = (
     "first_result",
     "small_starts",
     "worker_starts",
+    "calls",
     "one_task",
     "quotes",
     "many_tasks",
@@ -57,6 +58,8 @@ OPTIONS = (
     ("rounds", int, "replication: turns for each row; rivals, worker_starts: runs of each"),
     ("rivals", Path, "rivals: the folder of the harness that measures other systems"),
     ("dbos", Path, "first_result: a Python that has DBOS"),
+    ("restate", Path, "rival_steps: a Python that has restate-sdk and hypercorn"),
+    ("seconds", int, "rival_steps: the time for all rounds, else 240"),
     ("takeovers", int, "replication: how often a leader is killed, and how often one is stopped"),
     ("peers", int, "page: how many peers, else 20"),
     ("tasks", int, "page, backlog, batches, text_search: how many tasks they keep, else 100,000"),
@@ -73,9 +76,10 @@ OPTIONS = (
 def main() -> None:
     """See the module."""
     parser = argparse.ArgumentParser(prog="python -m tests.benchmarks", description=__doc__)
-    known = (*BENCHMARKS, *SOAKS, "rival_workers", "rival_starts")
+    known = (*BENCHMARKS, *SOAKS, "rival_workers", "rival_starts", "rival_steps")
     parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(known))
     parser.add_argument("--json", action="store_true", help="one object per figure")
+    parser.add_argument("--brief", action="store_true", help="decisions, reactions: the main rows")
     for flag, kind, text in OPTIONS:
         parser.add_argument(f"--{flag}", type=kind, metavar=kind.__name__.upper(), help=text)
     options = parser.parse_args()
@@ -105,6 +109,8 @@ def _show(figure: Figure, as_json: bool) -> None:
         return
     reach = f"  (to reach: {figure.reach})" if figure.reach else ""
     note = f"  [{figure.note}]" if figure.note else ""
+    for system, value in figure.others.items():
+        note += f"  [{system}: {value:.2f}, ratio {figure.value / value:.2f}]"
     print(f"{figure.name:58} {figure.value:10.3f} {figure.unit}{reach}{note}", flush=True)
 
 

@@ -29,6 +29,8 @@ class Figure(msgspec.Struct, frozen=True):
     unit: str
     reach: str = ""
     note: str = ""
+    others: dict[str, float] = {}
+    """The same figure of other systems, by their names and versions."""
 
 
 def mesh(

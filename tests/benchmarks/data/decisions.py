@@ -70,11 +70,13 @@ class Taken(NamedTuple):
     last: Decision
 
 
-def run() -> list[Figure]:
+def run(brief: bool = False) -> list[Figure]:
     """Four peers; four of which one dies; four of which one lies; and as many as may be."""
     with tempfile.TemporaryDirectory(prefix="stigmesh-bench-") as scratch:
         honest = Path(scratch) / "honest.py"
         honest.write_text(AGENT.format(name="honest", answer="yes"))
+        if brief:
+            return _four(honest)
         liar = Path(scratch) / "liar.py"
         liar.write_text(AGENT.format(name="liar", answer="no"))
         figures = [*_four(honest), *_slow_disk(honest), *_silent_leader(honest)]

@@ -65,7 +65,8 @@ def measure(sizes: Sequence[int], peers: int, lancedb: str | None = None) -> Ite
             yield _longest_pause(folder, f"{label}: writing and searching")
             yield Figure(f"{label}: private memory", _memory_mb(_processes(folder)), "MB", "<= 400")
             place = MeshFolder.open(folder).peer_folder("peer-1")
-            for name, files in (("board.db", [place.board]), ("search/", place.search.iterdir())):
+            with_log = place.board.parent.glob(f"{place.board.name}*")
+            for name, files in (("board.db", with_log), ("search/", place.search.iterdir())):
                 yield Figure(f"{label}: {name}", sum(it.stat().st_size for it in files) / 1e6, "MB")
             yield from restart(folder, f"{label}: restarted")
             if lancedb:

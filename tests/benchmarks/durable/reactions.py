@@ -34,11 +34,14 @@ def _stamp(path: str) -> None:
         Path(path).write_text(f"{time.time()}\n")
 
 
-def run(keys: int = 10_000) -> Iterator[Figure]:
+def run(keys: int = 10_000, brief: bool = False) -> Iterator[Figure]:
     """Compare latencies and rates in turns, handle this many keys, idle, and kill a peer."""
     with replicated_mesh(REPLICAS, [__file__]) as (folder, up), Client(dir=folder) as client:
         pids = {peer["name"]: peer["pid"] for peer in up["peers"]}
         yield from _latencies(client, folder.parent)
+        if brief:
+            yield from _rates(client, BATCH)
+            return
         before = _idle(pids)
         yield from _rates(client, min(BATCH, max(1, keys // ROUNDS)))
         while (left := keys - _done(client.reactions)) > 0:

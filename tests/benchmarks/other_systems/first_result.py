@@ -44,6 +44,7 @@ DBOS.launch()
 print(flow(21), flush=True)
 DBOS.destroy()
 """
+VERSION = "from importlib.metadata import version; print(version('dbos'))"
 CASES = ("new folder", "second run")
 
 
@@ -51,11 +52,14 @@ def run(dbos: Path | None = None, rounds: int = 5) -> list[Figure]:
     """Return medians of rounds in turns, after one round that compiles the modules."""
     systems = [(sys.executable, MESH), *([(str(dbos.absolute()), DBOS)] if dbos else [])]
     times = [[_twice(*system) for system in systems] for _ in range(rounds + 1)][1:]
+    version = dbos and subprocess.check_output([dbos, "-c", VERSION], text=True).strip()
     figures = []
     for case, name in enumerate(CASES):
         ours, *others = (median([it[case] for it in each]) for each in zip(*times, strict=True))
-        note = "".join(f"DBOS {theirs:.2f}: {ours / theirs:.2f} x" for theirs in others)
-        figures.append(Figure(f"script to first result, {name}", ours, "s", "<= 2 x DBOS", note))
+        theirs = {f"DBOS {version}": each for each in others}
+        figures.append(
+            Figure(f"script to first result, {name}", ours, "s", "<= 2 x DBOS", others=theirs)
+        )
     return figures
 
 

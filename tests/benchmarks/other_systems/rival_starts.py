@@ -1,5 +1,6 @@
 """The time until eight new peers take work, beside JetStream's eight workers: a row of `rivals`."""
 
+import subprocess
 from pathlib import Path
 
 from tests.benchmarks.figures import Figure
@@ -12,5 +13,6 @@ def run(rivals: Path | None = None, rounds: int = ROUNDS) -> list[Figure]:
         raise SystemExit("--rivals must name the folder of the harness")
     lines = measured(rivals, rounds, (MESH, JETSTREAM), "E8")
     ours, theirs = (median_of(lines, it, "E8", lambda x: x["usable_s"]) for it in (MESH, JETSTREAM))
-    note = f"JetStream {theirs:.2f}: {ours / theirs:.2f} x"
-    return [Figure("8 workers usable", ours, "s", "<= 2 x JetStream", note)]
+    version = subprocess.check_output(["nats-server", "--version"], text=True).split()[-1]
+    others = {f"NATS JetStream {version.removeprefix('v')}": theirs}
+    return [Figure("8 workers usable", ours, "s", "<= 2 x JetStream", others=others)]

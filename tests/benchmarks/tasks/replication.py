@@ -102,7 +102,7 @@ def run(beside: Path | None = None, rounds: int = 5, takeovers: int = 5) -> list
             took = [_taken_over(number) for _ in range(takeovers)]
             name = f"from a leader that is {what} until its tasks go on"
             figures.append(Figure(name, median(took), "s", reach))
-            figures.append(Figure("the longest", round(max(took), 4), "s", "<= 10"))
+            figures.append(Figure(f"the longest, {what}", round(max(took), 4), "s", "<= 10"))
     return figures
 
 
@@ -206,6 +206,8 @@ def _taken_over(number: signal.Signals) -> float:
                     later.submit("start", path=str(path), number=each)
             _until(lambda: len(_begun(path)) >= BEGUN, "the first tasks to begin")
             lost = time.monotonic()
+            if lost > dues[TASKS // 2]:
+                raise RuntimeError("most tasks were due before the failure; use a quieter machine")
             os.kill(home, number)
             try:
                 _until(lambda: len(dict(_begun(path))) == TASKS, "all tasks to begin")

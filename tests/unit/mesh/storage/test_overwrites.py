@@ -1,6 +1,6 @@
 """Memory and disk of a blackboard follow what is live, not what was written.
 
-A million overwrites are `python -m tests.benchmarks.overwrites`; see docs/benchmarks.md.
+A million overwrites are `python -m tests.benchmarks.overwrites`.
 """
 
 import os

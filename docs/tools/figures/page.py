@@ -1,0 +1,45 @@
+"""Renders the page and its chart from saved results."""
+
+from pathlib import Path
+from typing import Any
+
+import jinja2
+
+from docs.tools.figures.measuring import BENCHMARKS, ROOT
+
+FILES = (ROOT / "docs/benchmarks.md", ROOT / "docs/images/benchmarks.svg")
+
+
+def amount(value: float, unit: str) -> str:
+    """Formats a value with at most three significant digits, or two if it is below ten."""
+    rounded = float(f"{value:.{2 if value < 10 else 3}g}")
+    return f"{rounded:,g}{'' if unit.startswith('/') else ' '}{unit}"
+
+
+def files(results: dict[str, Any]) -> dict[Path, str]:
+    """Returns the text of the page and of the chart."""
+    if missing := [name for name in BENCHMARKS if name not in results]:
+        raise SystemExit(f"The page needs more results. Run these too: {' '.join(missing)}")
+    machine, *others = {each["machine"] for each in results.values()}
+    if others:
+        raise SystemExit("The results come from several machines. Run all benchmarks on one.")
+    templates = jinja2.Environment(
+        loader=jinja2.FileSystemLoader(Path(__file__).parent),
+        autoescape=jinja2.select_autoescape(["svg.jinja"]),
+        undefined=jinja2.StrictUndefined,
+        keep_trailing_newline=True,
+        trim_blocks=True,
+    )
+    templates.filters.update(amount=amount, show=lambda it: amount(it["value"], it["unit"]))
+    values = {name: each["figures"] for name, each in results.items()} | {
+        "machine": machine,
+        "versions": len({each["code"] for each in results.values()}),
+        "command": _command,
+    }
+    return {file: templates.get_template(f"{file.name}.jinja").render(values) for file in FILES}
+
+
+def _command(name: str) -> str:
+    arguments, needs, _ = BENCHMARKS[name]
+    words = [name, *arguments.split(), *(f"--{flag} {flag.upper()}" for flag in needs)]
+    return f"`python -m tests.benchmarks {' '.join(words)}`"
