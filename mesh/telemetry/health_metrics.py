@@ -41,7 +41,7 @@ GAUGES = {
     "mesh_backlog_queued_tasks": "Number of the skill's tasks in the mesh that are queued.",
     "mesh_backlog_oldest_seconds": "Age of the skill's oldest queued task, or 0 if it has none.",
     "mesh_backlog_missing_partitions": "Number of partitions that the backlog leaves out.",
-    "mesh_backup_last_success_timestamp_seconds": "When this host's last backup began, or 0.",
+    "mesh_backup_last_success_timestamp_seconds": "When this host's last whole backup began, or 0.",
 }
 
 

@@ -144,8 +144,8 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "The mesh has no backup from the last 25 hours."
-          description: "Read the output of `mesh backup`, or schedule it with `--every`."
+          summary: "The mesh has no backup from the last 25 hours that lacks nothing."
+          description: "Read the errors and warnings of `mesh backup`, or schedule it with `--every`."
 
       - alert: MeshDiskFailed
         expr: mesh_disk_failed == 1

@@ -258,8 +258,8 @@ tests:
         exp_alerts:
           - exp_labels: {job: mesh, severity: warning}
             exp_annotations:
-              summary: "The mesh has no backup from the last 25 hours."
-              description: "Read the output of `mesh backup`, or schedule it with `--every`."
+              summary: "The mesh has no backup from the last 25 hours that lacks nothing."
+              description: "Read the errors and warnings of `mesh backup`, or schedule it with `--every`."
 
   - interval: 1m
     input_series:

@@ -142,7 +142,8 @@ def _take(target: str, keep: int | None, wait_s: float, folder: Path | None, as_
     if keep:
         verify(Backup(store, manifest.backup))
         deleted = prune(store, manifest, keep)
-    _note(folder, manifest)
+    if manifest.is_whole:
+        _note(folder, manifest)
     row = _row_of(manifest)
     if as_json:
         print_json({**row, "deleted": deleted})
