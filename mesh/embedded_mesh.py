@@ -22,6 +22,7 @@ from mesh.client.fork_safety import follow
 from mesh.local.ipc.discovery import MESH_FOLDER, is_running, read_mesh
 from mesh.local.ipc.one_shot_request import NoAnswer, QuestionRefused, ask
 from mesh.local.ownership import ANSWER_S, Ownership
+from mesh.local.peer_watchdog import PeerWatchdog
 from mesh.local.workers.agent_files import BadAgentFile
 
 if TYPE_CHECKING:
@@ -184,6 +185,7 @@ class _Session:
                 return
             if self._ownership is None:
                 self._ownership = self._exits.enter_context(Ownership(self._folder))
+                self._exits.callback(PeerWatchdog(self._ownership).close)
                 name_sources(read_mesh(self._folder).peers[0].secrets)
             self._dismiss(agent.name for agent in agents)
             for agent in agents:

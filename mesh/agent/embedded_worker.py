@@ -20,11 +20,10 @@ from mesh.local import errors
 from mesh.local.ipc.connecting import connected
 from mesh.local.messages import Ping, Pong, Refused, Welcome
 from mesh.local.ownership import ANSWER_S, Ownership
+from mesh.local.peer_watchdog import FIRST_PAUSE_S, LONGEST_PAUSE_S
 
 REGISTERED = 2
 """The number of the ping that follows a worker's registration."""
-FIRST_PAUSE_S, LONGEST_PAUSE_S = 0.05, 5.0
-"""The pauses between attempts to reconnect, which double."""
 LOOP_SLOTS = 4096
 """The slots for which a shared loop's executor may start further threads."""
 
@@ -164,7 +163,7 @@ class HostedAgent:
         name, pause_s, said = self._agent.name, FIRST_PAUSE_S, ""
         while not self._leaves.wait(pause_s):
             try:
-                self._ownership.revive()
+                self._ownership.revive()  # If the watchdog is first, this waits for it.
                 self._worker = self._connect()
             except (errors.MeshError, OSError) as error:
                 if said != (said := str(error)):

@@ -267,6 +267,14 @@ def test_a_killed_peer_is_started_again_and_the_old_attempt_is_cancelled(shared)
     assert seen == ["began", "ended"] * 2
 
 
+def test_without_agents_a_killed_peer_is_started_again_too(shared):
+    peer = shared / "peers/peer-1"
+    with mesh.embedded(dir=shared) as client:
+        os.kill(killed := running_pid(peer), signal.SIGKILL)
+        until(lambda: running_pid(peer) not in (None, 0, killed), "another peer")
+        assert client.ask("status")["pid"] == running_pid(peer)
+
+
 def test_a_killed_script_resumes_although_its_forked_child_lives_on(folder, python):
     (folder.parent / "protocols.py").write_text("raise ImportError('the user has this name')")
     (folder.parent / "pack").touch()
