@@ -7,7 +7,7 @@ from importlib.machinery import ModuleSpec, SourceFileLoader
 from types import CodeType, ModuleType
 
 from mesh.agent.failures.project_files import is_project_file
-from mesh.local.workers.dev_channel import Imported, stamp_of
+from mesh.local.workers.dev_channel import Imported, checksum_of
 
 FRESH_S = 2.0
 
@@ -34,7 +34,7 @@ class ImportReporter:
         for finder in sys.meta_path[sys.meta_path.index(self) + 1 :]:
             if hasattr(finder, "find_spec") and (spec := finder.find_spec(name, path, target)):
                 if spec.has_location and spec.origin and is_project_file(spec.origin):
-                    self._send(Imported(spec.origin, stamp_of(spec.origin)))
+                    self._send(Imported(spec.origin, checksum_of(spec.origin)))
                     if type(spec.loader) is SourceFileLoader:
                         spec.loader = _Loader(name, spec.origin)
                 return spec

@@ -59,7 +59,7 @@ class Session:
         self._folder, self._env_files = folder, env_files
         self._terminal, self._say = terminal, terminal.say
         self._files = [split_target(target)[0] for target in targets]
-        self._sources = Sources([*self._files, *env_files])
+        self._sources = Sources(self._files, env_files)
         self._workers = Workers(terminal, self._sources)
         self._ownership = Ownership(folder.path)
         self._stopping = asyncio.Event()

@@ -1,7 +1,8 @@
 """Notices when the files on disk differ from those that the workers have loaded.
 
 An event only says when to compare. So it does not matter how an editor saves, and a save during a
-reload is not missed.
+reload is not missed. Contents are compared, because a project may generate a module whenever it
+loads. Only an agent file counts at every save, which lets the user try a failed load again.
 """
 
 import asyncio
@@ -10,18 +11,22 @@ from collections.abc import AsyncGenerator, Iterable
 from contextlib import aclosing, suppress
 from pathlib import Path
 
-from mesh.local.workers.dev_channel import stamp_of
+from mesh.local.workers.dev_channel import checksum_of, stamp_of
 
 LOOK_MS = 500
 QUIET_MS = 50
 """A change counts once the files have stayed the same for this long."""
+BLANK = ("", "0")
+"""The checksums of a missing and an empty file, whose writer gets `LOOK_MS` to finish."""
 
 
 class Sources:
     """The agent files, the `.env` files, and every file that a worker has imported."""
 
-    def __init__(self, files: Iterable[Path]) -> None:
-        self._stamps = {str(file): stamp_of(str(file)) for file in files}
+    def __init__(self, agent_files: Iterable[Path], env_files: Iterable[Path]) -> None:
+        self._agent_files = set(map(str, agent_files))
+        paths = (*self._agent_files, *map(str, env_files))
+        self._stamps = {path: self._stamp_of(path) for path in paths}
         self._neighbours: set[str] | None = None
 
     def imported(self, path: str, stamp: str) -> None:
@@ -34,24 +39,30 @@ class Sources:
 
     async def changed(self) -> list[str]:
         """Wait for a change, and return its files."""
-        while not (found := self._differences()):
+        while not (found := await self._settled_differences()):
             known = len(self._stamps)
             async with aclosing(_moments(self._folders())) as moments:
                 async for _ in moments:
                     if self._differences() or len(self._stamps) != known:
                         break
-        while True:
-            await asyncio.sleep(QUIET_MS / 1000)
-            before, found = found, found | self._differences()
-            if found == before:
-                break
         self._stamps |= found
         self._neighbours = None
         return sorted(found)
 
+    async def _settled_differences(self) -> dict[str, str]:
+        before, found = None, self._differences()
+        while found and found != before:
+            is_blank = any(stamp in BLANK for stamp in found.values())
+            await asyncio.sleep((LOOK_MS if is_blank else QUIET_MS) / 1000)
+            before, found = found, self._differences()
+        return found
+
+    def _stamp_of(self, path: str) -> str:
+        return stamp_of(path) if path in self._agent_files else checksum_of(path)
+
     def _differences(self) -> dict[str, str]:
         new = () if self._neighbours is None else self._modules_nearby() - self._neighbours
-        stamps = {path: stamp_of(path) for path in (*self._stamps, *new)}
+        stamps = {path: self._stamp_of(path) for path in (*self._stamps, *new)}
         return {path: stamp for path, stamp in stamps.items() if stamp != self._stamps.get(path)}
 
     def _folders(self) -> set[str]:

@@ -5,6 +5,8 @@ and exchanges lines of JSON with it. Nothing here is stored or leaves the machin
 """
 
 import os
+import zlib
+from functools import lru_cache
 
 import msgspec
 
@@ -12,6 +14,8 @@ VARIABLE = "MESH_DEV"
 TEXT_LIMIT = 16 * 1024
 """The characters of output in one message."""
 LINE_LIMIT = 4 * 1024 * 1024
+CHECKSUMS_LIMIT = 16 * 1024
+"""How many versions of files have their checksum remembered."""
 
 
 class DevSetup(msgspec.Struct, frozen=True):
@@ -41,6 +45,24 @@ def stamp_of(path: str) -> str:
     except OSError:
         return ""
     return f"{found.st_ino} {found.st_size} {found.st_mtime_ns}"
+
+
+def checksum_of(path: str) -> str:
+    """Return a text that changes with a file's contents, or "" if they cannot be read."""
+    try:
+        # Reading a named pipe, which a password manager may offer as `.env`, would block.
+        return _checksum_of(path, stamp_of(path)) if os.path.isfile(path) else ""
+    except OSError:
+        return ""
+
+
+@lru_cache(CHECKSUMS_LIMIT)
+def _checksum_of(path: str, stamp: str) -> str:
+    checksum = 0
+    with open(path, "rb") as file:
+        while chunk := file.read(1 << 20):
+            checksum = zlib.crc32(chunk, checksum)
+    return str(checksum)
 
 
 class Message(msgspec.Struct, frozen=True, tag=True):

@@ -3,12 +3,16 @@
 import asyncio
 import io
 import json
+import os
 import shlex
+import sys
 
 import pytest
 
+from mesh.agent.dev.imports import ImportReporter
 from mesh.cli.dev.env_file import FILE_LIMIT, read_env
 from mesh.cli.dev.first_call import curl_line
+from mesh.cli.dev.sources import Sources
 from mesh.cli.dev.terminal import Terminal
 from mesh.local.workers.dev_channel import Reported, Task
 
@@ -72,3 +76,27 @@ def test_tasks_do_not_cut_each_others_lines_and_a_retry_repeats_no_traceback():
     assert screen.getvalue().splitlines() == [
         "[b 2] x", "[a 1] begun", "[b 2] y", "[b 2] failed", "[b 2] here", "[b 2] failed",
     ]  # fmt: skip
+
+
+def test_a_module_that_is_written_again_counts_only_if_it_differs(tmp_path, monkeypatch):
+    app, generated = tmp_path / "app.py", tmp_path / "generated.py"
+    for file in (app, generated):
+        file.write_text("A = 1")
+        os.utime(file, (0, 0))
+    sources = Sources([app], [])
+    reporter = ImportReporter(lambda it: sources.imported(it.path, it.stamp))
+    with monkeypatch.context() as patch:
+        patch.setattr(sys, "meta_path", [reporter, *sys.meta_path])
+        reporter.find_spec("generated", [str(tmp_path)])
+
+    async def edit():
+        generated.write_text("")
+        change = asyncio.create_task(sources.changed())
+        await asyncio.sleep(0)  # It sees the file while that is being written.
+        for file in (app, generated):
+            file.write_text("A = 1")
+        assert await change == [str(app)]
+        generated.write_text("A = 2")
+        assert await sources.changed() == [str(generated)]
+
+    asyncio.run(edit())
