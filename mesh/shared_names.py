@@ -44,7 +44,7 @@ class BeforeImport:
                 _add_our_folder(name)
             elif (spec := _projects(name)) is None:
                 continue
-            elif package.startswith("mesh.cli") or sys.argv[:1] == ["-m"]:
+            elif package.startswith("mesh.cli") or sys.argv[:1] == ["-m"] or _is_script(spec):
                 _load(_ours(name))
                 admit_projects_modules()
             else:
@@ -77,16 +77,13 @@ class _Folders(Sequence[str]):
         return sum(1 for _ in self)
 
 
-def _projects_attribute(ours: ModuleType, attribute: str) -> Any:
-    name = ours.__name__
-    if not attribute.startswith("__") and attribute not in _modules_in(os.path.join(_ROOT, name)):
-        if sys.modules.get(name) is ours and (spec := _projects(name)) is not None:
-            _load(spec)
-            for key, value in vars(ours).items():
-                if sys.modules.get(f"{name}.{key}", ours) is value:
-                    vars(sys.modules[name]).setdefault(key, value)
-        if (module := sys.modules.get(name, ours)) is not ours:
-            return getattr(module, attribute)
+def _projects_attribute(module: ModuleType, attribute: str) -> Any:
+    name = module.__name__
+    is_special = attribute.startswith("__") and attribute != "__all__"
+    is_ours = is_special or attribute in _modules_in(os.path.join(_ROOT, name))
+    if not is_ours and (spec := _projects(name)) is not None:
+        _load_into(module, spec)
+        return getattr(module, attribute)
     raise AttributeError(f"stigmesh's package {name!r} has no attribute {attribute!r}")
 
 
@@ -109,20 +106,40 @@ def _projects(name: str) -> ModuleSpec | None:
     return spec if spec is not None and spec.origin else None
 
 
+def _is_script(spec: ModuleSpec) -> bool:
+    script = getattr(sys.modules.get("__main__"), "__file__", None) or ""
+    return os.path.realpath(script) == os.path.realpath(str(spec.origin))
+
+
 def _load(spec: ModuleSpec) -> None:
+    module = sys.modules[spec.name] = ModuleType(spec.name)
+    try:
+        _load_into(module, spec)
+    except BaseException:
+        del sys.modules[spec.name]
+        raise
+
+
+def _load_into(module: ModuleType, spec: ModuleSpec) -> None:
+    """Run a file in an existing module, because importers may hold it and have set attributes."""
     from importlib.util import module_from_spec
 
     assert spec.loader is not None, "it has a file"
-    before, module = sys.modules.get(spec.name), module_from_spec(spec)
-    sys.modules[spec.name] = module
+    names, before, fresh = vars(module), dict(vars(module)), module_from_spec(spec)
+    names.clear()
+    names.update(vars(fresh))
     try:
         spec.loader.exec_module(module)
         _add_our_folder(spec.name)
     except BaseException:
-        del sys.modules[spec.name]
-        if before is not None:
-            sys.modules[spec.name] = before
+        names.clear()
+        names.update(before)
         raise
+    for key, value in before.items():
+        if sys.modules.get(f"{spec.name}.{key}", module) is value:
+            names.setdefault(key, value)
+        elif not key.startswith("__"):
+            names[key] = value
 
 
 def _add_our_folder(name: str) -> None:

@@ -50,6 +50,24 @@ def test_the_project_may_join_the_import_path_later_as_under_pytest(tmp_path):
     assert last_line(tmp_path, OURS, "import sys; sys.path.insert(0, 'later')", THEIRS, RUN) == "1"
 
 
+@pytest.mark.parametrize(
+    "use",
+    [
+        "from protocols import *; print(read() + 1)",
+        "import protocols; protocols.VALUE += 1; print(protocols.read())",
+        "import protocols; protocols.VALUE = 2; print(protocols.read())",
+    ],
+)
+def test_a_module_that_is_found_later_can_be_patched_and_imported_whole(tmp_path, use):
+    write(tmp_path / "later", ["protocols.py"], "VALUE = 1\ndef read(): return VALUE")
+    assert last_line(tmp_path, OURS, "import sys; sys.path.insert(0, 'later')", use) == "2"
+
+
+def test_a_script_of_that_name_runs_once(tmp_path):
+    write(tmp_path, ["simulations.py"], f"print(__name__)\n{OURS}")
+    assert subprocess.check_output([sys.executable, tmp_path / "simulations.py"]) == b"__main__\n"
+
+
 @pytest.mark.parametrize("name", ["protocols", "simulations"])
 def test_a_folder_that_is_no_package_is_not_hidden(tmp_path, name):
     write(tmp_path, [f"{name}/tides.py"])
