@@ -76,8 +76,9 @@ class FrameworkThread(LockstepThread):
 
         def choose(usual: Function, ours: Function) -> Function:
             def call(*args: Any, **options: Any) -> Any:
-                is_ours = threading.get_ident() == self.ident and not is_starting
-                return (ours if is_ours else usual)(*args, **options)
+                # Somebody may keep this method until a later thread has got the same id.
+                is_ours = self.outcome is None and threading.get_ident() == self.ident
+                return (ours if is_ours and not is_starting else usual)(*args, **options)
 
             return call
 

@@ -4,6 +4,7 @@ import asyncio
 import gc
 import inspect
 import threading
+from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
 import agents
@@ -273,3 +274,20 @@ def test_a_workflows_own_time_limit_is_still_refused(agent):
 
     with pytest.raises(ForeignAwait, match="call_later"), local_mesh(agents=agent) as mesh:
         mesh.client.call(impatient)
+
+
+def test_a_method_that_a_tool_has_kept_is_the_usual_one_afterwards(agent, monkeypatch):
+    def keep() -> str:
+        kept.extend((pool.submit, threading.get_ident()))
+        return "kept"
+
+    kept = []
+    agent.add(with_pydantic_ai(keep), name="clerk")
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(int).result()
+        with local_mesh(peers=1, agents=agent) as mesh:
+            submit(mesh, with_pydantic_ai).result()
+        with monkeypatch.context() as patch:
+            patch.setattr(threading, "get_ident", lambda: kept[1])  # New threads reuse ids.
+            future = kept[0](int)
+    assert future.done()
