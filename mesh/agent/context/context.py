@@ -84,9 +84,13 @@ P = ParamSpec("P")
 T = TypeVar("T")
 
 if TYPE_CHECKING:
+    # With the default, strict checkers accept a plain `ChildHandle`. Python has it from 3.13 on.
+    ValueT = TypeVar("ValueT", default=Any)
     WithContext: TypeAlias = Callable[Concatenate["Context", P], T]
     Rated: TypeAlias = Coroutine[Any, Any, Result[T]] | Result[T]
     Yields: TypeAlias = AsyncIterator[T] | Iterator[T]
+else:
+    ValueT = TypeVar("ValueT")
 
 SAID_LIMIT = 4096
 """The maximum characters in a log or progress message, and bytes in a log line's fields."""
@@ -110,14 +114,14 @@ class Port(Asking, Protocol):
         """The value of a secret."""
 
 
-class ChildHandle(Generic[T]):
+class ChildHandle(Generic[ValueT]):
     """A handle for a child task. Await the handle, or its `result()`, to get the result."""
 
     def __init__(
         self,
         context: "Context",
         child: "Child",
-        result: Callable[[], Awaitable[T]],
+        result: Callable[[], Awaitable[ValueT]],
         place: str = "",
     ) -> None:
         self._place = place
@@ -130,10 +134,10 @@ class ChildHandle(Generic[T]):
         """The child's task id."""
         return self._child.id
 
-    def __await__(self) -> Generator[Any, None, T]:
+    def __await__(self) -> Generator[Any, None, ValueT]:
         return self.result().__await__()
 
-    async def result(self) -> T:
+    async def result(self) -> ValueT:
         """Waits for the child task to end and returns its result.
 
         Raises:

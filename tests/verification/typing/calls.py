@@ -81,7 +81,7 @@ async def of_a_context(ctx: Context) -> None:
     assert_type(ctx.call_sync(reads, query=""), int)
     assert_type(await (await ctx.submit(guess)), float)
     assert_type(await (await ctx.submit(length, text="")).result(), int)
-    assert_type(await ctx.submit("length"), ChildHandle[Any])
+    assert_type(await ctx.submit("length"), ChildHandle)
     assert_type(await ctx.consult(guess), Answer)
     assert_type(ctx.stream(spell, text=""), AsyncIterator[Any])
     assert_type(await ctx.map(certain, [{"text": ""}], fail_fast=True), list[bytes])
