@@ -57,6 +57,7 @@ class CopiesAreReal:
 
 def _two_disks_with(world: World, task: bytes) -> list[str]:
     """Return up to two peers that store a task. It is usually at the end of a log."""
+    disks: list[str] = []
     for newest in (4, None):
         having = (each.name for each in world.peers if each.disk.store.has(task, newest))
         if len(disks := list(islice(having, 2))) == 2:
