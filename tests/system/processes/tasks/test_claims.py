@@ -20,10 +20,11 @@ def test_claimed_work_is_done_though_a_claimer_is_killed(tmp_path: Path) -> None
 
         def runs_at_the_victim() -> bool:
             """Submits more each time, because a busy machine may be too slow to see it."""
-            more = [0.3 + (len(durations) + n) / 1000 for n in range(BATCH)]
+            more = [0.3 + len(durations) / 100 + n / 1000 for n in range(BATCH)]
             durations.extend(more)
             tasks.extend(view.submit("hold", seconds=seconds) for seconds in more)
-            attempts = [each for task in tasks for each in client.why(task.id)["history"]]
+            newest = reversed(tasks[-BATCH:])
+            attempts = (each for task in newest for each in client.why(task.id)["history"])
             return any((each["peer"], each["status"]) == ("peer-3", "running") for each in attempts)
 
         until(runs_at_the_victim, "peer-3 has claimed something")
