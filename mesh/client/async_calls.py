@@ -1601,8 +1601,13 @@ class AsyncCalls(AsyncTopicCalls, AsyncQueueCalls):
             return entry.outcome is None and (until is None or clock() < until)
 
         while is_open():
+            expected_at = self._core.peer_expected_at
             try:
                 told = await self._next_parts(reader, entry)
+            except TimeoutError:
+                if self._core.peer_expected_at == expected_at:
+                    raise
+                continue  # A stream waits for a restarting or frozen peer, as a result does.
             except Refused as refused:
                 if refused.retry_after is None:
                     break  # The peer is older, for example. The result has all parts.

@@ -382,6 +382,7 @@ class AsyncTransport:
                 return None
         self._full_s = pause_of(problems)
         self._homes.failed(problems)
+        self._core.peer_expected_at = self._homes.expected_at
         return self._homes.summary(problems)
 
     async def _try(self, address: str, until: float) -> None:

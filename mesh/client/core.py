@@ -336,6 +336,8 @@ class ClientCore:
         """Takes a random name for this run, which its idempotency keys begin with, and a clock."""
         self._run = run
         self.clock = clock
+        self.peer_expected_at = 0.0
+        """See `Homes.expected_at`. The transport sets it."""
         self.token = token
         """The access token that each of its connections presents."""
         self._chunk_limit = CHUNK

@@ -32,6 +32,13 @@ SILENCE_S = 3.0
 """How long it may take for any other, before it is left."""
 UNCONFIRMED_S = 5.0
 """How long requests wait for a peer that can confirm their token. This outlasts an election."""
+FROZEN_S = 300.0
+"""How long calls wait for an embedded peer that runs and is silent. Nobody else could answer."""
+FROZEN = (
+    "the peer that `mesh.embedded` or `mesh dev` has started is running, but does not answer\n"
+    "`mesh logs --dir {folder}` may show why. If you kill its process, it is started again, and "
+    "unfinished work continues"
+)
 CONNECTIONS_LIMIT = 4
 """Connections of one client, each for what the homes of those before have no room for."""
 PathLike = str | os.PathLike[str]
@@ -76,6 +83,7 @@ class Homes:
         self.answered_at = self.restarting_at = 0.0
         self._folder = folder
         self._was_restarting = False
+        self._frozen_since = self._frozen_at = 0.0
         self._unconfirmed: TokenUnconfirmed | None = None
         self._number = number
         self._draining: set[str] = set()
@@ -117,12 +125,20 @@ class Homes:
     def _is_restarting(self) -> bool:
         return self._folder is not None and is_restarting(self._folder)
 
+    def _is_frozen(self, problems: Mapping[str, Exception]) -> bool:
+        from mesh.local.ownership import is_supervised  # Most clients never need it.
+
+        is_silent = any(isinstance(each, TimeoutError) for each in problems.values())
+        return is_silent and self._folder is not None and is_supervised(self._folder)
+
     def tunnel(self, address: str) -> socket.socket | None:
         """Starts to connect to a gateway. Returns None if the address is a local socket."""
         return None
 
     def summary(self, problems: Mapping[str, Exception]) -> str:
         """Returns why none of the addresses could be used."""
+        if self._is_frozen(problems):
+            return FROZEN.format(folder=self._folder)
         return summary(problems)
 
     def failed(self, problems: Mapping[str, Exception]) -> None:
@@ -132,10 +148,18 @@ class Homes:
             self.answered_at = time.monotonic()
         elif self._was_restarting or self._is_restarting():
             self.restarting_at = time.monotonic()
+        elif self._is_frozen(problems):
+            self._frozen_since = self._frozen_since or time.monotonic()
+            self._frozen_at = min(time.monotonic(), self._frozen_since + FROZEN_S)
+
+    @property
+    def expected_at(self) -> float:
+        """When a search last failed although a peer was expected to come back."""
+        return max(self.restarting_at, self._frozen_at)
 
     def hopeless_at(self, since: float, seconds: float) -> float:
         """Return when to give up on peers that have been unreachable since that monotonic time."""
-        return max(since, self.answered_at, self.restarting_at) + seconds * self.slowness
+        return max(since, self.answered_at, self.expected_at) + seconds * self.slowness
 
     def refusal(self, since: float) -> Refused | None:
         """Returns the error for requests, if the token has been unconfirmed for too long."""
@@ -159,6 +183,7 @@ class Homes:
     def found(self, home: str) -> None:
         """The client is connected."""
         self.kept, self.left = home, ""
+        self._frozen_since = 0.0
 
     def lost(self, home: str) -> None:
         """It broke, or fell silent."""

@@ -433,6 +433,7 @@ class Transport:
                 return None
         self._full_s = pause_of(problems)
         self._homes.failed(problems)
+        self._core.peer_expected_at = self._homes.expected_at
         return self._homes.summary(problems)
 
     def _abandon_attempt(self) -> None:

@@ -73,8 +73,7 @@ class Ownership:
                     time.sleep(POLL_S)
                 if not self._has_peer():
                     self._start(turn)
-                with open_lock(self.folder / SUPERVISOR_LOCK) as supervisor:
-                    self._is_supervised = not _can_lock(supervisor, fcntl.LOCK_EX)
+                self._is_supervised = is_supervised(self.folder)
         except BaseException as error:
             if self._share is not None:
                 self._share.close()
@@ -171,6 +170,15 @@ class Ownership:
                     return
                 said += line
         raise NoPeer(f"cannot start the mesh in {self.folder}: {said.strip() or 'it was killed'}")
+
+
+def is_supervised(folder: Path) -> bool:
+    """Return whether peers that an owner has started are running in a folder."""
+    try:
+        with FileIO(folder / SUPERVISOR_LOCK, "r+") as supervisor:
+            return not _can_lock(supervisor, fcntl.LOCK_EX)
+    except OSError:
+        return False
 
 
 def open_lock(path: Path) -> FileIO:

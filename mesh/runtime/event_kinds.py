@@ -62,7 +62,8 @@ PUBLIC = {
     "agent.span": Described(
         "task attempt level text fields",
         "A handler's request to a model, or its call of a tool, has ended. `text` is the name of "
-        "its span, and `fields` has `traceparent`, `tracestate`, `elapsed_us` and `attributes`.",
+        "its span, and `fields` has `traceparent`, `tracestate`, `elapsed_us` and `attributes`. "
+        "If its attempt was stopped, `stopped` describes it for the web UI.",
     ),
     "auction.lot-cleared": Described(
         "lot skill version units awarded bids trace",

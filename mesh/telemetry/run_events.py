@@ -2,8 +2,13 @@
 
 from collections import deque
 from collections.abc import Collection, Iterator
+from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
+import msgspec
+
+from mesh.local.values.step_summaries import Operation, Summary, summary_row
 from mesh.storage.event_reader import Cursor, EventReader
 from mesh.telemetry import reading
 from mesh.telemetry.reading import Event, LoggedEvent
@@ -12,7 +17,13 @@ from mesh.telemetry.stories import Stories
 LOG_LIMIT = 500
 """The maximum number of handlers' log lines that are kept. Older ones are dropped."""
 BATCH_LINES = 2_000
-KINDS = (b'"agent.log"', b'"tasks.accepted"', b'"tasks.attempts-', b'"tasks.limited"')
+KINDS = (
+    b'"agent.log"',
+    b'"tasks.accepted"',
+    b'"tasks.attempts-',
+    b'"tasks.limited"',
+    b'"stopped":',
+)
 
 
 class RunEvents:
@@ -21,6 +32,8 @@ class RunEvents:
     Attributes:
         stories: The timelines of the run's tasks, with the durations that their peers measured.
         log: The lines that the run's handlers have logged.
+        stopped: The requests and tool calls that were under way when their attempts were stopped,
+            and so are in no step. Each is like a step's operation, with its ``"task"``.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -29,6 +42,7 @@ class RunEvents:
         self._tasks: frozenset[str] = frozenset()
         self.stories = Stories(lambda task: task in self._tasks)
         self.log: deque[LoggedEvent] = deque(maxlen=LOG_LIMIT)
+        self.stopped: deque[dict[str, Any]] = deque(maxlen=LOG_LIMIT)
 
     def read(self, tasks: Collection[str], since: float, until: float) -> None:
         """Reads the new events of these tasks between `since` and `until`, in seconds since 1970.
@@ -46,6 +60,15 @@ class RunEvents:
             self.stories.take(entry)
             if entry.event["event"] == "agent.log":
                 self.log.append(entry)
+            elif entry.event["event"] == "agent.span":
+                self._take_span(entry)
+
+    def _take_span(self, entry: LoggedEvent) -> None:
+        with suppress(KeyError, TypeError, msgspec.ValidationError):  # A worker may send anything.
+            operation = msgspec.convert(entry.event["fields"]["stopped"], Operation)
+            operation.ago_us = operation.elapsed_us
+            (row,) = summary_row(Summary(operations=(operation,)), entry.time)["operations"]
+            self.stopped.append(row | {"task": entry.event["task"]})
 
     def _is_ours(self, event: Event) -> bool:
         return event.get("task") in self._tasks or not self._tasks.isdisjoint(

@@ -15,7 +15,7 @@ from typing import Any
 
 import msgspec
 
-from mesh.local.values.step_summaries import MODEL, lane_id
+from mesh.local.values.step_summaries import GRAPH, MODEL, lane_id
 from mesh.telemetry import costs
 from mesh.telemetry.step_titles import NOUNS, state_of, title_of
 from mesh.telemetry.stories import MICROS, TaskStory, from_view
@@ -45,7 +45,7 @@ TICK_STEPS_MS = (
 )  # fmt: skip
 """The round distances between two ticks of the axis."""
 GROUP = "#group"
-"""Stands for the place of an agent or a graph, which is no step."""
+"""Stands for the place of an agent, a graph or a stopped request, which is no step."""
 _OPERATION = re.compile(r"(.*)#op([0-9]{1,4})", re.DOTALL)
 Span = tuple[float, float]
 
@@ -99,6 +99,7 @@ def tree_of(
     now: float,
     *,
     with_internal: bool = False,
+    stopped: Sequence[Mapping[str, Any]] = (),
 ) -> Lane:
     """The lanes of a run, from its `tasks` as `mesh why` has them and what their peers logged."""
     children: dict[str, list[str]] = {}
@@ -120,7 +121,8 @@ def tree_of(
         waits = [it for it in steps if it.stretches[0].kind == WAITING and it.key not in timeouts]
         awaited = _union((each.begin, each.end) for each in (*lane.below, *waits))
         lane.stretches = _joined(_stretches(from_view(task, logged.get(key)), end, awaited))
-        _Nesting(task, lane).arrange(steps, with_internal=with_internal)
+        unrecorded = [each for each in stopped if each["task"] == key]
+        _Nesting(task, lane).arrange(steps, unrecorded, with_internal=with_internal)
         return lane
 
     root = lane_of(top, 0)
@@ -143,12 +145,18 @@ class _Nesting:
                 offset = operation["begun"] - reading
                 self._offsets[clock] = min(offset, self._offsets.get(clock, offset))
 
-    def arrange(self, steps: list[Lane], *, with_internal: bool) -> None:
+    def arrange(
+        self, steps: list[Lane], stopped: Sequence[Mapping[str, Any]], *, with_internal: bool
+    ) -> None:
         lanes, self._top.below = {it.key: it for it in (*self._top.below, *steps)}, []
         journal = self._task["journal"]
         for step in journal:
             if "scope" in step and (lane := lanes.pop(_key(self._task, step), None)):
                 self._add_annotated(step, lane, with_internal=with_internal)
+        recorded = [each["clock"] for step in journal for each in step.get("operations", ())]
+        for operation in stopped:
+            if operation["clock"] not in recorded:
+                self._add_stopped(operation)
         for step in journal:
             if lane := lanes.pop(step.get("task") or _key(self._task, step), None):
                 self._around(step["place"], lane.begin).below.append(lane)
@@ -160,7 +168,7 @@ class _Nesting:
         is_explained = lane.state == "done" or (lane.state == "failed" and own and own[-1]["error"])
         # The step of `Model.ask` has that name, and is nothing but its request.
         is_covered = step["label"] == MODEL and own
-        is_shown = with_internal or not (is_explained and (step["internal"] or is_covered))
+        is_shown = with_internal or not (is_explained and (is_internal(step) or is_covered))
         if is_shown:
             self._group(step["scope"], lane.begin).below.append(lane)
         for number, operation in enumerate(step["operations"]):
@@ -179,6 +187,18 @@ class _Nesting:
             shown.usd = operation["usd"] or 0
             kind = FAILED if error else WORKING
             shown.stretches.append(Stretch(begin, end, kind, error or shown.kind))
+
+    def _add_stopped(self, operation: Mapping[str, Any]) -> None:
+        begin = max(self._top.begin, operation["begun"])
+        end, lane = begin + operation["seconds"], self._group(operation["scope"], begin)
+        if operation["kind"] == MODEL or lane is self._top:
+            key = lane_key(lane.task, f"{GROUP}{lane_id(repr(operation['clock']))}")
+            lane.below.append(Lane(key, lane.task, operation["name"], "", begin, end, kind=MODEL))
+            lane = lane.below[-1]
+        lane.state = lane.state or "cancelled"  # A later attempt may have finished the tool's call.
+        lane.tokens += (operation["input_tokens"] or 0) + (operation["output_tokens"] or 0)
+        lane.usd += operation["usd"] or 0
+        lane.stretches.append(Stretch(begin, end, WORKING, "stopped"))
 
     def _group(self, scope: Sequence[Mapping[str, Any]], begin: float) -> Lane:
         lane, path = self._top, tuple[str, ...]()
@@ -220,6 +240,12 @@ class _Nesting:
             lane.stretches = _joined([*lane.stretches, Stretch(at, lane.end, WAITING, WAITING)])
 
 
+def is_internal(step: Mapping[str, Any]) -> bool:
+    """Whether an integration has added a step. Outside a graph's nodes, only it reads the clock."""
+    around = [each["kind"] for each in step.get("scope", ())]
+    return bool(step.get("internal")) or (step["label"] == "now" and around[-1:] == [GRAPH])
+
+
 def operation_at(place: str) -> tuple[str, int | None]:
     """Splits the place in a lane's key into that of a step, and the number of its operation."""
     found = _OPERATION.fullmatch(place)
@@ -227,6 +253,11 @@ def operation_at(place: str) -> tuple[str, int | None]:
 
 
 def _steps(task: Mapping[str, Any], end: float) -> Iterator[Lane]:
+    pauses: dict[str, list[Span]] = {}
+    for step in task["journal"]:
+        if step.get("role") == "retry" and step["begun"]:
+            pause = (step["begun"], step["ended"] or end)
+            pauses.setdefault(step["place"].rpartition("#")[0], []).append(pause)
     for step in task["journal"]:
         # The child of a call that a fork has inherited is not a part of this run.
         is_inherited = step["kind"] == "call" and not (step.get("task") or step.get("withdrawn"))
@@ -234,9 +265,21 @@ def _steps(task: Mapping[str, Any], end: float) -> Iterator[Lane]:
             span = (step["begun"], max(step["begun"], step["ended"] or end))
             yield Lane(
                 _key(task, step), task["task"], title_of(step), state_of(step), *span,
-                [Stretch(*span, kind, NOUNS.get(step["kind"], step["kind"]))],
+                _tries(step, kind, span, pauses.get(step["place"], ())),
                 peers=[step["by"]] if step["by"] else [],
             )  # fmt: skip
+
+
+def _tries(step: Mapping[str, Any], kind: str, span: Span, pauses: Iterable[Span]) -> list[Stretch]:
+    """Divides a step at the pauses before its retries, each of which follows a failed try."""
+    (at, end), found = span, []
+    for first, last in sorted(pauses):
+        if at < last and first < end:
+            found.append(Stretch(at, at := max(at, first), FAILED, FAILED))
+            found.append(Stretch(at, at := min(last, end), WAITING, WAITING))
+    if kind == WORKING and state_of(step) == "failed":
+        return [*found, Stretch(at, end, FAILED, FAILED)]
+    return [*found, Stretch(at, end, kind, NOUNS.get(step["kind"], step["kind"]))]
 
 
 def lane_key(task: str, place: str) -> str:

@@ -20,12 +20,14 @@ class PartialAnswer:
     Attributes:
         unconfirmed: The places of its changes to that list whose outcome it has not learnt.
         elsewhere: Functions that return the texts which a framework has stored in another place.
+        is_handed_over: A framework has read the list, and deletes it when it stores the items.
     """
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.unconfirmed: list[str] = []
         self.elsewhere: list[Callable[[], Iterable[str]]] = []
+        self.is_handed_over = False
         self._appended: list[Any] = []
 
     def note_appended(self, name: str, items: Iterable[Any]) -> None:

@@ -304,6 +304,7 @@ class Context(Publishing):
         """Marks this attempt as cancelled. The worker calls this; handlers do not. Internal."""
         self._stops.append(reason)
         if self._step_runner is not None:
+            self._step_runner.annotator.stop()
             self._step_runner.scheduler.close(
                 Cancelled(
                     f"the attempt is being stopped ({reason}), so cleanup code cannot use ctx. To "

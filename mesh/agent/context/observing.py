@@ -79,6 +79,19 @@ class Observation:
         operation, place, began = self._operation, place or STEP.get(), clock()
         operation.clock = (lane_id(f"{context.task}/{context.attempt}"), began)
         self.failed("")
+
+        def report() -> None:
+            so_far = msgspec.structs.replace(
+                operation, elapsed_us=max(0, round((clock() - began) * 1e6))
+            )
+            if context.cancelled and so_far.output_tokens is None:
+                so_far.error = so_far.error or "Cancelled"
+            trace = (context._job.job, context.traceparent, context.tracestate)  # noqa: SLF001
+            context._port.send(_span(*trace, so_far, is_stopped=context.cancelled))  # noqa: SLF001
+
+        under_way = {} if runner is None else runner.annotator.under_way
+        if operation.kind != NODE:
+            under_way[id(self)] = report
         try:
             yield
         except BaseException as error:
@@ -91,9 +104,8 @@ class Observation:
                 outputs = _encoded(self.answer, values) if is_kept else []
                 own = msgspec.structs.replace(operation, inputs=len(inputs), outputs=len(outputs))
                 annotator.add(Ended(own, place, inputs + outputs, lambda: clock() - began))
-            if operation.kind != NODE:
-                span = _span(context._job.job, context.traceparent, context.tracestate, operation)  # noqa: SLF001
-                context._port.send(span)  # noqa: SLF001
+            if under_way.pop(id(self), None):
+                report()
 
 
 @contextmanager
@@ -148,7 +160,9 @@ def _shown(value: Any, values: SensitiveValues | None) -> Any:
     return f"{text[:half]}\n[{more:,} characters are left out]\n{text[-half:]}"
 
 
-def _span(job: int, traceparent: str, tracestate: str, operation: Operation) -> Log:
+def _span(
+    job: int, traceparent: str, tracestate: str, operation: Operation, *, is_stopped: bool
+) -> Log:
     """Follows OpenTelemetry's semantic conventions for generative AI."""
     is_model, reason = operation.kind == MODEL, operation.finish_reason
     verb = "chat" if is_model else "execute_tool"
@@ -172,5 +186,7 @@ def _span(job: int, traceparent: str, tracestate: str, operation: Operation) -> 
         "elapsed_us": operation.elapsed_us,
         "attributes": {key: each for key, each in attributes.items() if each not in (None, "")},
     }
+    if is_stopped:  # Its attempt can record no more steps, so the run's view has only this.
+        fields["stopped"] = operation
     name = f"{verb} {operation.name}"
     return Log(job=job, level="debug", text=name, fields=msgspec.Raw(encode(fields)), is_span=True)

@@ -72,7 +72,7 @@ def observe(channel: Channel, message: object) -> None:
             for number in message.jobs:
                 if number >= 0 and (task := channel.task(number)).id:
                     channel.send(Reported(task, f"told to stop: {message.reason}"))
-        case Log():
+        case Log(is_span=False):
             fields = decode_value(message.fields) or {}
             words = [message.text, *(f"{name}={value!r}" for name, value in fields.items())]
             channel.show(f"{message.level.upper()} {' '.join(words)}\n", message.job)

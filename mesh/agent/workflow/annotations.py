@@ -78,6 +78,14 @@ class Annotator:
         self._waiting: list[Ended] = []
         self._size = 0
         self._lock = Lock()
+        self.under_way: dict[int, Callable[[], None]] = {}
+        """What reports the span of each running operation. Whoever removes one calls it."""
+
+    def stop(self) -> None:
+        """Reports the running operations now, because they may outlive their stopped attempt."""
+        for key in list(self.under_way):
+            if report := self.under_way.pop(key, None):
+                report()
 
     def add(self, ended: Ended) -> None:
         """Keeps an operation for its step."""

@@ -44,7 +44,8 @@ def curl_line(gateway: str, token: str, skills: dict[str, dict[str, Any]]) -> st
     from jsonschema_rs import is_valid
 
     words = [f"{gateway}/v1/skills"]
-    for name, schema in skills.items():
+    # Integrations add skills with dotted names, so the user's own come first.
+    for name, schema in sorted(skills.items(), key=lambda each: "." in each[0]):
         with suppress(LookupError, TypeError, ValueError):
             if is_valid(schema, inputs := _example(schema, schema, 0), validate_formats=True):
                 words = [f"{gateway}/v1/skills/{quote(name)}", "-d", json.dumps(inputs)]

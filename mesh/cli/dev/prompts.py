@@ -5,12 +5,13 @@ import os
 import select
 import termios
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
+from mesh.cli.dev.line_editor import LineEditor, single_keys
 from mesh.cli.dev.terminal import DIM, Terminal
 from mesh.local.workers.dev_channel import TEXT_LIMIT, Prompt, Reported, Task, Typed
 
-STDIN = 0
+STDIN, STDOUT = 0, 1
 LOOK_S = 0.02
 STEP_S = 0.5
 """A handler keeps the keyboard for this long after it has resumed, as it may take just one step."""
@@ -29,6 +30,7 @@ class Prompts:
         """The unanswered prompt of each, or None while pdb carries out a command."""
         self._has_news = asyncio.Event()
         self._typed = b""
+        self._editor = LineEditor(terminal.echo)
 
     @property
     def is_paused(self) -> bool:
@@ -81,10 +83,13 @@ class Prompts:
                 await self._news(ends - clock())
 
     async def _answer(self, thread: Thread, prompt: Prompt) -> None:
-        self._terminal.ask(prompt.text)
+        self._editor.clear()
+        is_seen = _is_in_foreground() and os.isatty(STDOUT)
         line = None
         try:
-            line = await self._read_line(thread)
+            with single_keys(STDIN) if is_seen else nullcontext(False) as is_edited:
+                self._terminal.ask(prompt.text)
+                line = await self._read_line(thread, is_edited=is_edited)
         finally:
             self._terminal.answered(is_echoed=line is not None and os.isatty(STDIN))
         if thread not in self._paused:
@@ -95,16 +100,16 @@ class Prompts:
         self._paused[thread] = None
         thread[0].write(Typed(thread[1], "continue" if line is None else line).line())
 
-    async def _read_line(self, thread: Thread) -> str | None:
+    async def _read_line(self, thread: Thread, *, is_edited: bool) -> str | None:
         """Poll for a line, because the event loop cannot watch a file or ``/dev/null``."""
-        with suppress(OSError):
+        with suppress(OSError, EOFError):
             while b"\n" not in self._typed and len(self._typed) < TEXT_LIMIT:
                 if thread not in self._paused:
                     return None
                 if not (_is_in_foreground() and select.select([STDIN], [], [], 0)[0]):
                     await asyncio.sleep(LOOK_S)
                 elif data := os.read(STDIN, TEXT_LIMIT):
-                    self._typed += data
+                    self._typed += self._editor.feed(data) if is_edited else data
                 else:
                     return None
             line, _, self._typed = self._typed.partition(b"\n")

@@ -89,6 +89,10 @@ class Terminal:
         if self._prompt:
             text += "\n" * (not is_whole) + self._prompt
         self._open = None if is_whole or self._prompt else task
+        self.echo(text)
+
+    def echo(self, text: str) -> None:
+        """Write at the cursor, as for keys that are typed."""
         with suppress(OSError):  # The mesh has to be stopped even if the terminal was closed.
             self._stream.write(text)
             self._stream.flush()

@@ -8,6 +8,8 @@ from langgraph.checkpoint.base import CheckpointTuple
 from langgraph.types import Command, Interrupt
 
 from mesh.agent import Refused
+from mesh.agent.actors.memory import partial_answer_of
+from mesh.integrations.durable import units
 from mesh.integrations.langgraph.history.log import Log
 from mesh.integrations.langgraph.patches import is_interrupt_id, read_task_statuses
 from mesh.integrations.langgraph.threads.checkpoints import Checkpoints
@@ -15,6 +17,27 @@ from mesh.integrations.langgraph.threads.thread_reader import Thread
 
 ADDRESS = ("checkpoint_id", "checkpoint_map", "checkpoint_ns")
 """The configurable values with which a run starts from an earlier checkpoint."""
+
+
+async def stopped_answers() -> list[Any]:
+    """Returns the messages that ``keep_partial=`` has kept, for the input of the turn's graph.
+
+    Write ``{"messages": [*await stopped_answers(), text]}``. They are deleted in the step that
+    stores this input in the thread, so a turn that ends earlier leaves them for the next one.
+
+    Raises:
+        Refused: The running handler has no ``keep_partial=``.
+    """
+    ctx, _ = units.workflow()
+    if ctx.actor is None or (answer := partial_answer_of(ctx.memory)) is None:
+        raise Refused(
+            "NoPartialAnswers",
+            "this handler keeps no stopped answers: declare it with "
+            '`@threads.handler(keep_partial="stopped")`',
+        )
+    kept = await ctx.memory.read(answer.name)
+    answer.is_handed_over = bool(kept)
+    return kept
 
 
 class Input:

@@ -139,6 +139,9 @@ class MeshSaver(BaseCheckpointSaver[str]):
             id = put.outline.id
         elif self.actors is not None:
             put = self._at(where).put(checkpoint, noted)
+            # LangGraph discards the checkpoint whose source is "input" if another input follows it.
+            if log.thread and not where["checkpoint_ns"] and metadata.get("source") == "loop":
+                log.thread.takes_input(id)
             await log.append("stored put", where, id, noted, stored=put)
         else:
             changed = {name: values[name] for name in new_versions if name in values}

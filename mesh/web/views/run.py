@@ -12,7 +12,7 @@ from mesh.local.errors import Refused
 from mesh.telemetry.costs import DEPTH_LIMIT
 from mesh.telemetry.run_events import LOG_LIMIT, RunEvents
 from mesh.web.callers import sees_everything
-from mesh.web.timeline import lane_key, tree_of
+from mesh.web.timeline import is_internal, lane_key, tree_of
 from mesh.web.viewer import AT_ONCE, Viewer
 from mesh.web.views.chart import Chart
 from mesh.web.views.notices import Notices
@@ -169,15 +169,23 @@ class RunView:
         long = f"The timeline has each task's latest {STEPS_SHOWN} steps: “mesh steps” shows all."
         self._cut.text = cut if left else long if is_long else ""
         spent = [(skill, amounts(each)) for skill, each in top["spent_by"].items()]
-        self._spent.show([(row[0], row) for row in spent if row[1]], "No spending was reported.")
+        nothing = "No spending was reported."
+        if top["state"] == "cancelled":
+            nothing += " A model's provider may still charge for a request that was stopped."
+        self._spent.show([(row[0], row) for row in spent if row[1]], nothing)
 
     def _draw(self) -> None:
         tasks, internal = self._tasks, self._chart.internal
-        internal.visible = any(
-            it.get("internal") for task in tasks.values() for it in task["journal"]
-        )
+        internal.visible = any(is_internal(it) for task in tasks.values() for it in task["journal"])
         logged = self._events.stories.tasks
-        root = tree_of(self._top, tasks, logged, time.time(), with_internal=bool(internal.value))
+        root = tree_of(
+            self._top,
+            tasks,
+            logged,
+            time.time(),
+            with_internal=bool(internal.value),
+            stopped=list(self._events.stopped),
+        )
         self._chart.show(root, lane_key(self._selected, self._place))
 
     async def read_events(self) -> float:

@@ -25,6 +25,11 @@ class OwnMemory:
 
     def __init__(self, ctx: Context) -> None:
         self._memory = ctx.memory
+        self._superseded: dict[str, str] = {}
+
+    def delete_with(self, name: str, own: str) -> None:
+        """Has the step that writes the value `name` also delete one of the handler's own names."""
+        self._superseded[name] = own
 
     async def values(self, names: Sequence[str]) -> list[bytes | None]:
         """Reads values in order, in as few steps as their size allows."""
@@ -74,6 +79,8 @@ class OwnMemory:
         for name, added in lists.items():
             batch.append(PREFIX + name, *added, sensitive=is_sensitive)
         for name, value in values.items():
+            if own := self._superseded.pop(name, ""):
+                batch.delete(own)
             if value is None:
                 batch.delete(PREFIX + name)
             else:

@@ -15,6 +15,7 @@ from typing import Any, TypeVar
 from uuid import uuid4
 
 from mesh.agent import Cancelled, Refused
+from mesh.agent.actors.memory import partial_answer_of
 from mesh.agent.records.step_records import DONE, NOTE, RELEASE, Noted
 from mesh.agent.workflow.step_positions import STEP, Branch
 from mesh.integrations.durable import units
@@ -124,6 +125,13 @@ class ThreadRun:
                 raise
 
         await self.read(write)
+
+    def takes_input(self, checkpoint: str) -> None:
+        """Deletes the `stopped_answers` together with a checkpoint whose state has the input."""
+        if (answer := partial_answer_of(self._ctx.memory)) and answer.is_handed_over:
+            name = self._writer.thread.name("checkpoint", "", checkpoint)
+            self._memory.delete_with(name, answer.name)
+            answer.is_handed_over = False
 
     async def to_the_end(self, work: Coroutine[Any, Any, None]) -> None:
         """Finishes a write even if LangGraph cancels it, so that its outcome is known."""

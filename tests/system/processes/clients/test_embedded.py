@@ -18,7 +18,7 @@ import pytest
 
 import mesh
 from mesh import Agent, Context
-from mesh.local.ipc.discovery import is_running, running_pid
+from mesh.local.ipc.discovery import is_running, read_mesh, running_pid
 from mesh.local.ownership import Ownership
 from tests.support.processes.rig import PATIENCE_S, until
 
@@ -390,3 +390,26 @@ def test_a_notebook_starts_afresh_after_its_folder_was_deleted(folder):
         assert running.start().board.get("old") is None
     finally:
         running.stop()
+
+
+@pytest.mark.slow
+def test_a_stream_outlasts_a_frozen_peer(tmp_path, monkeypatch):
+    agent, thawed = Agent("a"), threading.Event()
+
+    @agent.skill
+    def count():
+        yield 1
+        thawed.wait(PATIENCE_S)
+        yield 2
+
+    with mesh.embedded(agent, dir=tmp_path) as client:
+        parts = client.submit("count").parts()
+        assert next(parts) == 1
+        monkeypatch.setattr("mesh.client.transport.FAIL_OVER_S", 0.5)
+        monkeypatch.setattr(client, "_patience", 12)
+        peer = psutil.Process(
+            running_pid((tmp_path / read_mesh(tmp_path).peers[0].pid_file).parent)
+        )
+        peer.suspend()
+        threading.Timer(14, lambda: (peer.resume(), thawed.set())).start()
+        assert list(parts)[-1] == 2

@@ -109,6 +109,8 @@ def test_the_first_page_of_the_manual_leads_from_a_bug_to_its_fix(tmp_path):
             run = client.submit("refund", item="tea")
             dev.debug("p key")
             dev.expect("'TEA'")
+            dev.debug("\x1b[A.title()")
+            dev.expect("'Tea'")
             dev.debug("q")
             with pytest.raises(TaskFailed, match="told to quit"):
                 run.result(PATIENCE_S)

@@ -1,5 +1,6 @@
-"""Clients wait for a peer that its supervisor is restarting, and for no other."""
+"""Clients wait for a peer that is being restarted or is embedded, and for no other."""
 
+import fcntl
 import os
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -12,6 +13,7 @@ from mesh.cli.data import decisions, topics
 from mesh.cli.tasks import call_and_submit, tasks
 from mesh.client import transport
 from mesh.client.core import ClientCore
+from mesh.client.homes import Homes
 from mesh.local.ipc.discovery import (
     RESTART_S,
     RESTARTING_FILE,
@@ -19,6 +21,7 @@ from mesh.local.ipc.discovery import (
     is_restarting,
     note_restart,
 )
+from mesh.local.ownership import SUPERVISOR_LOCK, open_lock
 from mesh.runtime.process import launcher
 from mesh.storage.lock import FolderLock
 from tests.support.processes.rig import finish, until
@@ -42,6 +45,22 @@ def test_the_wait_for_a_restart_is_limited(tmp_path):
     assert not is_awaited_after(RESTART_S + 1)
     with pytest.raises(NoPeer):
         Client(folder.path)
+
+
+def test_a_frozen_peer_is_awaited_for_a_while_if_it_is_embedded(tmp_path, monkeypatch):
+    homes, silent, lost = Homes(folder=tmp_path), {"a": TimeoutError()}, time.monotonic() - 35
+    with open_lock(tmp_path / SUPERVISOR_LOCK) as supervisor:
+        homes.failed(silent)
+        assert homes.hopeless_at(lost, 0) == max(lost, 0)
+        assert "mesh up" in homes.summary(silent)
+        fcntl.flock(supervisor, fcntl.LOCK_SH)
+        homes.failed(silent)
+        assert homes.hopeless_at(lost, 0) > lost + 34
+        first = homes.hopeless_at(lost, 0)
+        monkeypatch.setattr("mesh.client.homes.FROZEN_S", 0)
+        homes.failed(silent)
+        assert homes.hopeless_at(lost, 0) <= first
+        assert "mesh up" not in homes.summary(silent)
 
 
 LIMITED = {

@@ -131,3 +131,18 @@ def test_nodes_keep_their_order_whatever_their_records_took_and_hold_their_quest
     assert [(lane.name, depth, lane.begin) for lane, depth in root.walk()][1:] == [
         ("g", 1, 11), ("first", 2, 11), ("second", 2, 12), ("question: Go?", 3, 12.2),
     ]  # fmt: skip
+
+
+@pytest.mark.parametrize(("state", "last"), [("done", "working"), ("failed", "failed")])
+def test_a_step_waits_between_its_tries(state, last):
+    step = {**ASKED, "kind": "note", "state": state, "begun": 11, "ended": 15}
+    pause = {**ASKED, "kind": "sleep", "role": "retry", "place": "3#r1", "begun": 12, "ended": 14}
+    lane = tree(task("top", 10, 15, journal=[pause, step])).below[0]
+    assert drawn(lane) == [(11, 12, "failed", ""), (12, 14, "waiting", ""), (14, 15, last, "")]
+
+
+@pytest.mark.parametrize(("around", "shown"), [("graph", []), ("node", ["g", "step: now"])])
+def test_a_reading_of_the_clock_is_shown_only_if_it_is_the_users(around, shown):
+    step = {**ASKED, "kind": "note", "label": "now"} | summary_row(Summary(((around, "g", 1),)), 21)
+    root = tree(task("top", 10, 30, journal=[step]))
+    assert [lane.name for lane, depth in root.walk() if depth] == shown

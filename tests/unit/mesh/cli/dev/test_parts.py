@@ -6,14 +6,18 @@ import json
 import os
 import shlex
 import sys
+from unittest.mock import Mock
 
 import pytest
 
 from mesh.agent.dev.imports import ImportReporter
+from mesh.agent.dev.output import observe
 from mesh.cli.dev.env_file import FILE_LIMIT, read_env
 from mesh.cli.dev.first_call import curl_line
+from mesh.cli.dev.line_editor import LineEditor
 from mesh.cli.dev.sources import Sources
 from mesh.cli.dev.terminal import Terminal
+from mesh.local.messages import Log
 from mesh.local.workers.dev_channel import Reported, Task
 
 ENV = "DEV_A=café # note\r\n\r\nexport DEV_B = \"${DEV_A}\r\nb\"\r\nDEV_C=\r\nDEV_D='a#b=$c'"
@@ -100,3 +104,31 @@ def test_a_module_that_is_written_again_counts_only_if_it_differs(tmp_path, monk
         assert await sources.changed() == [str(generated)]
 
     asyncio.run(edit())
+
+
+def test_the_curl_line_prefers_the_users_own_skills():
+    line = curl_line("URL", "t", {"chat.change_thread": {}, "chat": {}})
+    assert shlex.split(line)[1] == "URL/v1/skills/chat"
+
+
+def test_log_lines_are_printed_and_spans_are_not():
+    channel = Mock()
+    observe(channel, Log(job=1, level="debug", text="chat gpt-4o", is_span=True))
+    observe(channel, Log(job=1, level="debug", text="mine"))
+    channel.show.assert_called_once_with("DEBUG mine\n", 1)
+
+
+@pytest.mark.parametrize(
+    ("keys", "line"),
+    [
+        ("\x1b[A", "p é"),
+        ("\x1bOA\x1bOA\x1bOA", "n"),
+        ("\x1b[A\x1b[B", ""),
+        ("\x1b[A\x1b[Dab\x7f", "p aé"),
+        ("p x\x17y\x1b[1;5C\x1b", "p y"),
+    ],
+)
+def test_commands_are_recalled_and_edited(keys, line):
+    editor = LineEditor(io.StringIO().write)
+    typed = b"".join(editor.feed(bytes([each])) for each in f"n\rp é\n{keys}\n".encode())
+    assert typed.decode().splitlines() == ["n", "p é", line]

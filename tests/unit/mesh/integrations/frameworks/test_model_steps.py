@@ -8,11 +8,12 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 from mesh.telemetry.operations import spelt_out
 from mesh.telemetry.otel import Sender
 from mesh.telemetry.reading import events
+from mesh.telemetry.run_events import RunEvents
 from mesh.telemetry.spans import Spans
 from mesh.web.timeline import tree_of
 from tests.support.frameworks import forecasters
 from tests.support.frameworks.forecasters import FRAMEWORKS, INSTRUCTIONS
-from tests.support.frameworks.scripted_model import Reply
+from tests.support.frameworks.scripted_model import Hold, Reply
 from tests.support.processes.rig import local_mesh, until
 
 pytestmark = pytest.mark.processes
@@ -52,8 +53,8 @@ def operations(client, task, kind):
             yield each | {"said": said, "step": listed}
 
 
-def outline(client, task):
-    root = tree_of(task, {task: client.why(task)}, {}, time.time())
+def outline(client, task, stopped=()):
+    root = tree_of(task, {task: client.why(task)}, {}, time.time(), stopped=stopped)
     return " ".join("." * (depth - 1) + lane.name for lane, depth in root.walk() if depth)
 
 
@@ -127,3 +128,17 @@ def test_spans_have_models_and_tokens_and_no_prompts(mesh, client, model):
     }
     assert named["execute_tool weather"].attributes["gen_ai.tool.name"] == "weather"
     assert INSTRUCTIONS not in str(list(events(mesh.path)))
+
+
+@pytest.mark.parametrize("framework", FRAMEWORKS)
+def test_a_stopped_request_is_shown_below_its_agent(mesh, client, model, framework):
+    model.script = [Reply("Take a", pause=(pause := Hold(None)))]
+    inputs = {"framework": framework, "url": model.url, "question": "?", "is_streamed": True}
+    task, logged = client.submit("advise", **inputs).id, RunEvents(mesh.path)
+    until(lambda: model.requests, "the request")
+    client.cancel(task)
+    until(lambda: logged.read([task], 0, time.time()) or logged.stopped, "the request's span")
+    pause.release()
+    assert outline(client, task, logged.stopped) == (
+        "adviser .think ..gpt-4o" if framework == "langgraph" else "adviser .gpt-4o"
+    )

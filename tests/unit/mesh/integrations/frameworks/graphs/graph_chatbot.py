@@ -13,7 +13,7 @@ from langgraph.types import interrupt
 
 from mesh import Agent, Context
 from mesh.agent import current_context
-from mesh.integrations.langgraph import MeshSaver, MeshStore, stream_graph
+from mesh.integrations.langgraph import MeshSaver, MeshStore, stopped_answers, stream_graph
 
 INDEX = {"dims": 3, "embed": lambda texts: [[*map(each.count, "xyz")] for each in texts]}
 
@@ -57,8 +57,7 @@ async def chat(ctx: Context, thread_id: str, text: str) -> AsyncIterator[str]:
 
 @threads.handler(keep_partial="stopped", strict=True)
 async def keeping(ctx: Context, thread_id: str, text: str) -> AsyncIterator[str]:
-    stopped = await ctx.memory.pop("stopped")
-    async for part in chat(ctx, thread_id, [stopped, text] if stopped else text):
+    async for part in chat(ctx, thread_id, [*await stopped_answers(), text]):
         yield part
 
 

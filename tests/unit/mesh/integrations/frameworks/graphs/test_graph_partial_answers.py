@@ -7,7 +7,8 @@ from langgraph.types import interrupt
 
 from mesh import Agent, Context
 from mesh.agent import current_context
-from mesh.integrations.langgraph import MeshSaver, stream_graph
+from mesh.integrations.langgraph import MeshSaver, run_graph, stopped_answers, stream_graph
+from mesh.integrations.langgraph.threads.actor_memory import OwnMemory
 from mesh.testing import LocalMesh
 
 
@@ -62,3 +63,40 @@ def test_the_text_of_finished_nodes_is_left_out(stop, kept):
         assert "Stop?" in str(client.questions())
         client.cancel(run.id)
         assert client.call("kept", thread_id="ada") == kept
+
+
+@pytest.mark.parametrize("writes", range(6))
+def test_a_kept_answer_reaches_the_thread_once_wherever_the_next_turn_stops(monkeypatch, writes):
+    agent = Agent("bot")
+    threads = agent.actor("chat", key="thread_id")
+    builder = StateGraph(MessagesState).add_node("idle", idle).add_edge(START, "idle")
+    graph, write, begun = builder.compile(MeshSaver(threads)), OwnMemory.write, []
+
+    @threads.handler(keep_partial="stopped")
+    async def chat(ctx: Context, thread_id: str, text: str):
+        state = await run_graph(graph, {"messages": [*await stopped_answers(), text]})
+        if text == "first":
+            yield "half"
+            await ctx.ask("Stop?")
+        yield [each.content for each in state["messages"]]
+
+    async def stalling(*given, **named):
+        begun.append(ctx := current_context())
+        if len(begun) > writes:
+            await ctx.sleep(600)
+        await write(*given, **named)
+
+    with LocalMesh(agents=[agent], peers=1) as mesh:
+        for text in ("first", "second"):
+            run = mesh.client.submit("chat", thread_id="ada", text=text)
+            mesh.run(5)
+            mesh.client.cancel(run.id)
+            mesh.run(5)
+            monkeypatch.setattr(OwnMemory, "write", stalling if text == "first" else write)
+        assert len(begun) > writes
+        (said,) = mesh.client.call("chat", thread_id="ada", text="third")
+    assert said in (["first", "half", "third"], ["first", "half", "second", "third"])
+
+
+async def idle(state):
+    pass
