@@ -146,6 +146,9 @@ def as_turn(
             begin_turn(context[0], terms, signature())
         return await function(*context, **inputs)
 
+    # Since Python 3.14, `wraps` loses annotations that were assigned to a function.
+    if getattr(function, "__annotate__", True) is None:
+        turn.__annotations__ = function.__annotations__
     return turn
 
 
