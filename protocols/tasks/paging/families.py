@@ -125,6 +125,13 @@ def due_wall(family: list[Task]) -> int:
     return min(filter(None, times))
 
 
+def backoff_wall(family: list[Task], wall: int) -> int:
+    """Return the latest time that a clock has shown during a member's backoff, or 0 without one."""
+    waiting = [task for task in family if task.due_wall]
+    begun = [task.history[-1].ended_wall for task in waiting if task.history]
+    return max([wall, *begun]) if waiting else 0
+
+
 def given_up_wall(family: list[Task]) -> int:
     """Return when the last attempt was given up that may still be running, or 0 if none was."""
     latest = 0

@@ -18,6 +18,7 @@ from protocols.tasks.messages import NIL
 from protocols.tasks.paging.entries import describe
 from protocols.tasks.paging.expiry import Expiry
 from protocols.tasks.paging.families import (
+    backoff_wall,
     cached_until_wall,
     due_wall,
     given_up_wall,
@@ -58,7 +59,7 @@ FAN_OUT_LIMIT = 1024
 FAN_OUT_REST = 5
 """Such a family leaves only after this many times `page_out_ns`, so requests load it rarely."""
 SKEW_NS = SECOND_NS
-"""A backoff is timed anew if it was paged out by a clock that was further ahead than this."""
+"""A backoff is timed anew if it was begun or paged out by a clock further ahead than this."""
 QUEUE_NUMBERS = 3
 """A lane is sorted by weight, time of acceptance and rank."""
 IN_MEMORY = -1
@@ -495,8 +496,10 @@ class Pager(Part):
             self._wall_due = min(self._wall_due, expires)
         elif due < NEVER:
             entries.append(entry_key(DUE, head.id, due))
-            if any(task.due_wall for task in family):
-                entries.append(entry_key(BACKING_OFF, head.id, now.wall_ns))
+            if timed := backoff_wall(family, now.wall_ns):
+                entries.append(entry_key(BACKING_OFF, head.id, timed))
+                if timed > now.wall_ns + SKEW_NS:
+                    due = now.wall_ns
             self._timers[number] = min(due, self._timers.get(number, NEVER))
             self._wall_due = min(self._wall_due, due)
         for at, task in enumerate(family):

@@ -254,6 +254,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("reactions-losses", 443830735769),
     # A write is lost everywhere in a power cut, and returns with a backup.
     ("reactions-losses", 443830736312),
+    # A clock is set back by an hour after a backoff has begun, and before its task is paged out.
+    ("everything-at-once", 251677987822),
 )
 """These run exactly as `mesh sim sweep` draws them. Add new seeds here."""
 BRIEF_SEEDS: tuple[tuple[str, int], ...] = (
