@@ -100,6 +100,7 @@ _HOMES = {
 __all__ = list(_HOMES)
 
 sys.meta_path.insert(0, BeforeImport)
+del sys, BeforeImport
 
 
 def __getattr__(name: str) -> Any:

@@ -264,7 +264,7 @@ def test_a_confidence_is_kept() -> None:
         (object(), {"name": "x"}, "is not callable"),
         (Crew(), {"method": "launch"}, "has no method launch"),
         (len, {}, "cannot be given by keyword"),
-        ("a {b}".format_map, {}, "signature of .*: wrap it in a function"),
+        (max, {}, "signature of .*: wrap it in a function"),
         (lambda x: x, {}, "cannot derive a skill name from .*: pass name="),
     ],
 )
