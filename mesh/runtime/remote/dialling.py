@@ -10,7 +10,8 @@ from functools import partial
 import zmq
 
 from mesh.runtime.access.worker_token import WorkerToken
-from mesh.runtime.remote.link import CONNECT_S, Link, LinkLost, NoHandshake, now
+from mesh.runtime.remote.clock import now
+from mesh.runtime.remote.link import CONNECT_S, Link, LinkLost, NoHandshake
 from mesh.runtime.remote.revocations import Revocations
 from mesh.runtime.remote.wire import Doors
 from mesh.runtime.transport.address import Address

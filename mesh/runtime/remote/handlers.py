@@ -18,7 +18,7 @@ import msgspec
 from mesh.local.ipc.codec import LENGTH_BYTES, RECEIVE_BYTES, ProtocolError, pack
 from mesh.local.messages import MESSAGE_LIMIT, Ended, Goodbye, JobEnd, Return
 from mesh.local.workers.worker_command import INHERITED
-from mesh.runtime.remote.link import now
+from mesh.runtime.remote.clock import now
 from mesh.runtime.remote.session import Header, Session
 from mesh.runtime.workers.forked_worker import command, fork_connected
 from mesh.runtime.workers.lifeline import lifeline

@@ -18,9 +18,10 @@ import zmq
 from mesh.local.ipc.codec import ProtocolError, pack
 from mesh.local.messages import Goodbye, Ping
 from mesh.local.workers.worker_command import REPLACE_S, RETIRING_LIMIT
+from mesh.runtime.remote.clock import now
 from mesh.runtime.remote.dialling import Dialler
 from mesh.runtime.remote.handlers import HandlerProcess
-from mesh.runtime.remote.link import Link, LinkLost, now
+from mesh.runtime.remote.link import Link, LinkLost
 
 RETRY_S = 30.0
 """The pause after a successor that has failed."""

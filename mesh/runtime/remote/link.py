@@ -2,7 +2,6 @@
 
 import math
 import os
-import time
 from collections.abc import Container, Iterator
 
 import zmq
@@ -10,6 +9,7 @@ from zmq.utils import z85
 
 from mesh.runtime.access.worker_token import WorkerToken
 from mesh.runtime.remote import wire
+from mesh.runtime.remote.clock import now
 from mesh.runtime.remote.revocations import Revocations
 from protocols.credentials import CredentialRefused
 from protocols.hosting import limit_in
@@ -19,13 +19,7 @@ CONNECT_S = 3.0
 ATTACH_S = 10.0
 AT_ONCE_S = 0.05
 FRAMES_PER_TURN = 256
-_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
 _NOBLOCK, _EVENTS, _POLLIN = int(zmq.NOBLOCK), int(zmq.EVENTS), int(zmq.POLLIN)
-
-
-def now() -> float:
-    """Return the seconds of a clock that goes on while a laptop sleeps."""
-    return time.clock_gettime(_CLOCK)
 
 
 class LinkLost(Exception):

@@ -23,10 +23,11 @@ import zmq
 from mesh.local.ipc.codec import ProtocolError, pack
 from mesh.local.messages import Ping
 from mesh.local.workers.worker_command import EXIT_BAD_AGENT
+from mesh.runtime.remote.clock import now
 from mesh.runtime.remote.dialling import Dialler
 from mesh.runtime.remote.handlers import STOPPING, HandlerProcess
 from mesh.runtime.remote.handover import Handover, close_dialled, dial_in_thread
-from mesh.runtime.remote.link import Link, LinkLost, PeerGone, now
+from mesh.runtime.remote.link import Link, LinkLost, PeerGone
 from mesh.runtime.remote.wire import BEAT_S, LEASE_S, WINDOW_BYTES
 from protocols.errors import ConfigurationError
 

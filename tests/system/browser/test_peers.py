@@ -76,6 +76,8 @@ def test_peers_are_paused_resumed_and_drained_and_all_may_go_and_come(page, mesh
     row = rows(page, "List of peers").nth(3)
     expect(row).to_contain_text(re.compile(r"alive0 of \d+ slots.*calls_drifts@1.*Python 3"))
     for action, state in (("Pause", "paused"), ("Resume", "alive"), ("Drain", "left")):
+        if action == "Drain":
+            mesh.converge()
         press(row, f"{action} peer-4")
         if action != "Resume":
             press(page.get_by_role("dialog"), f"{action} peer-4")
