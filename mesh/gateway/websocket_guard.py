@@ -44,3 +44,8 @@ class GuardedWebSocket(WebSocketsSansIOProtocol):
     def _cut_off(self) -> None:
         if self in self.connections:
             self.transport.abort()
+
+    def shutdown(self) -> None:
+        """Leaves a closing connection alone. uvicorn would raise, and end all other requests."""
+        if not self.transport.is_closing():
+            super().shutdown()

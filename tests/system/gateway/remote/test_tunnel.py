@@ -3,19 +3,22 @@
 import contextlib
 import os
 import socket
+import ssl
 import subprocess
 import sys
 
 import anyio
 import pytest
+from websockets.client import ClientProtocol
 from websockets.exceptions import ConnectionClosed
+from websockets.uri import parse_uri
 
 from mesh.client import AsyncClient, Client, Forbidden, NoPeer, Refused, Unauthorized
 from mesh.client.remote.handshake import opening, tunnel_uri
 from mesh.gateway import limits, tunnel, websocket_guard
 from mesh.local import messages
 from mesh.local.ipc.codec import for_local, pack
-from mesh.local.ipc.tunnel import PATH, PIECE_LIMIT
+from mesh.local.ipc.tunnel import PATH, PIECE_LIMIT, SUBPROTOCOL
 from tests.support.gateway.serving import served
 from tests.support.gateway.websocket import bare, status_of
 from tests.support.processes.rig import PATIENCE_S, until
@@ -214,3 +217,27 @@ def test_a_client_survives_a_fork_and_its_last_words_arrive(gateway, operator, m
     assert subprocess.check_output(words, text=True, timeout=PATIENCE_S) == "3\n"
     (task,) = operator.tasks(principal="forker", skill="recite")
     until(lambda: operator.task(task["task"])["state"] == "cancelled", "the cancellation")
+
+
+@pytest.mark.slow
+def test_a_gateway_stops_cleanly_while_a_tls_connection_is_closing(mesh, mint, tmp_path):
+    certificate, key = self_signed(tmp_path)
+    tls = ssl.create_default_context(cafile=certificate)
+    with (
+        contextlib.ExitStack() as until_stopped,
+        served(mesh.path, "--tls-cert", str(certificate), "--tls-key", str(key)) as secure,
+    ):
+        uri = parse_uri(secure.url.replace("https", "wss").rstrip("/") + PATH)
+        plain = socket.create_connection((uri.host, uri.port), PATIENCE_S)
+        link = until_stopped.enter_context(tls.wrap_socket(plain, server_hostname=uri.host))
+        protocol = ClientProtocol(uri, subprotocols=[SUBPROTOCOL])
+        request = protocol.connect()
+        request.headers["Authorization"] = f"Bearer {mint('ruth')}"
+        protocol.send_request(request)
+        link.sendall(b"".join(protocol.data_to_send()))
+        protocol.receive_data(link.recv(4096))
+        protocol.send_close()
+        link.sendall(b"".join(protocol.data_to_send()))
+        while data := link.recv(4096):
+            protocol.receive_data(data)
+        assert protocol.close_rcvd is not None
