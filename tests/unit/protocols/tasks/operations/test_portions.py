@@ -14,6 +14,7 @@ from protocols.tasks.messages import (
     RedriveWanted,
     Step,
 )
+from protocols.tasks.parts import Parts
 from protocols.tasks.workflows.consequences import Consequences
 from tests.support.tasks.attempt import Attempt
 from tests.support.tasks.erasing import known
@@ -44,8 +45,14 @@ def unwind_only(monkeypatch, portions):
         else:
             unwind(self, now)
 
+    def without_consequences(parts, deadline=Parts.deadline):
+        others = [it for it in parts._deadlines if type(it.__self__) is not Consequences]  # noqa: SLF001
+        with monkeypatch.context() as patch:
+            patch.setattr(parts, "_deadlines", others)
+            return deadline(parts)
+
     monkeypatch.setattr(Consequences, "_unwind", limited)
-    monkeypatch.setattr(Consequences, "deadline", lambda self: 2**62)
+    monkeypatch.setattr(Parts, "deadline", without_consequences)
 
 
 def test_dormant_children_run_once_after_a_failover():
