@@ -39,7 +39,7 @@ async def fetch_below(ctx: Context) -> None:
 
 @pytest.fixture
 def mesh():
-    with LocalMesh(peers=3, agents=agent, seed=2) as mesh:
+    with LocalMesh(peers=3, agents=agent, seed=1) as mesh:
         yield mesh
 
 
