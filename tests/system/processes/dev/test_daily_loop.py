@@ -227,6 +227,7 @@ def test_a_handler_that_cannot_report_its_own_end_is_shown(project):
             dev.expect("\n111\n")
             dev.debug("c")
             dev.expect(rf"{task}\] attempt ended with its worker")
+            client.call("prompt")  # The timeout must not pass while the new worker starts.
             task = client.submit("blocks").id
             dev.expect(rf"{task}\] told to stop: timeout")
             dev.expect(rf"{task}\] attempt ended with its worker")
