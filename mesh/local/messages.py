@@ -252,8 +252,7 @@ class Cancel(LocalMessage, frozen=True, tag="cancel"):
 class Ask(LocalMessage, frozen=True, tag="ask"):
     """A question, answered by `Answer`.
 
-    `verb`: ``status``, ``peers``, ``task``, ``tasks``, ``why``, ``redrive``, ``skills``,
-    ``drain``, ``stop``.
+    docs/reference/local-protocol.md lists the verbs.
     """
 
     request: int
@@ -416,7 +415,7 @@ class WorkflowProgress(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class WorkflowReport(msgspec.Struct, frozen=True, omit_defaults=True):
-    """What an attempt at a workflow reports with its end; see docs/internals/runs.md."""
+    """What an attempt at a workflow reports with its end, as in `protocols.tasks.messages`."""
 
     warnings: list[str] = []
     causes: list[str] = []
@@ -637,7 +636,7 @@ class Log(LocalMessage, frozen=True, tag="log"):
 
 
 class Keep(LocalMessage, frozen=True, tag="keep"):
-    """An attempt has a step kept: `kind` and `body` are those of docs/internals/runs.md.
+    """Asks to record a step. docs/reference/local-protocol.md has the `body` of each `kind`.
 
     Answered by `Kept` when the step has ended; a ``begin`` when it is on disk.
     """

@@ -25,7 +25,7 @@ NOTHING: Any = object()
 
 
 class Question(msgspec.Struct, frozen=True, array_like=True):
-    """A question, laid out as docs/internals/runs.md has it. Times in milliseconds; 0 for none."""
+    """The body of an ``ask`` step; see docs/reference/local-protocol.md, "Steps"."""
 
     text: str
     options: tuple[str, ...] = ()

@@ -1,4 +1,4 @@
-"""The kinds of steps, and how one that ended here is kept: as docs/internals/runs.md has them."""
+"""The kinds of steps, and the record of a finished one; see docs/reference/local-protocol.md."""
 
 import msgspec
 

@@ -1,7 +1,7 @@
 """The tables that questions in SQL are asked of, and how events become their rows.
 
 Each table has a view in front of it in which ids of peers are names; a question
-names the views. `docs/operate/ask-in-sql.md` describes their columns.
+names the views. `docs/reference/sql.md` describes their columns.
 """
 
 import re
