@@ -88,6 +88,7 @@ def test_a_task_that_nobody_wants_is_a_dead_letter_and_a_redrive_asks_again():
         with pytest.raises(TaskFailed) as failed:
             handle.result()
         assert (failed.value.kind, failed.value.state) == ("NoBidder", "dead")
+        assert mesh.client.task(handle.id)["reason"] == "no-bidder"
         for answer in ("db at peer-2: abstained", "over max_cost", "under min_confidence"):
             assert answer in failed.value.message
         prices["db"] = Bid(cost=1, confidence=0.8)

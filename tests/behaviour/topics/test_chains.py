@@ -42,6 +42,7 @@ def test_a_loop_ends_at_its_hop_limit_and_a_redrive_allows_one_more_hop():
         mesh.client.publish("draft", {"n": 1})
         (dead,) = dead_letters(mesh)
         assert (turns, dead["error"]["kind"]) == ([1, 3], "TooManyHops")
+        assert dead["reason"] == "hops"
         assert "topic 'draft' → critic → topic 'review' → writer" in dead["error"]["message"]
         mesh.client.redrive(dead["task"])
         assert "hop 7" in dead_letters(mesh)[0]["error"]["message"]

@@ -557,7 +557,14 @@ def _reason(view: TaskView) -> str:
     """Why a dead letter is one, in a word."""
     if view.error_kind == "InvalidInput" and not view.attempts:
         return "invalid"
-    return {"PoisonTask": "poison", "PeerGone": "peer-gone"}.get(view.error_kind, "retries")
+    reasons = {
+        "PoisonTask": "poison",
+        "PeerGone": "peer-gone",
+        "NoBidder": "no-bidder",
+        "TooManyHops": "hops",
+        "QueueTimeout": "queue-timeout",
+    }
+    return reasons.get(view.error_kind, "retries")
 
 
 def _place_in_chain(view: TaskView) -> dict[str, Any]:
