@@ -37,7 +37,7 @@ class OwnHealth:
         if self._draining.has_begun:
             return "it is stopping or has been drained"
         if self._membership.has_ended():
-            return "its credential has expired: run `mesh renew`"
+            return "its credential has expired: `mesh doctor` says how to readmit it"
         # Only the first loading counts. A task that crashes its worker at every peer in turn must
         # not take them all out of service.
         if not self._has_loaded:
