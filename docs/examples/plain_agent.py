@@ -11,7 +11,7 @@ import sys
 
 SKILL = {
     "name": "reverse",
-    "description": "A text from its end to its beginning.",
+    "description": "Reverses a text.",
     "input_schema": {
         "type": "object",
         "properties": {"text": {"type": "string"}},
