@@ -5,7 +5,8 @@ which it fits, after all turns that were booked before it. A leader books only a
 window at a time and serves its submitters round-robin, so one backlog does not block everyone else.
 It applies priorities as the queue does, and books nothing while another leader has a `Claim` for
 more urgent tasks.
-A turn that is not used in time is given back and booked again.
+A turn that is not used in time is given back and booked again. A task keeps its turn for that time
+if a worker returns its attempt without starting it.
 
 Invariants:
     within-rate: the turns in any window add up to no more than the rate.
@@ -28,7 +29,7 @@ from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.routing.registers import Register, Registers, decoded
 from protocols.tasks.state.steps import busy
-from protocols.tasks.state.task import Task
+from protocols.tasks.state.task import REFUSED, Task
 from protocols.versions import ActiveVersion
 from protocols.wire import encode
 
@@ -136,6 +137,8 @@ class _Turn(msgspec.Struct, eq=False):
     """It expired while its task had no bid, so the next ones of its lane went on to their lots."""
     queued_with: int = 0
     """The priority that it had when it joined its lane."""
+    ends: int = 0
+    """When it expires, once it has been granted to a task."""
 
     @property
     def lane(self) -> Hashable:
@@ -153,6 +156,11 @@ class _Turn(msgspec.Struct, eq=False):
     def fresh_ns(self) -> int:
         """How long the turn may be used. From the second miss on, this doubles with each miss."""
         return min(FRESH_MS << max(0, self.misses - 1), SLOWEST_MS) * MILLISECOND_NS
+
+    def is_late(self, now: int) -> bool:
+        """Return whether its entry in the window has to be moved if it is used now."""
+        grace_ms = (span_of(self.rate) - self.rate.window_ms) // 2
+        return self.line.time_at(now) > self.at_ms + grace_ms
 
 
 class _Line(Register):
@@ -285,12 +293,16 @@ class Rates:
         self._registers = registers
         self._turns: dict[object, _Turn] = {}
         """The turns, by task or by the key of their request."""
+        self._used: dict[Task, _Turn] = {}
+        """The turns with which attempts were sent on time, until they expire."""
         self._coming: list[tuple[int, int, _Turn]] = []
         """A heap of the times at which turns start, and at which the turns of tasks expire."""
         self._order = 0
 
     def admits(self, task: Task, rate: Rate, now: int) -> bool:
         """Return whether a task at the gate has its turn. If not, it is touched when it does."""
+        if self._is_returned(task, rate):
+            self._restore(self._used.pop(task))
         turn = self._turns.get(task)
         if turn is None or turn.queued_with != turn.priority:
             self.withdraw(task)
@@ -310,9 +322,22 @@ class Rates:
         task.waits_for = f"the rate limit {turn.line.name}"
         return False
 
+    def _is_returned(self, task: Task, rate: Rate) -> bool:
+        """Return whether a task's attempt has come back unstarted, and its turn is still good."""
+        turn = self._used.get(task)
+        if turn is None or task in self._turns or task.attempts != turn.attempts + 1:
+            return False
+        never_began = any(last.status == REFUSED and last.is_over for last in task.history[-1:])
+        return never_began and turn.line is self._line_of(task, rate)
+
+    def _restore(self, turn: _Turn) -> None:
+        turn.attempts = turn.task.attempts
+        turn.line.booked[turn] = None
+        self._turns[turn.task], self._gate.turn_ends[turn.task] = turn, turn.ends
+
     def diverts(self, task: Task, rate: Rate) -> bool:
         """Put a task behind the others with its value of `per`. Return whether it waits on disk."""
-        if task in self._turns:
+        if task in self._turns or self._is_returned(task, rate):
             return False
         line, backlog = self._line_of(task, rate), self._gate.backlog
         if not (line.lanes or line.chosen or line.booked or backlog.has_diverted(task, line.key)):
@@ -352,8 +377,14 @@ class Rates:
     def look(self, task: Task, now: int) -> None:
         """Finish a task's turn if the task has used it, or has ended without using it."""
         turn = self._turns.get(task)
-        if turn is not None and (task.attempts > turn.attempts or not self._gate.keeps(task)):
-            self.withdraw(task, now if task.attempts > turn.attempts else None)
+        if turn is None:
+            return
+        if task.attempts > turn.attempts:
+            if now <= turn.ends and not turn.is_late(now):
+                self._used[task] = turn
+            self.withdraw(task, now)
+        elif not self._gate.keeps(task):
+            self.withdraw(task)
 
     def withdraw(self, task: Task, used_at: int | None = None) -> None:
         """Take a task out of its line, and give back its turn unless it was used."""
@@ -391,7 +422,9 @@ class Rates:
         while self._coming and self._coming[0][0] <= now:
             due, _, turn = heapq.heappop(self._coming)
             ends, task = due + turn.fresh_ns, turn.task
-            if self._turns.get(task) is turn and task in self._gate.turn_ends:
+            if self._used.get(task) is turn:
+                del self._used[task]
+            elif self._turns.get(task) is turn and task in self._gate.turn_ends:
                 if task.attempts == turn.attempts:
                     self._pass(turn)
                     turn.line.slotless[turn] = None
@@ -404,7 +437,7 @@ class Rates:
                 waited_ms = (now - turn.since) // MILLISECOND_NS
                 self._gate.note_limited(task, waited_ms)
                 if turn.request is None:
-                    self._gate.turn_ends[task] = ends
+                    self._gate.turn_ends[task] = turn.ends = ends
                     self._gate.touch(task)
                     self._look_at(ends + 1, turn)
                 else:
@@ -456,8 +489,7 @@ class Rates:
         if turn not in line.booked:
             return
         del line.booked[turn]
-        grace_ms = (span_of(turn.rate) - turn.rate.window_ms) // 2
-        if used_at is None or line.time_at(used_at) > turn.at_ms + grace_ms:
+        if used_at is None or turn.is_late(used_at):
             line.unused.append((turn.at_ms, turn.amount))
             if used_at is not None:
                 line.late.append((line.time_at(used_at), turn.amount))

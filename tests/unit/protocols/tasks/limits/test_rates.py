@@ -9,6 +9,8 @@ from mesh.local.amounts import rate_of
 from mesh.testing import LocalMesh
 from protocols.tasks.bounds import Rate
 from protocols.tasks.limits.rates import ENTRIES_LIMIT, book
+from protocols.tasks.worker import worker
+from simulations.world import store_driver
 
 agent = Agent("limited")
 
@@ -39,7 +41,7 @@ async def fetch_below(ctx: Context) -> None:
 
 @pytest.fixture
 def mesh():
-    with LocalMesh(peers=3, agents=agent, seed=1) as mesh:
+    with LocalMesh(peers=3, agents=agent, seed=2) as mesh:
         yield mesh
 
 
@@ -67,6 +69,26 @@ def test_turns_do_not_pile_up_while_slots_are_taken(skill, inputs):
         each = [{**inputs, "takes": 35 if number == 6 else 0} for number in range(24)]
         list(mesh.client.map(skill, each))
         assert busiest(begun(mesh), 10) == 6
+
+
+@pytest.mark.parametrize("per", [None, "tenant"])
+def test_an_attempt_that_comes_back_unstarted_keeps_its_turn(per, monkeypatch):
+    hourly = Agent("hourly")
+
+    @hourly.skill(rate="1/h", per=per)
+    async def report(ctx: Context, tenant: str) -> None:
+        ctx.log("begun")
+
+    reasons = ["busy"]
+    monkeypatch.setattr(worker, "reason_against", lambda *_: reasons.pop() if reasons else "")
+    monkeypatch.setattr(store_driver, "STALLS", 0)
+    with LocalMesh(peers=1, agents=hourly, seed=1) as mesh:
+        first, second = mesh.client.submit_many(report, [{"tenant": "a"}] * 2)
+        mesh.run(10)
+        assert not reasons
+        assert len(begun(mesh)) == 1
+        first.result()
+        second.cancel()
 
 
 @pytest.mark.parametrize("home", ["peer-1", "peer-2"])
