@@ -11,7 +11,7 @@ from collections.abc import Callable
 from protocols.auction import messages
 from protocols.auction.clearing import NONCE_BYTES, commitment, contradiction, opens, score
 from protocols.auction.commands import SetGroupPrices, SetPrice
-from protocols.auction.messages import lot_boot
+from protocols.auction.messages import BUSY, DISTRUSTED, NO_SKILL, TOO_MANY, lot_boot
 from protocols.auction.parameters import (
     AFTERLIFE_NS,
     BIDS_LIMIT,
@@ -34,8 +34,6 @@ from protocols.machine import MICROSECOND_NS, Instant, Now
 from protocols.outbox import Outbox
 from protocols.signals import CapacityChanged, WorkObserved
 from protocols.versions import ActiveVersion
-
-BUSY, NO_SKILL, TOO_MANY, DISTRUSTED = "busy", "no-skill", "too-many-lots", "distrusted"
 
 
 class BidPhase(enum.Enum):
@@ -499,13 +497,15 @@ class Bidder:
         self._waiting.tell(now.monotonic_ns)
 
     def on_release(self, link: bytes, message: messages.Release, now: Now) -> None:
-        """The issuer gives slots back, or does not need the bid."""
+        """The issuer gives slots back, does not need the bid, or no longer waits for room."""
         grant = self.grants.of(message.lot, link)
         if grant is not None:
             self.grants.keep(grant, message.kept)
         bid = self._bid_of(link, message.lot)
         if bid is not None and not message.kept:
             self._drop(bid)
+        elif bid is None and grant is None:
+            self._waiting.urgency.filled(link, message.lot)
         self._waiting.tell(now.monotonic_ns)
 
     def gone(self, issuer: bytes, before_boot: int | None, now: Now) -> None:

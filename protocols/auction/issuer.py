@@ -500,7 +500,14 @@ class Issuer:
             self._fell_short(demand, now)
         else:
             demand.failures = 0
+            self._stop_waiting(lot)
         self._pursue(demand, now)
+
+    def _stop_waiting(self, lot: Lot) -> None:
+        """Tell the hosts that were busy that a lot is filled, so that they keep no slot for it."""
+        for peer, reason in lot.declines.items():
+            if lot.invite.urgent and reason == messages.BUSY:
+                self._outbox.send(peer, messages.Release(lot.id, ALL))
 
     # Awarding
 
@@ -648,7 +655,8 @@ class Issuer:
         slots = 0 if holding is None else min(command.slots, holding.slots)
         if holding is None or slots <= 0:
             return
-        if was_owed := holding.owed:  # not sought again at once
+        # Between different priorities, the bidders decide who comes next.
+        if (was_owed := holding.owed) and holding.is_for_equal:
             self._share(holding.key).rests_until = now.monotonic_ns + CLAIM_NS
         self._take(holding, slots)
         demand = self._demands.get(holding.key)
@@ -721,7 +729,7 @@ class Issuer:
         if message.is_turn or message.priority != priority:
             slots = min(message.slots, holding.slots) - holding.owed
             if slots > 0 and (message.is_turn or message.priority > priority):
-                holding.owed += slots
+                holding.owed, holding.is_for_equal = holding.owed + slots, False
                 self._outbox.emit(SlotsRecalled(message.lot, *key[:2], link, slots, is_urgent=True))
             return
         owed = self.holdings.owed(key)
@@ -734,7 +742,7 @@ class Issuer:
         slots = min(message.slots, fair, holding.slots - holding.owed)
         if slots <= 0:
             return
-        holding.owed += slots
+        holding.owed, holding.is_for_equal = holding.owed + slots, True
         shared.slots += slots
         shared.given_at = now.monotonic_ns
         # An issuer without any slot does not wait for the tasks that were sent ahead.

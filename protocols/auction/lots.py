@@ -232,9 +232,10 @@ class Holding:
     Attributes:
         is_accepted: the bidder has confirmed them.
         owed: those of them that are to be given back when their tasks end.
+        is_for_equal: they were last recalled for an issuer of the same priority.
     """
 
-    __slots__ = ("bidder", "is_accepted", "key", "lot", "owed", "slots")
+    __slots__ = ("bidder", "is_accepted", "is_for_equal", "key", "lot", "owed", "slots")
 
     def __init__(self, lot: str, bidder: bytes, key: Key) -> None:
         self.lot = lot
@@ -242,7 +243,7 @@ class Holding:
         self.key = key
         self.slots = 0
         self.owed = 0
-        self.is_accepted = False
+        self.is_accepted = self.is_for_equal = False
 
 
 class Holdings:

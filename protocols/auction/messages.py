@@ -19,6 +19,8 @@ from protocols.wire import CountField, Message, NameField, PeerIdField
 
 BIDDERS_PER_LOT_LIMIT = 64
 UNITS_PER_BID_LIMIT = 256
+BUSY, NO_SKILL, TOO_MANY, DISTRUSTED = "busy", "no-skill", "too-many-lots", "distrusted"
+"""The reasons for a `Decline`."""
 REASON_LIMIT = 256
 ISSUER_BYTES = 10
 """Bytes of the issuer's id inside the name of a lot: 80 bits, too many to find a second key for."""
@@ -197,7 +199,7 @@ class Renew(Message, frozen=True, array_like=True, tag="auction.renew"):
 
 
 class Release(Message, frozen=True, array_like=True, tag="auction.release"):
-    """The issuer gives slots back, or does not need a bid."""
+    """The issuer gives slots back, does not need a bid, or no longer waits for room."""
 
     lot: LotId
     slots: CountField

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 
 from mesh.limits import QUOTE_TIMEOUT_LIMIT_MS
 from protocols.auction import messages
-from protocols.auction.bidder import NO_SKILL, TOO_MANY
 from protocols.auction.clearing import NONCE_BYTES, commitment
+from protocols.auction.messages import NO_SKILL, TOO_MANY
 from protocols.auction.sealed_bids import COMMITTING, REVEALING, SealedBids
 from protocols.auction.supply import Supply
 from protocols.auction.timers import Timers

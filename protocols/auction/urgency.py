@@ -17,10 +17,12 @@ from protocols.signals import AGEING
 class Need:
     """The slots that an issuer lacks, since when it is outranked, and when the need expires."""
 
-    __slots__ = ("priority", "sellers", "since", "slots", "until")
+    __slots__ = ("lot", "priority", "sellers", "since", "slots", "until")
 
     def __init__(self, since: Instant) -> None:
         self.since = since
+        self.lot = ""
+        """The last lot in which it asked."""
         self.priority = self.slots = self.until = 0
         self.sellers: messages.Sellers | None = None
         """The only sellers whose slots it takes, if it has a shortlist."""
@@ -99,7 +101,7 @@ class Urgency:
             contest.drop(issuer)
         elif issuer in contest.needs or len(contest.needs) < WAITING_LIMIT:
             need = contest.needs.setdefault(issuer, Need(now))
-            need.priority, need.sellers = invite.priority, invite.sellers
+            need.lot, need.priority, need.sellers = invite.lot, invite.priority, invite.sellers
             need.slots, need.until = slots, now + WAITED_NS
             self.recall(hosted, now)
             self._give_turn(hosted, contest, issuer, now)
@@ -207,6 +209,13 @@ class Urgency:
         if contest.turn_of == issuer:
             contest.spared, contest.turn_at = issuer, now
         contest.drop(issuer)
+
+    def filled(self, peer: bytes, lot: str) -> None:
+        """Forget the need behind a lot that other bidders have filled."""
+        for contest in self._contests.values():
+            for issuer, need in tuple(contest.needs.items()):
+                if need.lot == lot and issuer[0] == peer:
+                    contest.drop(issuer)
 
     def forget(self, peer: bytes) -> None:
         """Forget the needs of a peer that is gone."""

@@ -31,14 +31,17 @@ def called_back(mesh: Mesh, name: str) -> list[SlotsRecalled]:
     return [event for event in events if isinstance(event, SlotsRecalled) and not event.if_idle]
 
 
+def give_one_back(mesh: Mesh, name: str, event: SlotsRecalled) -> None:
+    mesh[name].events.remove(event)
+    mesh[name].held[(event.lot, event.bidder)] -= event.slots
+    mesh.submit(name, SlotsReturned(event.lot, event.bidder, event.slots))
+
+
 def give_back(mesh: Mesh, *names: str) -> None:
     """These issuers' tasks end as soon as they are called for."""
     for name in names:
-        peer = mesh[name]
         for event in called_back(mesh, name):
-            peer.events.remove(event)
-            peer.held[(event.lot, event.bidder)] -= event.slots
-            mesh.submit(name, SlotsReturned(event.lot, event.bidder, event.slots))
+            give_one_back(mesh, name, event)
     mesh.settle()
 
 
@@ -66,6 +69,21 @@ def test_a_hoarder_is_asked_for_slots_when_somebody_has_waited_for_a_tenure() ->
     assert recalls(mesh) == []
     mesh.advance(400)
     assert recalls(mesh)[0] == ("a", 1, 0)
+
+
+def test_slots_that_an_urgent_issuer_turns_out_not_to_need_go_back_at_once() -> None:
+    mesh = Mesh("a", "b", "c", "d", "e")
+    mesh.host(1, "c", "d", "e")
+    mesh.seek("a", 100)
+    mesh.advance(2_000)
+    mesh.submit("b", SlotsWanted(*SKILL, 1, 0, priority=1, urgent=1))
+    mesh.settle()
+    assert len(called_back(mesh, "a")) == 3
+    give_one_back(mesh, "a", called_back(mesh, "a")[0])
+    mesh.advance(10)
+    assert mesh["b"].slots == 1
+    pass_time(mesh, 30, "a")
+    assert (mesh["a"].slots, mesh["b"].slots) == (2, 1)
 
 
 def test_two_issuers_share_the_slots_of_several_bidders_evenly_and_stay_so() -> None:
