@@ -65,7 +65,7 @@ class _Answer(msgspec.Struct, forbid_unknown_fields=True):
 
 
 class _Cancel(msgspec.Struct, forbid_unknown_fields=True):
-    """Stops a run and all that it has started. What it has done is not undone."""
+    """Stops a run and all that it has started. Only work with undo steps is undone."""
 
     run: RunId
 
