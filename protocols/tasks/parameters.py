@@ -71,7 +71,8 @@ LISTED_EVERYWHERE_LIMIT = 10_000
 LISTED_EVERYWHERE_BYTES = 32 * 1024 * 1024
 """Once the answers for one `TasksListed` reach this size, no peer is asked for more."""
 DIRECT_QUEUE_PER_SLOT, DIRECT_QUEUE_SPARE = 4, 16
-"""A worker holds at most 4 × slots + 16 jobs of a skill that were sent without a lot."""
+"""A worker holds at most 4 × slots + 16 jobs of a skill that were sent without a lot, and 16
+more that outrank some of them."""
 OFFERS_LIMIT = 1024
 """How many offers on the blackboard a peer tracks. The oldest are evicted first."""
 CLAIMERS_LIMIT = 4096
@@ -89,7 +90,7 @@ died. They run together until they have been lost this often at one step, and th
 
 
 class TaskParameters(msgspec.Struct, frozen=True, kw_only=True):
-    """The parameters of the tasks protocol. See the table in docs/internals/tasks.md."""
+    """The parameters of the tasks protocol."""
 
     pending_tasks: int = 100_000
     pending_bytes: int = 256 * 1024 * 1024

@@ -148,6 +148,10 @@ class ServiceOrder(Generic[Item]):
         """How many items have a depth."""
         return self.size if not self._levels and self._kind[2][0] else self._children
 
+    def has_below(self, priority: int) -> bool:
+        """Return whether an item of a lower priority waits."""
+        return self.size > 0 and (self._priorities[0] if self._levels else self.priority) < priority
+
     def top_level_in(self, key: LaneKey) -> int:
         """Return how many items of a lane are not children."""
         if not self._levels:

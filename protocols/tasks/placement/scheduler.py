@@ -151,6 +151,8 @@ TAIL_PAUSE_NS = 250 * MILLISECOND_NS
 OVERRUN_FACTOR = 8
 """A task that has taken this many times its estimate shows that its peer's pace is not known."""
 DIRECT_SLOTS = 4
+OVERTAKING_LIMIT = 4
+"""How many urgent tasks may be sent to a host beyond the slots that are assumed there."""
 ROUND_TRIP_BORNE_US = 8_000
 """The longest round trip that is allowed for when deciding whether a peer's slots are slow."""
 RECLAIMED_NS = SECOND_NS
@@ -417,9 +419,9 @@ class Pool:
         """
         self.again_at = NEVER
         self.avoiding = 0
-        if not self.queue.size or not self.free:
+        if not self.queue.size:
             return
-        ready = list(self.free)
+        ready = list(self.slots.values() if self.to else self.free)
         if self.ranking is not None:
             ready = _by_score(ready, self.ranking)
         elif len(ready) > 1:
@@ -429,7 +431,7 @@ class Pool:
                 return
             room = self._room(slots, now)
             if room <= 0:
-                del self.free[slots]
+                self.free.pop(slots, None)
                 continue
             # A refill is worth a message only if it is at least a quarter of the window. Idle slots
             # never gain more room: those of a half-open peer have room for one probe.
@@ -449,12 +451,27 @@ class Pool:
         if slots.breaker.state != CLOSED:
             # A half-open peer runs one probe at a time, and an open one gives its slots back.
             return 1 - len(slots.running) if slots.breaker.state == HALF_OPEN else 0
-        if len(slots.running) >= slots.count and now >= slots.slow_at and not self.to:
-            return 0
         window = slots.window
-        if window <= AHEAD_MOST and not self.to:
+        if len(slots.running) >= slots.count and now >= slots.slow_at and not self.to:
+            window = 1
+        elif window <= AHEAD_MOST and not self.to:
             window = min(window, slots.pace.window(self.target_us, self._left(slots)))
-        return (slots.count - slots.owed) * window - len(slots.running)
+        room = (slots.count - slots.owed) * window - len(slots.running)
+        return room if slots.lot else max(room, self._room_to_overtake(slots, room))
+
+    def _room_to_overtake(self, slots: Slots, room: int) -> int:
+        """Return how many tasks to send so that the most urgent ones reach the host's own queue.
+
+        Assumed slots are not reserved, so the attempts in them may be waiting behind those of all
+        other leaders. An urgent task must not wait here for one of them to end.
+        """
+        queue = self.queue
+        newest = islice(reversed(slots.running), 2 * OVERTAKING_LIMIT)
+        lower = sum([task.envelope.priority < queue.priority for task in newest])
+        if not lower or (first := queue.first()) is None:
+            return 0
+        is_turn_of_lower = first.envelope.priority < queue.priority
+        return min(queue.urgent + is_turn_of_lower, room + min(lower, OVERTAKING_LIMIT))
 
     # Reclaiming tasks that were sent ahead.
 

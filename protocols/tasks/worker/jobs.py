@@ -211,10 +211,10 @@ class Hosted:
             return self.slots + 1
         return self.slots
 
-    @property
-    def direct_limit(self) -> int:
-        """How many jobs without a lot may be held."""
-        return max(DIRECT_QUEUE_PER_SLOT * self.slots + DIRECT_QUEUE_SPARE, self.limit)
+    def direct_limit(self, priority: int) -> int:
+        """Return how many jobs without a lot may be held when one of this priority comes."""
+        limit = max(DIRECT_QUEUE_PER_SLOT * self.slots + DIRECT_QUEUE_SPARE, self.limit)
+        return limit + DIRECT_QUEUE_SPARE * self.queue.has_below(priority)
 
     @property
     def slots_taken(self) -> int:

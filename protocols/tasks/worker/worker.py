@@ -800,7 +800,7 @@ def reason_against(
 
 def is_full(hosted: Hosted, message: Assign, jobs: Sized, job: Job, size: int) -> bool:
     """Return whether a job exceeds a limit, given its leader's `jobs` and all inputs' `size`."""
-    is_queue_full = not message.lot and hosted.direct >= hosted.direct_limit
+    is_queue_full = not message.lot and hosted.direct >= hosted.direct_limit(job.priority)
     is_too_large = size + len(job.input) > JOBS_BYTES_LIMIT
     return len(jobs) >= JOBS_PER_CUSTODIAN_LIMIT or is_too_large or is_queue_full
 

@@ -6,6 +6,7 @@ from mesh.agent import Agent, Context
 from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
 from protocols.versions import Software
+from simulations.world import store_driver
 
 SLOTS = 6
 """The slots of each skill in a mesh of three peers."""
@@ -91,14 +92,26 @@ def test_a_leader_with_only_low_priorities_gets_a_small_part_of_the_slots():
         assert min(started.count("middle"), started.count("low")) >= 3
 
 
-def test_a_host_orders_the_tasks_that_leaders_have_sent_ahead():
-    mesh, started = shop(seed=16)  # With most seeds, five to nine tasks overtake.
+@pytest.mark.parametrize(("peers", "seed"), [(3, 1), (3, 2), (3, 3), (8, 1)])
+def test_a_host_orders_the_tasks_that_leaders_have_sent_ahead(peers, seed):
+    mesh, started = shop(peers, seed=seed)  # Eight leaders fill the host's queue.
     with mesh:
         mesh.client.options(key="k", to="peer-1").submit_many("job", [{"who": "low"}] * 60)
         mesh.run(1)
         for peer in mesh.peers:
             mesh.connect(peer).options(priority=1, to="peer-1").submit("job", who=peer)
-            assert overtakers(mesh, started, peer) <= 4
+            assert overtakers(mesh, started, peer) <= 3
+
+
+def test_an_urgent_task_passes_those_that_its_leader_has_sent_to_the_least_loaded_hosts():
+    mesh, started = shop()
+    with mesh:
+        spread = {peer: mesh.connect(peer).options(strategy="least_loaded") for peer in mesh.peers}
+        spread["peer-1"].options(key="k").submit_many("job", [{"who": "low"}] * 120)
+        mesh.run(1)
+        for peer, client in spread.items():
+            client.options(priority=1).submit("job", who=peer)
+            assert overtakers(mesh, started, peer) <= SLOTS
 
 
 @pytest.mark.parametrize(
@@ -121,9 +134,11 @@ def test_descendants_inherit_a_priority_unless_they_state_one(version, options, 
         assert (overtakers(mesh, started, "below") <= 4) == overtakes
 
 
-@pytest.mark.parametrize("seconds", [0.02, 0.2, 5])
-def test_single_urgent_calls_are_prompt_and_leave_few_slots_idle(seconds):
-    mesh, started = shop(seconds=seconds, seed=16)  # At 0.02 s, a third of seeds miss a bound.
+@pytest.mark.parametrize(("seconds", "seed"), [(0.02, 1), (0.02, 2), (0.02, 3), (0.2, 1), (5, 1)])
+def test_single_urgent_calls_are_prompt_and_leave_few_slots_idle(seconds, seed, monkeypatch):
+    if seconds < 0.1:  # One stall of a simulated disk outlasts several such tasks.
+        monkeypatch.setattr(store_driver, "STALLS", 0)
+    mesh, started = shop(seconds=seconds, seed=seed)
     with mesh:
         mesh.connect("peer-1").submit_many("job", [{"who": "low"}] * 250)
         began = mesh.now
