@@ -36,6 +36,7 @@ from mesh.core.schemas import compile_schema
 from protocols.errors import MeshError
 
 DIGEST_BYTES = 16
+PICKLE_PROTOCOL = 5
 PACKAGES = ("protocols.", "mesh.core.")
 
 
@@ -76,7 +77,7 @@ def freeze(core: PeerCore, write: Callable[[bytes], object]) -> None:
     Raises:
         Exception: of any kind, where the core holds what cannot be written down.
     """
-    pickler = pickle.Pickler(types.SimpleNamespace(write=write), protocol=5)
+    pickler = pickle.Pickler(types.SimpleNamespace(write=write), PICKLE_PROTOCOL)
     pickler.dispatch_table = _reducers()
     # Nothing is dropped meanwhile, so the collector would look at all objects for nothing.
     was_enabled = gc.isenabled()
@@ -90,10 +91,27 @@ def freeze(core: PeerCore, write: Callable[[bytes], object]) -> None:
 
 @functools.cache
 def _reducers() -> dict[type, Callable[[Any], Any]]:
-    """How objects with slots are taken apart; by default that takes twice as long."""
-    kinds = (kind for kind in _classes() if kind.__bases__ == (object,) and _slots(kind))
-    enums = {kind: _by_value for kind in _classes() if issubclass(kind, enum.Enum)}
-    return {kind: _reducer(kind) for kind in kinds} | enums
+    """How objects are taken apart. By default, those with slots would take twice as long."""
+    reducers: dict[type, Callable[[Any], Any]] = {}
+    for kind in _classes():
+        if issubclass(kind, enum.Enum):
+            reducers[kind] = _by_value
+        elif kind.__bases__ == (object,) and _slots(kind):
+            reducers[kind] = _reducer(kind)
+        elif kind.__module__.startswith(PACKAGES) and kind.__dictoffset__:
+            reducers[kind] = _with_own_dictionary
+    return reducers
+
+
+def _with_own_dictionary(made: object) -> object:
+    """Take an object apart in the default way, but keep the access to its attributes fast.
+
+    Once anything has read an object's ``__dict__``, CPython keeps its attributes in a dictionary
+    that shares its keys with the class (PEP 412). The interpreter has no fast path for those, so
+    one image would slow the peer down by a tenth for good. It has one for an ordinary dictionary.
+    """
+    object.__setattr__(made, "__dict__", dict(vars(made).items()))
+    return made.__reduce_ex__(PICKLE_PROTOCOL)
 
 
 def _by_value(member: enum.Enum) -> object:

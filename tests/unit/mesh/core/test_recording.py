@@ -2,6 +2,7 @@
 
 import contextlib
 import random
+import sys
 from pathlib import Path
 
 import msgspec
@@ -38,6 +39,13 @@ def test_a_replay_comes_to_the_same_state(tmp_path: Path) -> None:
     assert replayed.state == state_digest(flight.inner)
     assert replayed.inputs > 40
     assert flight.told == []
+
+
+def test_an_image_leaves_the_core_with_ordinary_dictionaries(tmp_path: Path) -> None:
+    core = Flight(tmp_path).inner
+    for attributes in map(vars, (core, core.partitions, core.version)):
+        # Only its size shows that a dictionary shares its keys, which makes attributes slow.
+        assert sys.getsizeof(attributes) == sys.getsizeof(dict(attributes.items()))
 
 
 def test_large_blocks_are_compressed_and_replayed(tmp_path: Path) -> None:
