@@ -22,7 +22,7 @@ from mesh.local.errors import (
     why_not,
 )
 from mesh.local.ipc.codec import for_local, pack
-from mesh.local.ipc.discovery import find_folder, is_restarting, member_sockets
+from mesh.local.ipc.discovery import disk_faults, find_folder, is_restarting, member_sockets
 from mesh.local.messages import Hello, LocalMessage, Ping, Pong, Welcome
 from mesh.local.messages import Refused as RefusedMessage
 
@@ -139,7 +139,8 @@ class Homes:
         """Returns why none of the addresses could be used."""
         if self._is_frozen(problems):
             return FROZEN.format(folder=self._folder)
-        return summary(problems)
+        faults = disk_faults(self._folder) if self._folder else []
+        return "\n".join([*faults, summary(problems)])
 
     def failed(self, problems: Mapping[str, Exception]) -> None:
         """Notes why a search has found no home."""

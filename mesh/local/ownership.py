@@ -46,6 +46,8 @@ READY = "ready"
 ANSWER_S = 30.0
 """How long a peer that somebody else has started may take to answer."""
 POLL_S = 0.05
+ROOM_BYTES = 1024 * 1024
+"""A disk with less free space counts as full, and crashed peers are not started again on it."""
 
 _locks: "weakref.WeakSet[FileIO]" = weakref.WeakSet()
 
@@ -124,6 +126,7 @@ class Ownership:
             crashed = [pid.parent for pid in pids if pid.exists() or disk_fault(pid.parent)]
             if not (crashed and self._is_supervised):
                 return False
+            self._check_room()
             note_restart(crashed[0], is_expected=True)
             try:
                 self._start(turn)
@@ -148,6 +151,14 @@ class Ownership:
             time.sleep(POLL_S)
         return False
 
+    def _check_room(self) -> None:
+        disk = os.statvfs(self.folder)
+        if disk.f_blocks and disk.f_bavail * disk.f_frsize < ROOM_BYTES:
+            raise NoPeer(
+                f"the mesh in {self.folder} cannot run, because its disk is full: free some "
+                "space. Everything that it has acknowledged is kept"
+            )
+
     def _start(self, turn: FileIO) -> None:
         # The supervisor shares the turn, so no second one starts if this process is killed now.
         supervisor = subprocess.Popen(
@@ -169,6 +180,7 @@ class Ownership:
                     print(said, end="", file=sys.stderr)
                     return
                 said += line
+        self._check_room()  # The peer could not have logged that.
         raise NoPeer(f"cannot start the mesh in {self.folder}: {said.strip() or 'it was killed'}")
 
 

@@ -192,9 +192,19 @@ def disk_fault(place: Path) -> str:
     return read_note(place / DAMAGED_FILE) or read_note(place / DISK_FAILED_FILE)
 
 
+def disk_faults(folder: Path) -> list[str]:
+    """Return a line for each local peer whose last run ended on a `disk_fault`."""
+    try:
+        peers = read_mesh(folder).peers
+    except NoMesh:
+        return []
+    faults = {peer.name: disk_fault((folder / peer.pid_file).parent) for peer in peers}
+    return [f"{name} has stopped: {fault}" for name, fault in faults.items() if fault]
+
+
 def is_disk_full(error: str) -> bool:
     """Return whether the error in a note is a lack of space, as SQLite or the system reports it."""
-    signs = ("database or disk is full", f"[Errno {errno.ENOSPC}]", f"[Errno {errno.EDQUOT}]")
+    signs = ("database or disk is full", os.strerror(errno.ENOSPC), os.strerror(errno.EDQUOT))
     return any(sign in error for sign in signs)
 
 

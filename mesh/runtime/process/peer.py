@@ -54,6 +54,8 @@ from mesh.local.ipc.discovery import (
     RECORDING_MB,
     PeerEntry,
     SeedEntry,
+    disk_fault,
+    is_disk_full,
     note_restart,
     read_note,
 )
@@ -136,7 +138,7 @@ from mesh.storage.errors import StorageFailed
 from mesh.storage.files import write_atomically
 from mesh.storage.folder import MeshFolder
 from mesh.storage.journal import Journal
-from mesh.storage.lock import FolderLock
+from mesh.storage.lock import PID_FILE, FolderLock
 from mesh.storage.recorder import Recorder
 from mesh.storage.set_aside import keep_aside
 from mesh.storage.store.damaged_replicas import retire_damaged
@@ -218,9 +220,25 @@ def noting_damage(place: Path) -> Iterator[str]:
         for error in reversed(_leaves(group)):
             is_damage = isinstance(error, StorageCorrupt)
             note = place / (DAMAGED_FILE if is_damage else DISK_FAILED_FILE)
-            with contextlib.suppress(OSError, MeshError):  # The disk may take nothing any more.
-                write_atomically(note, str(error).encode(errors="replace"), durable=is_damage)
+            _leave_note(note, error, durable=is_damage)
         raise
+    except* (ConfigurationError, OSError) as group:
+        for other in _leaves(group):
+            if is_disk_full(str(other)) and not disk_fault(place):
+                _leave_note(place / DISK_FAILED_FILE, other, durable=False)
+        raise
+
+
+def _leave_note(note: Path, error: BaseException, *, durable: bool) -> None:
+    text = str(error).encode(errors="replace")
+    try:
+        write_atomically(note, text, durable)
+    except (OSError, MeshError):
+        # A full disk has no block for a new file, but the pid file has one and is about to go.
+        pid = note.with_name(PID_FILE)
+        with contextlib.suppress(OSError), pid.open("r+b", buffering=0) as file:
+            file.truncate(file.write(text))
+            pid.replace(note)
 
 
 def _find_temporary_folder(place: Path) -> None:

@@ -15,7 +15,7 @@ import pytest
 from mesh import TaskFailed
 from tests.support.pages import blocks
 from tests.support.paths import ROOT
-from tests.system.processes.dev.terminal import PATIENCE_S, WITHOUT_SERVERS, DevTerminal
+from tests.support.processes.dev_terminal import PATIENCE_S, WITHOUT_SERVERS, DevTerminal
 
 pytestmark = pytest.mark.processes
 

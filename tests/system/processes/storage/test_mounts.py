@@ -140,3 +140,14 @@ def test_a_peer_whose_journal_may_only_be_read_says_so(mesh: LocalMesh) -> None:
     assert "peer-1 stops" in ran.stderr
     assert str(place) in ran.stderr
     assert "Traceback" not in ran.stderr
+
+
+def test_an_embedded_mesh_and_mesh_dev_name_a_full_disk_and_lose_nothing(tmp_path: Path) -> None:
+    (disk := tmp_path / "disk").mkdir()
+    require_mounts(disk)
+    command = python("-m", "tests.system.processes.storage.owners_on_full_disk", str(disk))
+    process = start_on_small_disk(disk, "64m", command)
+    _, err = process.communicate(timeout=10 * PATIENCE_S)
+    assert process.returncode == 0, err
+    assert "because its disk is full" in err
+    assert "Traceback" not in err
