@@ -274,6 +274,7 @@ async def _followed(
     answer.unconfirmed.append(place)
     results = await step
     answer.unconfirmed.remove(place)
+    answer.message = None
     if all(each.verb == "append" for each in writes):  # Otherwise it rewrites earlier messages.
         items = [msgspec.Raw(value.encoded) for each in writes for value in each.values]
         answer.note_appended(answer.name, map(decode_value, items))
@@ -289,10 +290,10 @@ def partial_report(steps: TurnSteps, parts: list[msgspec.Raw]) -> tuple[str, byt
     """Returns the `WorkflowReport.partial` of an attempt that has yielded these parts."""
     answer, item = steps.partial, b""
     assert answer is not None, "its handler has keep_partial"
-    if text := answer.text_in(map(decode_value, parts)):
+    if (text := answer.text_in(map(decode_value, parts))) or answer.message:
         with suppress(Refused):  # The parts may spell a secret that none of them holds.
             value = Value.of(
-                {"role": "assistant", "content": text},
+                answer.message or {"role": "assistant", "content": text},
                 is_sensitive=is_marked(steps.signature.output_schema),
             )
             item = bytes(_storing(steps)("append", value))

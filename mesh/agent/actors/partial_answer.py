@@ -20,14 +20,17 @@ class PartialAnswer:
     Attributes:
         unconfirmed: The places of its changes to that list whose outcome it has not learnt.
         elsewhere: Functions that return the texts which a framework has stored in another place.
-        is_handed_over: A framework has read the list, and deletes it when it stores the items.
+        handed_over: The items that a framework has read. It deletes the list when it stores them.
+        message: The user's message, while that framework has yet to store it. It is kept instead
+            of the text, until the turn changes the list.
     """
 
     def __init__(self, name: str) -> None:
         self.name = name
         self.unconfirmed: list[str] = []
         self.elsewhere: list[Callable[[], Iterable[str]]] = []
-        self.is_handed_over = False
+        self.handed_over: list[Any] | None = None
+        self.message: dict[str, Any] | None = None
         self._appended: list[Any] = []
 
     def note_appended(self, name: str, items: Iterable[Any]) -> None:

@@ -1,11 +1,14 @@
 """Decides what each leg of a run gives to LangGraph, so that the input takes effect only once."""
 
 import dataclasses
+from contextlib import suppress
 from typing import Any
 
+from langchain_core.messages import convert_to_messages
 from langchain_core.runnables import RunnableConfig
 from langgraph.checkpoint.base import CheckpointTuple
 from langgraph.types import Command, Interrupt
+from msgspec.msgpack import encode
 
 from mesh.agent import Refused
 from mesh.agent.actors.memory import partial_answer_of
@@ -14,6 +17,7 @@ from mesh.integrations.langgraph.history.log import Log
 from mesh.integrations.langgraph.patches import is_interrupt_id, read_task_statuses
 from mesh.integrations.langgraph.threads.checkpoints import Checkpoints
 from mesh.integrations.langgraph.threads.thread_reader import Thread
+from mesh.limits import PARTIAL_TEXT_BYTES
 
 ADDRESS = ("checkpoint_id", "checkpoint_map", "checkpoint_ns")
 """The configurable values with which a run starts from an earlier checkpoint."""
@@ -24,6 +28,7 @@ async def stopped_answers() -> list[Any]:
 
     Write ``{"messages": [*await stopped_answers(), text]}``. They are deleted in the step that
     stores this input in the thread, so a turn that ends earlier leaves them for the next one.
+    If the turn is cancelled before that step, its own message is kept with them.
 
     Raises:
         Refused: The running handler has no ``keep_partial=``.
@@ -36,8 +41,24 @@ async def stopped_answers() -> list[Any]:
             '`@threads.handler(keep_partial="stopped")`',
         )
     kept = await ctx.memory.read(answer.name)
-    answer.is_handed_over = bool(kept)
+    answer.handed_over = list(kept)
     return kept
+
+
+def keep_if_stopped(input: Any) -> None:
+    """Has ``keep_partial=`` keep the user's message that follows `stopped_answers` in an input.
+
+    The input must not be in the thread's state yet. `ThreadRun.takes_input` ends this.
+    """
+    answer = partial_answer_of(units.workflow()[0].memory)
+    match input:
+        case {"messages": [*earlier, last]} if answer and earlier == answer.handed_over:
+            # A message that LangGraph would refuse must not fail the later turns too.
+            with suppress(ValueError, TypeError, LookupError, NotImplementedError):
+                (message,) = convert_to_messages([last])
+                item = {"role": "user", **message.model_dump(exclude_defaults=True)}
+                if message.type == "human" and len(encode(item)) <= PARTIAL_TEXT_BYTES:
+                    answer.message = item
 
 
 class Input:
@@ -64,6 +85,8 @@ class Input:
         resumes = self._continues and (self._resume is not None or not self._checkpoint)
         if self._log.thread is not None:
             self._log.take_notes(await self._log.thread.open(self._first_notes, resumes=resumes))
+            if not self._log.has_input:
+                keep_if_stopped(self._value)
 
     def for_leg(self) -> tuple[Any, RunnableConfig]:
         """Returns the input and the config of the next leg."""

@@ -28,7 +28,7 @@ from mesh.integrations.langgraph.history.chunks import Chunks
 from mesh.integrations.langgraph.history.current_node import RUN, Nodes, id_of_node
 from mesh.integrations.langgraph.history.log import LOG, Log
 from mesh.integrations.langgraph.history.skipped_calls import wrap_node_ends
-from mesh.integrations.langgraph.inputs import Input
+from mesh.integrations.langgraph.inputs import Input, keep_if_stopped
 from mesh.integrations.langgraph.nodes.interrupts import INTERRUPTS, Interrupts, wrap_interrupt
 from mesh.integrations.langgraph.nodes.models import wrap_chat_models
 from mesh.integrations.langgraph.nodes.node_changes import contexts_of, wrap_node_runs
@@ -135,6 +135,8 @@ class Run:
             if thread and self._chunks and (answer := partial_answer_of(ctx.memory)):
                 answer.elsewhere.append(self._chunks.finished_texts)
             async with thread.held() if thread else nullcontext():
+                if thread and thread.is_new:
+                    keep_if_stopped(self._input)
                 with (log := Log(self._serde, thread, self._chunks)).current():
                     return await self._run_legs(lane, log)
 

@@ -46,6 +46,8 @@ class ThreadRun:
         self._steps_seen = len(self._step_runner.history.steps)
         self._indexed: set[str] = set()
         self._failures, self._has_gone_on = lane.lane(FAILURE), has_gone_on
+        self.is_new = self._first_lane.following not in self._step_runner.history.steps
+        """Whether no earlier attempt has got as far as opening the thread."""
 
     @asynccontextmanager
     async def held(self) -> AsyncIterator[None]:
@@ -128,10 +130,12 @@ class ThreadRun:
 
     def takes_input(self, checkpoint: str) -> None:
         """Deletes the `stopped_answers` together with a checkpoint whose state has the input."""
-        if (answer := partial_answer_of(self._ctx.memory)) and answer.is_handed_over:
+        if (answer := partial_answer_of(self._ctx.memory)) is None:
+            return
+        if answer.handed_over or answer.message:
             name = self._writer.thread.name("checkpoint", "", checkpoint)
             self._memory.delete_with(name, answer.name)
-            answer.is_handed_over = False
+        answer.handed_over = None
 
     async def to_the_end(self, work: Coroutine[Any, Any, None]) -> None:
         """Finishes a write even if LangGraph cancels it, so that its outcome is known."""

@@ -2,6 +2,7 @@
 
 import pytest
 from langchain_core.language_models import FakeListChatModel
+from langchain_core.messages import HumanMessage
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.types import interrupt
 
@@ -95,7 +96,45 @@ def test_a_kept_answer_reaches_the_thread_once_wherever_the_next_turn_stops(monk
             monkeypatch.setattr(OwnMemory, "write", stalling if text == "first" else write)
         assert len(begun) > writes
         (said,) = mesh.client.call("chat", thread_id="ada", text="third")
-    assert said in (["first", "half", "third"], ["first", "half", "second", "third"])
+    assert said == ["first", "half", "second", "third"]
+
+
+@pytest.mark.parametrize(
+    ("seconds", "form"), [(5, str), (630, str), (630, HumanMessage), (1230, str), (2430, str)]
+)
+def test_a_stopped_turns_message_reaches_the_thread_once(monkeypatch, seconds, form):
+    """The turn is suspended before its first read, in its router, in its node, and twice after."""
+    agent = Agent("bot")
+    threads, values = agent.actor("chat", key="thread_id"), OwnMemory.values
+
+    async def pause(state=None):
+        await current_context().sleep(600)
+
+    async def route(state):
+        await pause()
+        return "pause"
+
+    async def stalling(*given):
+        monkeypatch.setattr(OwnMemory, "values", values)
+        await pause()
+        return await values(*given)
+
+    builder = StateGraph(MessagesState).add_node(pause).add_conditional_edges(START, route)
+    graph = builder.compile(MeshSaver(threads))
+
+    @threads.handler(keep_partial="stopped", busy="interrupt")
+    async def chat(ctx: Context, thread_id: str, text: str):
+        state = await run_graph(graph, {"messages": [*await stopped_answers(), form(text)]})
+        await pause()
+        await pause()
+        yield [f"{each.type}: {each.content}" for each in state["messages"]]
+
+    monkeypatch.setattr(OwnMemory, "values", stalling)
+    with LocalMesh(agents=[agent], peers=1) as mesh:
+        mesh.client.submit("chat", thread_id="ada", text="first")
+        mesh.run(seconds)
+        (said,) = mesh.client.call("chat", thread_id="ada", text="second")
+    assert said == ["human: first", "human: second"]
 
 
 async def idle(state):
