@@ -19,6 +19,7 @@ from mesh.agent.context.yielded_parts import parts_in
 from mesh.agent.functions import name_of_function, noted_value
 from mesh.agent.outcome import NoRetry
 from mesh.agent.records.step_records import DONE, Noted
+from mesh.agent.signatures.annotations import wraps
 from mesh.agent.signatures.outputs import WriteOutput
 from mesh.agent.signatures.signature import returned_by
 from mesh.agent.workflow.scheduler import Wait
@@ -83,7 +84,7 @@ class _Collector:
         self.emit: Emit | None = None
         self.is_left = False
 
-        @functools.wraps(inner)
+        @wraps(inner)
         async def collect(*args: Any, **kwargs: Any) -> Any:
             self.parts = parts = StepParts(self.output.write)
             async with aclosing(generate(*args, **kwargs)) as generator:

@@ -1,6 +1,5 @@
 """Actors as agent authors declare them: a type, the input that is its key, and its handlers."""
 
-import functools
 import json
 import re
 from collections.abc import Callable
@@ -10,6 +9,7 @@ from typing import Any, TypeVar, get_args, overload
 from mesh.agent.actors.memory import checked_name
 from mesh.agent.actors.turn import ActorTerms, Busy
 from mesh.agent.context.steps import begin_turn
+from mesh.agent.signatures.annotations import wraps
 from mesh.agent.signatures.signature import Signature
 from mesh.local.errors import Refused
 from mesh.local.options import typed
@@ -140,15 +140,12 @@ def as_turn(
 ) -> Callable[..., Any]:
     """Returns a handler that gives its context the actor, and then runs `function`."""
 
-    @functools.wraps(function)
+    @wraps(function)
     async def turn(*context: Any, **inputs: Any) -> Any:
         if context:
             begin_turn(context[0], terms, signature())
         return await function(*context, **inputs)
 
-    # Since Python 3.14, `wraps` loses annotations that were assigned to a function.
-    if getattr(function, "__annotate__", True) is None:
-        turn.__annotations__ = function.__annotations__
     return turn
 
 

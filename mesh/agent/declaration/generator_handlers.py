@@ -1,6 +1,5 @@
 """Handlers that yield: each part goes to readers at once, and their list is the result."""
 
-import functools
 import inspect
 from collections.abc import Callable
 from contextlib import aclosing, closing
@@ -10,6 +9,7 @@ from mesh.agent.context.yielded_parts import parts_in
 from mesh.agent.current import current_context
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.outcome import NoRetry
+from mesh.agent.signatures.annotations import wraps
 from mesh.agent.signatures.signature import InvalidOutput, Signature
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import INPUT_LIMIT
@@ -46,7 +46,7 @@ def collecting(
         return parts.values
 
     is_async = inspect.isasyncgenfunction(function)
-    return functools.wraps(function)(collect_async if is_async else collect)
+    return wraps(function)(collect_async if is_async else collect)
 
 
 class _Parts:

@@ -1,6 +1,5 @@
 """Checks a quote handler against its skill, and says how its inputs and answers are converted."""
 
-import inspect
 import json
 from collections.abc import Callable
 from typing import Any
@@ -9,6 +8,7 @@ import msgspec
 
 from mesh.agent.context.context import Context
 from mesh.agent.declaration.pricing import Bid, Offer, price_of
+from mesh.agent.signatures.annotations import parameters_of
 from mesh.agent.signatures.signature import (
     InvalidOutput,
     Signature,
@@ -29,7 +29,7 @@ def inputs_named_by(handler: Callable[..., Any], skill: str, schema: str) -> lis
     Raises:
         TypeError: The skill, whose input schema is given, cannot fill one of its parameters.
     """
-    parameters = list(inspect.signature(handler).parameters.values())
+    parameters = parameters_of(handler)
     del parameters[: takes_context(handler, Context)]
     known = json.loads(schema)
     inputs = known.get("properties", {})

@@ -4,13 +4,16 @@ Since Python 3.14 they are evaluated when they are read, so they may name what o
 imports. Such a name is treated as if it were in quotes.
 """
 
+import functools
 import inspect
 import sys
 import typing
 from collections.abc import Callable
 from importlib import import_module
 from types import SimpleNamespace
-from typing import Any
+from typing import Any, TypeVar
+
+F = TypeVar("F", bound=Callable[..., Any])
 
 _LAZY: dict[str, Any] = {}
 if sys.version_info >= (3, 14):
@@ -20,6 +23,21 @@ if sys.version_info >= (3, 14):
 def annotations_of(function: Callable[..., Any]) -> dict[str, Any]:
     """The annotations as they were written."""
     return inspect.get_annotations(function, **_LAZY)
+
+
+def wraps(function: Callable[..., Any]) -> Callable[[F], F]:
+    """Like `functools.wraps`, which since 3.14 loses annotations that were assigned or changed."""
+
+    def annotate(format: int) -> dict[str, Any]:
+        return inspect.get_annotations(function, **(_LAZY | {"format": format}))
+
+    def decorate(wrapper: F) -> F:
+        updated: Any = functools.update_wrapper(wrapper, function)
+        if _LAZY:
+            updated.__annotate__ = annotate
+        return wrapper
+
+    return decorate
 
 
 def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:
