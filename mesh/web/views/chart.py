@@ -5,6 +5,7 @@ from typing import Any
 
 from nicegui import ui
 
+from mesh.local.values.step_summaries import MODEL
 from mesh.telemetry.operations import dollars
 from mesh.web.timeline import FAILED, GROUP, WAITING, WORKING, Axis, Lane
 from mesh.web.widgets import Row, Rows, Table, asset, badge, box, button, card, text, tone_of
@@ -128,6 +129,8 @@ class Chart:
             said = {"kind": each.kind, "title": title, "text": each.peer}
             bars.append(_bar(axis, each.begin, each.end) | said)
         spent = (counted(lane.tokens, "token") if lane.tokens else "", dollars(lane.usd))
+        if lane.kind == MODEL and lane.state == "cancelled" and not lane.usd:
+            spent = (spent[0], "stopped, cost unknown")
         return {
             "kind": lane.kind, "spent": " · ".join(filter(None, spent)) if lane.kind else "",
             "key": lane.key, "name": lane.name, "depth": depth, "state": lane.state,

@@ -1,6 +1,7 @@
 """One task of a run: its input, output and attempts, and the buttons that steer it."""
 
 import asyncio
+import re
 import secrets
 from collections.abc import Iterator
 from typing import Any
@@ -33,9 +34,12 @@ from mesh.web.widgets import (
     trace_url,
 )
 from mesh.web.wording import duration, error_of, line, whole
+from protocols.tasks.lifecycle.redrive_plan import ADVICE
 
 NO_INPUT = "The input is not stored, or is too large to show."
 ENDS = {"away": "suspended", "anew": "continued as new", "parked": "waiting"}
+RUN_AGAIN = "use “Run again…”, which starts a new run and repeats all its steps"
+NAMED_TASK = re.compile(r"\b(?:task|turn) ([a-z2-7]{16,})\b")
 MESSAGE = {
     "properties": {
         "name": {"type": "string", "description": "The name that the workflow gives ctx.receive."},
@@ -52,6 +56,7 @@ class Steering:
         self._viewer = viewer
         self._shown: tuple[str, float | None, str] = ("", None, "")
         self._task = ""
+        self._objection = ""
         self._awaited = ""
         """The name of a message that the task waits for."""
         effect = f"This stops the {noun} on whichever peer it runs, and cancels its child tasks."
@@ -59,6 +64,7 @@ class Steering:
             self._redrive = button("Redrive", self._ask_for_redrive, "primary steady")
             self._send = button("Send a message…", self._ask_for_message, "steady")
             self._again = button("Run again…", lambda: viewer.act(self._ask_for_inputs), "steady")
+            self._obstacle = text("Open the blocking task", "button", "a")
             self._cancel = button(
                 "Cancel…",
                 lambda: confirm(viewer, f"Cancel this {noun}", effect, self._cancelled),
@@ -71,15 +77,25 @@ class Steering:
         self._task = task["task"]
         offers = self._viewer.offers
         objection = offers.against_redrive(task)
+        self._again.visible = offers.run_again(task)
         if self._shown != (shown := (task["task"], task["settled"], objection)):
             self._shown = shown
-            self.refusal.text = objection and f"The task cannot be redriven: {objection}"
+            self._explain(objection)
         self._cancel.visible = offers.cancel(task)
-        self._redrive.visible = offers.redrive(task)
-        self._again.visible = offers.run_again(task)
+        self._redrive.visible = offers.redrive(task) and ADVICE not in self._objection
         self._send.visible = offers.send(task)
         waits = (it for it in task["journal"] if (it["kind"], it["state"]) == ("receive", "open"))
         self._awaited = next((step["label"] for step in waits), "")
+
+    def _explain(self, objection: str) -> None:
+        """Says why there is no redrive, and leads to the child or the fork that is the reason."""
+        self._objection, named = objection, NAMED_TASK.findall(objection)
+        said = objection.replace(ADVICE, RUN_AGAIN) if self._again.visible else objection
+        self.refusal.text = said and f"The task cannot be redriven: {said}"
+        self._redrive.visible &= ADVICE not in objection
+        self._obstacle.visible = bool(named)
+        if named:
+            self._obstacle.props["href"] = run_url(named[-1])
 
     def _ask_for_message(self) -> None:
         # With one key for the dialog, a second try after a timeout does not deliver it twice.
@@ -104,14 +120,15 @@ class Steering:
 
     async def _ask_for_redrive(self) -> None:
         """A refusal's reason stays on the page, because it takes a while to read."""
-        self.refusal.text = ""
+        self._explain("")
         await self._viewer.act(self._redriven, self.refusal.set_text)
 
     async def _redriven(self) -> str:
         told = await (await self._viewer.client()).redrive(self._task)
         if not told["redriven"]:
             why = told["refused"][0]["reason"] if told["refused"] else "no peer has answered"
-            raise ValueError(f"The task cannot be redriven: {why}")
+            self._explain(why)
+            return ""
         return "The task is running again"
 
     async def _ask_for_inputs(self) -> str:

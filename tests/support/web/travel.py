@@ -47,3 +47,14 @@ async def visa(ctx: Context, country: str) -> str:
 @agent.workflow(strict=True, retries=0)
 async def enter(ctx: Context, country: str) -> str:
     return await ctx.call("visa", country=country)
+
+
+@agent.workflow(strict=True, retries=0)
+async def sold_out(ctx: Context) -> str:
+    ctx.compensate(book, await ctx.step(book, "seat"))
+    raise NoRetry("no seats")
+
+
+@agent.workflow(strict=True, retries=0)
+async def holiday(ctx: Context) -> str:
+    return await ctx.call("sold_out")

@@ -4,8 +4,8 @@ import pytest
 from playwright.sync_api import expect
 
 from tests.support.frameworks import forecasters
-from tests.support.frameworks.scripted_model import Reply, ScriptedModel
-from tests.support.processes.rig import local_mesh
+from tests.support.frameworks.scripted_model import Hold, Reply, ScriptedModel
+from tests.support.processes.rig import local_mesh, until
 from tests.support.web.chromium import group, press, rows, visit
 
 MARKUP = "<img src=x onerror=hit=1>{{hit=2}} ![x](/x.png)"
@@ -46,3 +46,14 @@ def test_a_graphs_requests_and_tools_are_read_as_text(page, client):
     expect(rows(page, LANES, "checkpoint").first).to_be_visible()
     press(page, "adviser")
     expect(rows(page, LANES, "gpt-4o")).to_have_count(0)
+
+
+def test_a_stopped_request_does_not_look_free(page, client):
+    with ScriptedModel([Reply("Take a", pause=(pause := Hold(None)))]) as model:
+        inputs = {"framework": "langgraph", "url": model.url, "question": "?", "is_streamed": True}
+        run = client.submit("advise", **inputs)
+        until(lambda: model.requests, "the request")
+        client.cancel(run.id)
+        visit(page, f"/runs/{run.id}")
+        expect(rows(page, LANES, "gpt-4o")).to_contain_text("stopped, cost unknown")
+        pause.release()

@@ -69,3 +69,15 @@ def test_a_cancelled_run_can_be_redriven_only_while_undo_steps_are_left(page, cl
         visit(page, f"/runs/{run.id}")
         expect(group(page, "About the run")).to_contain_text("cancelled")
         expect(page.get_by_role("button", name="Redrive")).to_have_count(buttons)
+
+
+def test_a_redrive_that_a_child_prevents_leads_to_that_child_and_to_a_new_run(page, client):
+    run = client.submit("holiday")
+    run.outcome(60)
+    visit(page, f"/runs/{run.id}")
+    press(page, "Redrive")
+    expect(page.locator(".notice.bad:visible", has_text="use “Run again…”")).to_be_visible()
+    expect(page.get_by_role("button", name="Redrive")).to_have_count(0)
+    expect(page.get_by_role("button", name="Run again…")).to_be_visible()
+    page.get_by_role("link", name="Open the blocking task").click()
+    expect(group(page, "About the task")).to_contain_text("sold_out")
