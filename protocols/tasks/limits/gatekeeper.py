@@ -21,14 +21,13 @@ from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.limits.budgets import Budgets
 from protocols.tasks.limits.cache import Cache, Cached
 from protocols.tasks.limits.permits import Permits
-from protocols.tasks.limits.rates import Rates
+from protocols.tasks.limits.rates import Rates, needs_turn
 from protocols.tasks.limits.scopes import terms_now
 from protocols.tasks.limits.settlements import UncommittedSettlements
 from protocols.tasks.messages import DONE, PermitsWanted, SwapAnswer
 from protocols.tasks.parameters import CLOCK_LOOK_NS, NEVER
 from protocols.tasks.parts import Part
 from protocols.tasks.pause_table import SKILL
-from protocols.tasks.placement.exclusive import is_between_steps
 from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.placement.pause import WAITS_FOR
 from protocols.tasks.placement.pools import Pools
@@ -281,8 +280,7 @@ class Gatekeeper(Part):
                 if task.account.permit is None:
                     return True  # Only the queue notices a new host, or asks for workers.
         terms = terms_now(task, self._catalogue) if bounds.skill.is_scoped else bounds.skill
-        # A workflow that resumes after a suspension has already had its turn.
-        rate = None if is_between_steps(task) or not bounds.skill.rate else terms.rate
+        rate = terms.rate if bounds.skill.rate and needs_turn(task) else None
         return (
             (not bounds.skill.concurrency or self._permits.admits(task))
             and not (rate and terms.per and self._rates.diverts(task, rate))

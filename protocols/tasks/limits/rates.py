@@ -5,7 +5,7 @@ which it fits, after all turns that were booked before it. A leader books only a
 window at a time and serves its submitters round-robin, so one backlog does not block everyone else.
 It applies priorities as the queue does, and books nothing while another leader has a `Claim` for
 more urgent tasks.
-A turn that is not used in time is given back and booked again. A task keeps its turn for that time
+A turn that is not used in time is given back and booked again. A task keeps its turn for a moment
 if a worker returns its attempt without starting it.
 
 Invariants:
@@ -25,6 +25,7 @@ from protocols.machine import MILLISECOND_NS
 from protocols.signals import AGEING
 from protocols.tasks.bounds import Amount, Rate, TurnWanted
 from protocols.tasks.limits.scopes import scope_in_words, scope_of
+from protocols.tasks.messages import AWAY
 from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.routing.registers import Register, Registers, decoded
@@ -87,6 +88,12 @@ def has_passed(key: str, value: bytes, time_ms: int) -> bool:
     window = key.rpartition("/")[2]
     span_ms = FRESH_MS + (int(window) if window.isascii() and window.isdigit() else 0)
     return all(at_ms + span_ms <= time_ms for at_ms, _ in _decode(value)[0])
+
+
+def needs_turn(task: Task) -> bool:
+    """Return whether a task's next attempt counts. A workflow that resumes has had its turn."""
+    begun = (each.status for each in reversed(task.history) if each.status != REFUSED)
+    return next(begun, None) != AWAY
 
 
 def book(entries: Entries, rate: Rate, amount: int, time_ms: int) -> int:
@@ -157,10 +164,14 @@ class _Turn(msgspec.Struct, eq=False):
         """How long the turn may be used. From the second miss on, this doubles with each miss."""
         return min(FRESH_MS << max(0, self.misses - 1), SLOWEST_MS) * MILLISECOND_NS
 
+    @property
+    def margin_ms(self) -> int:
+        """How much longer than its window it counts."""
+        return span_of(self.rate) - self.rate.window_ms
+
     def is_late(self, now: int) -> bool:
         """Return whether its entry in the window has to be moved if it is used now."""
-        grace_ms = (span_of(self.rate) - self.rate.window_ms) // 2
-        return self.line.time_at(now) > self.at_ms + grace_ms
+        return self.line.time_at(now) > self.at_ms + self.margin_ms // 2
 
 
 class _Line(Register):
@@ -302,7 +313,7 @@ class Rates:
     def admits(self, task: Task, rate: Rate, now: int) -> bool:
         """Return whether a task at the gate has its turn. If not, it is touched when it does."""
         if self._is_returned(task, rate):
-            self._restore(self._used.pop(task))
+            self._restore(self._used.pop(task), now)
         turn = self._turns.get(task)
         if turn is None or turn.queued_with != turn.priority:
             self.withdraw(task)
@@ -330,10 +341,16 @@ class Rates:
         never_began = any(last.status == REFUSED and last.is_over for last in task.history[-1:])
         return never_began and turn.line is self._line_of(task, rate)
 
-    def _restore(self, turn: _Turn) -> None:
-        turn.attempts = turn.task.attempts
+    def _restore(self, used: _Turn, now: int) -> None:
+        """Give a task its turn again. It expires within its margin, as the next may be booked."""
+        left_ms = used.at_ms + used.margin_ms - used.line.time_at(now)
+        task, ends = used.task, min(used.ends, now + left_ms * MILLISECOND_NS)
+        # The old expiry is still in the heap, and must not apply to this turn.
+        turn = msgspec.structs.replace(used, attempts=task.attempts, ends=ends)
         turn.line.booked[turn] = None
-        self._turns[turn.task], self._gate.turn_ends[turn.task] = turn, turn.ends
+        self._turns[task], self._gate.turn_ends[task] = turn, ends
+        if ends >= now:
+            self._look_at(ends + 1, turn)
 
     def diverts(self, task: Task, rate: Rate) -> bool:
         """Put a task behind the others with its value of `per`. Return whether it waits on disk."""

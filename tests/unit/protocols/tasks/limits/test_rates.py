@@ -91,6 +91,33 @@ def test_an_attempt_that_comes_back_unstarted_keeps_its_turn(per, monkeypatch):
         second.cancel()
 
 
+def test_a_kept_turn_is_not_used_within_a_window_of_the_next_one(monkeypatch):
+    reasons = ["busy", "", ""]
+    monkeypatch.setattr(worker, "reason_against", lambda *_: reasons.pop() if reasons else "")
+    monkeypatch.setattr(store_driver, "STALLS", 0)
+    with LocalMesh(peers=2, agents=agent, seed=1) as mesh:
+        mesh.delay(0.08)
+        list(mesh.connect("peer-1").options(to="peer-2").map(ping, [{}] * 5))
+        assert not reasons
+        assert busiest(begun(mesh)[1:], 1) == 1
+
+
+def test_a_workflow_whose_resumption_comes_back_unstarted_needs_no_second_turn(monkeypatch):
+    hourly = Agent("hourly")
+
+    @hourly.workflow(rate="1/h")
+    async def report(ctx: Context) -> None:
+        await ctx.sleep(30)
+
+    reasons = ["busy", ""]
+    monkeypatch.setattr(worker, "reason_against", lambda *_: reasons.pop() if reasons else "")
+    with LocalMesh(peers=1, agents=hourly, seed=1) as mesh:
+        handle = mesh.client.submit(report)
+        mesh.run(40)
+        assert not reasons
+        assert mesh.client.task(handle.id)["state"] == "done"
+
+
 @pytest.mark.parametrize("home", ["peer-1", "peer-2"])
 def test_a_backlog_keeps_nobody_else_waiting(mesh, home):
     backlog = [mesh.client.submit(fetch) for _ in range(60)]
