@@ -457,11 +457,14 @@ class LeastLoadedPool(Pool):
         self.again_at = NEVER
         if not len(self.queue):
             return
-        room = self._rooms(now)
         chosen: dict[Slots, list[Task]] = {}
+        room, priority = self._rooms(chosen, now), self.queue.priority
         aside: list[Task] = []
         is_saturated = self.is_saturated
         while room and len(aside) < TAIL_LOOK_LIMIT:
+            if self.queue.priority != priority:  # Some of the room was only for the urgent tasks.
+                room, priority = self._rooms(chosen, now), self.queue.priority
+                continue
             task = self.queue.pop(is_saturated)
             if task is None:
                 break
@@ -479,12 +482,12 @@ class LeastLoadedPool(Pool):
             self.queue.put_back(aside)
         yield from chosen.items()
 
-    def _rooms(self, now: int) -> dict[Slots, int]:
+    def _rooms(self, chosen: dict[Slots, list[Task]], now: int) -> dict[Slots, int]:
         """Return how many more tasks each healthy host may be given."""
         rooms: dict[Slots, int] = {}
         for peer in self._catalogue.able(self.skill, self.version, self.requires):
             slots = self.slots.get(("", peer)) or self.hold("", peer, DIRECT_SLOTS, 0)
-            room = min(self._room(slots, now), BATCH_LIMIT)
+            room = min(self._room(slots, now), BATCH_LIMIT) - len(chosen.get(slots, ()))
             if room > 0:
                 rooms[slots] = room
         return rooms

@@ -51,6 +51,19 @@ def test_tasks_are_spread_over_the_hosts_without_an_auction() -> None:
     assert not made["a"].seen(SlotsWanted)
 
 
+def test_the_room_for_urgent_tasks_is_not_used_up_by_others() -> None:
+    made = mesh("b", "c", "d")
+    for name in "bcd":
+        made[name].run = hanging
+    made["a"].submit(*[LEAST] * 60)
+    made.run(10 * MILLISECOND_NS)
+    for _ in range(8):
+        made["a"].submit(spec(strategy="least_loaded", priority=1))
+        made.run(10 * MILLISECOND_NS)
+    views = map(made["a"].view, made["a"].accepted)
+    assert Counter(view.priority for view in views if view.history) == {0: 3 * DIRECT_SLOTS, 1: 8}
+
+
 def test_of_two_peers_the_one_with_less_to_do_takes_the_task() -> None:
     made = mesh("b", "c")
     loaded(made, b=500, c=20)
