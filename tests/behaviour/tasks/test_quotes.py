@@ -96,6 +96,21 @@ def test_a_task_that_nobody_wants_is_a_dead_letter_and_a_redrive_asks_again():
         assert mesh.connect().handle(handle.id).result() == "db"
 
 
+@pytest.mark.parametrize("kind", ["NoBidder", "QueueTimeout", "TooManyHops"])
+def test_the_name_of_a_handlers_own_error_is_not_taken_for_the_reason_of_a_dead_letter(kind):
+    agent = Agent("shop")
+
+    @agent.skill(retries=1)
+    async def sell() -> None:
+        raise type(kind, (Exception,), {})
+
+    with LocalMesh(peers=1, agents=agent, seed=1) as mesh:
+        handle = mesh.client.submit(sell)
+        with pytest.raises(TaskFailed, match=kind):
+            handle.result()
+        assert mesh.client.task(handle.id)["reason"] == "retries"
+
+
 def test_a_task_waits_for_a_host_that_is_away_and_holds_up_no_other():
     asked = Counter()
     with mesh_of(doctor("db", only("db")), doctor("net", only("net"), asked=asked)) as mesh:

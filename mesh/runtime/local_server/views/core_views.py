@@ -557,13 +557,9 @@ def _reason(view: TaskView) -> str:
     """Why a dead letter is one, in a word."""
     if view.error_kind == "InvalidInput" and not view.attempts:
         return "invalid"
-    reasons = {
-        "PoisonTask": "poison",
-        "PeerGone": "peer-gone",
-        "NoBidder": "no-bidder",
-        "TooManyHops": "hops",
-        "QueueTimeout": "queue-timeout",
-    }
+    reasons = {"PoisonTask": "poison", "PeerGone": "peer-gone"}
+    if not view.producer:  # Otherwise an attempt has ended it, with an error of any name.
+        reasons |= {"NoBidder": "no-bidder", "TooManyHops": "hops", "QueueTimeout": "queue-timeout"}
     return reasons.get(view.error_kind, "retries")
 
 
