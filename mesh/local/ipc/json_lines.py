@@ -3,7 +3,7 @@
 The first byte that a connection sends decides: a length begins with 0, 1 or 2, a JSON
 object with a brace. From then on each message is one line, both ways. Fields and
 meanings are the same; encoded values are plain JSON (see `json_values` for NaN and infinity),
-and a skill's schemas may be JSON objects instead of text.
+bytes are base64 text, and the schemas of skills and questions may be JSON objects.
 """
 
 import re
@@ -30,6 +30,20 @@ _request_of = re.compile(
     rb'\s*+"request"\s*+:\s*+([0-9]{1,18})\s*+[,}]'
 ).match
 """Finds the number of a request that comes before what is nested in its message."""
+
+_EACH = "*"
+_Path = tuple[str | int, ...]
+_BYTES: dict[str, list[_Path]] = {
+    "submit": [("spans", _EACH)],
+    "bring": [("seen",)],
+    "ended": [("ends", _EACH, "workflow", "deferred"), ("ends", _EACH, "workflow", "partial", 1)],
+}
+"""Where messages hold bytes. Each verb of `ask` converts its own arguments."""
+_BYTES_OF_STEPS: dict[str, list[_Path]] = {
+    "ask": [("body", 2)],
+    "note": [("body", 5, 0), ("body", 5, 1, _EACH)],
+}
+"""Where `keep` holds bytes: in a question's schema, and in a note's annotation."""
 
 _Fault = (msgspec.MsgspecError, RecursionError, ValueError, TypeError, OverflowError)
 
@@ -91,25 +105,69 @@ class LineReader:
     def _message(self, line: bytes) -> FromLocal | Refused:
         if len(line) > MESSAGE_LIMIT:
             raise ProtocolError(f"a line is over the limit of {MESSAGE_LIMIT} bytes")
+        message = None
         try:
             message = _decode_json(line)
-            if isinstance(message, dict) and message.get("type") == "register":
-                _schemas_as_text(message)
+            _schemas_as_text(message)
+            for path in _paths_of_bytes(message):
+                _with_bytes(message, path, "$")
             decoded: FromLocal = self._decoder.decode(_encode(message))
         except (RecursionError, msgspec.ValidationError) as error:
-            request = _request_of(line.lstrip())
             why = TOO_DEEP if isinstance(error, RecursionError) else str(error)
-            return refusal_of(int(request[1]) if request is not None else 0, why)
+            return refusal_of(_request_number(message, line), why)
         except _Fault as error:
             raise ProtocolError(f"not a message of the local protocol: {error}") from None
         return decoded
 
 
-def _schemas_as_text(message: dict[str, Any]) -> None:
-    for skill in message.get("skills") or ():
-        for field in ("input_schema", "output_schema"):
-            if isinstance(skill, dict) and isinstance(skill.get(field), dict | bool):
-                skill[field] = _encode_json(skill[field]).decode()
+def _request_number(message: Any, line: bytes) -> int:
+    """Return the number of a request that cannot be used, or 0 if it has none."""
+    if isinstance(message, dict) and type(number := message.get("request")) is int:
+        return max(0, number)
+    found = _request_of(line.lstrip())
+    return 0 if found is None else int(found[1])
+
+
+def _schemas_as_text(message: Any) -> None:
+    match message:
+        case {"type": "register", "skills": list(skills)}:
+            for skill in skills:
+                for field in ("input_schema", "output_schema"):
+                    if isinstance(skill, dict) and isinstance(skill.get(field), dict | bool):
+                        skill[field] = _encode_json(skill[field]).decode()
+        case {"type": "keep", "kind": "ask", "body": [_, _, dict() | bool() as schema, *_]}:
+            message["body"][2] = _encode_json(schema)
+
+
+def _paths_of_bytes(message: Any) -> list[_Path]:
+    match message:
+        case {"type": "keep", "kind": str(kind)}:
+            return _BYTES_OF_STEPS.get(kind, [])
+        case {"type": str(name)}:
+            return _BYTES.get(name, [])
+    return []
+
+
+def _with_bytes(value: Any, path: _Path, where: str) -> Any:
+    """Decode the base64 text at a path, in place. Any other shape is left for its reader to refuse.
+
+    Raises:
+        ValidationError: The text is not base64.
+    """
+    if not path:
+        try:
+            return msgspec.convert(value, bytes) if isinstance(value, str) else value
+        except msgspec.ValidationError:
+            raise msgspec.ValidationError(f"`{where}` holds bytes: write them in base64") from None
+    key, rest = path[0], path[1:]
+    if key == _EACH:
+        for at, each in enumerate(value if isinstance(value, list) else ()):
+            value[at] = _with_bytes(each, rest, f"{where}[{at}]")
+    elif isinstance(value, list) and isinstance(key, int) and key < len(value):
+        value[key] = _with_bytes(value[key], rest, f"{where}[{key}]")
+    elif isinstance(value, dict) and key in value:
+        value[key] = _with_bytes(value[key], rest, f"{where}.{key}")
+    return value
 
 
 def _plain(value: Any) -> Any:

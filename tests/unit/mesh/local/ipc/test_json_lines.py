@@ -4,16 +4,18 @@ import json
 import socket
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import msgspec
 import pytest
+from msgspec import inspect
 
 from mesh.client import Client
 from mesh.local.ipc import json_lines
 from mesh.local.ipc.codec import ProtocolError
 from mesh.local.ipc.json_lines import LineReader, pack_line
-from mesh.local.messages import Answer, LocalJob, Register, Run, Submit
+from mesh.local.messages import Answer, FromLocal, LocalJob, Register, Run, Submit
+from protocols.tasks.messages import Noted, Question
 from tests.support.clients.fake_peer import FakePeer, running_peer, until
 from tests.support.clients.raw_client import NO_VALUES
 
@@ -189,6 +191,74 @@ def test_schemas_may_be_text_as_in_the_other_encoding() -> None:
     assert isinstance(message, Register)
     (declared,) = message.skills
     assert (declared.input_schema, declared.output_schema) == ('{"type":"object"}', "true")
+
+
+KEEP = {"type": "keep", "request": 1, "task": "t", "attempt": 1, "place": "0", "label": ""}
+
+
+def read(message: dict[str, Any]) -> Any:
+    (heard,) = LineReader().feed(json.dumps(message).encode() + b"\n")
+    return heard
+
+
+def filled(kind: inspect.Type) -> Any:
+    """Return a value with all its fields set. Its texts and values could be taken for base64."""
+    match kind:
+        case inspect.StructType():
+            return kind.cls(**{each.name: filled(each.type) for each in kind.fields})
+        case inspect.UnionType():
+            return filled(kind.types[0])
+        case inspect.ListType():
+            return [filled(kind.item_type)] * (kind.min_length or 1)
+        case inspect.VarTupleType():
+            return (filled(kind.item_type),) * (kind.min_length or 1)
+        case inspect.TupleType():
+            return tuple(map(filled, kind.item_types))
+        case inspect.DictType():
+            return {filled(kind.key_type): filled(kind.value_type)}
+    return {
+        inspect.BytesType: b"\xff\x00",
+        inspect.RawType: msgspec.Raw(b"\xa4text"),
+        inspect.StrType: "text",
+        inspect.BoolType: True,
+        inspect.FloatType: 0.5,
+        inspect.IntType: 1,
+    }[type(kind)]
+
+
+def as_json(value: Any) -> Any:
+    return msgspec.to_builtins(msgspec.msgpack.decode(msgspec.msgpack.encode(value)))
+
+
+@pytest.mark.parametrize("kind", get_args(FromLocal))
+def test_every_field_can_be_sent_with_its_bytes_in_base64(kind: type) -> None:
+    message = filled(inspect.type_info(kind))
+    assert read(as_json(message)) == message
+
+
+@pytest.mark.parametrize(("name", "kind"), [("ask", Question), ("note", Noted)])
+def test_the_body_of_a_step_can_be_sent_with_its_bytes_in_base64(name: str, kind: type) -> None:
+    body = filled(inspect.type_info(kind))
+    keep = read(KEEP | {"kind": name, "body": as_json(body)})
+    assert msgspec.msgpack.decode(keep.body, type=kind) == body
+
+
+@pytest.mark.parametrize("schema", [{"type": "integer"}, True])
+def test_the_schema_of_a_question_may_be_inline_rather_than_base64(schema: Any) -> None:
+    keep = read(KEEP | {"kind": "ask", "body": ["How many?", [], schema]})
+    assert json.loads(msgspec.msgpack.decode(keep.body, type=Question).schema) == schema
+
+
+@pytest.mark.parametrize("body", [None, "text", ["Why?"], {"2": "text"}, [0, 0, 0, 0, 0, "text"]])
+@pytest.mark.parametrize("kind", ["ask", "note"])
+def test_a_body_of_another_shape_is_passed_on_unchanged(kind: str, body: Any) -> None:
+    assert msgspec.msgpack.decode(read(KEEP | {"kind": kind, "body": body}).body) == body
+
+
+def test_text_that_is_not_base64_refuses_only_its_request() -> None:
+    refusal = read({"type": "submit", "skill": "s", "inputs": [{}], "spans": ["?"], "request": 7})
+    assert (refusal.request, refusal.kind) == (7, "InvalidInput")
+    assert "`$.spans[0]` holds bytes" in refusal.message
 
 
 def test_numbers_that_json_cannot_say_are_told_as_text() -> None:
