@@ -108,7 +108,7 @@ def _with_own_dictionary(made: object) -> object:
 
     Once anything has read an object's ``__dict__``, CPython keeps its attributes in a dictionary
     that shares its keys with the class (PEP 412). The interpreter has no fast path for those, so
-    one image would slow the peer down by a tenth for good. It has one for an ordinary dictionary.
+    one image would slow the peer down for good. It has one for an ordinary dictionary.
     """
     object.__setattr__(made, "__dict__", dict(vars(made).items()))
     return made.__reduce_ex__(PICKLE_PROTOCOL)
