@@ -5,14 +5,15 @@ which it fits, after all turns that were booked before it. A leader books only a
 window at a time and serves its submitters round-robin, so one backlog does not block everyone else.
 It applies priorities as the queue does, and books nothing while another leader has a `Claim` for
 more urgent tasks.
-A turn that is not used in time is given back and booked again. A task keeps its turn for a moment
-if a worker returns its attempt without starting it.
+A turn is booked again if it is not used in time, or if a worker returns its attempt unstarted. It
+keeps its place before later turns, unless one of those counts on its expiry.
 
 Invariants:
     within-rate: the turns in any window add up to no more than the rate.
 """
 
 import heapq
+from bisect import insort
 from collections import deque
 from collections.abc import Hashable
 from typing import Annotated, NamedTuple
@@ -30,7 +31,7 @@ from protocols.tasks.parameters import NEVER, REQUESTS_LIMIT
 from protocols.tasks.placement.gate import Gate, Request
 from protocols.tasks.routing.registers import Register, Registers, decoded
 from protocols.tasks.state.steps import busy
-from protocols.tasks.state.task import REFUSED, Task
+from protocols.tasks.state.task import REFUSED, Task, UsedTurn
 from protocols.versions import ActiveVersion
 from protocols.wire import encode
 
@@ -96,6 +97,14 @@ def needs_turn(task: Task) -> bool:
     return next(begun, None) != AWAY
 
 
+def _returned_turn(task: Task, key: str) -> UsedTurn | None:
+    """Return the turn in a register that a task's last attempt had, if that never began."""
+    last = task.history[-1] if task.history else None
+    if last is None or last.status != REFUSED or not last.is_over:
+        return None
+    return last.rate_turn if last.rate_turn and last.rate_turn.key == key else None
+
+
 def book(entries: Entries, rate: Rate, amount: int, time_ms: int) -> int:
     """Add a turn, and return its time."""
     assert amount <= rate.most, "within-rate: it never fits"
@@ -111,6 +120,19 @@ def book(entries: Entries, rate: Rate, amount: int, time_ms: int) -> int:
     entries.append((at, amount))
     _merge(entries)
     return at
+
+
+def rebook(entries: Entries, rate: Rate, amount: int, at_ms: int, time_ms: int) -> int:
+    """Replace an unused turn that has not expired yet, and return its new time.
+
+    If it shares a window with all later turns, it fits anywhere among them.
+    """
+    unbook(entries, at_ms, amount)
+    if not (entries and at_ms <= time_ms < entries[-1][0] < at_ms + span_of(rate)):
+        return book(entries, rate, amount, time_ms)
+    insort(entries, (time_ms, amount))
+    _merge(entries)
+    return time_ms
 
 
 def _merge(entries: Entries) -> None:
@@ -144,8 +166,6 @@ class _Turn(msgspec.Struct, eq=False):
     """It expired while its task had no bid, so the next ones of its lane went on to their lots."""
     queued_with: int = 0
     """The priority that it had when it joined its lane."""
-    ends: int = 0
-    """When it expires, once it has been granted to a task."""
 
     @property
     def lane(self) -> Hashable:
@@ -173,6 +193,14 @@ class _Turn(msgspec.Struct, eq=False):
         """Return whether its entry in the window has to be moved if it is used now."""
         return self.line.time_at(now) > self.at_ms + self.margin_ms // 2
 
+    def used(self, now: int) -> UsedTurn:
+        """Describe it for an attempt that is sent now. It stays good only within its margin."""
+        time_ms = self.line.time_at(now)
+        if self.is_late(now):
+            return UsedTurn(self.line.key, time_ms, 0)
+        left_ms = self.at_ms + self.margin_ms - time_ms
+        return UsedTurn(self.line.key, self.at_ms, now + left_ms * MILLISECOND_NS)
+
 
 class _Line(Register):
     """The register of one rate limit, with the turns that are waiting for it at this peer."""
@@ -188,11 +216,12 @@ class _Line(Register):
         self.booked: dict[_Turn, None] = {}
         self.slotless: dict[_Turn, None] = {}
         """The turns that expired while their task waited for a slot. They block their lanes."""
-        self.unused: list[tuple[int, int]] = []
-        """The turns to give back. The first `_returned` are in the pending swap."""
+        self.unused: dict[_Turn, int] = {}
+        self._returned: list[_Turn] = []
+        """The turns to give back, with their times, and which of them are in the pending swap."""
         self.late: list[tuple[int, int]] = []
         """When late turns were actually used. The first `_moved` are in the pending swap."""
-        self._proposed = self._returned = self._moved = self._proposed_ms = 0
+        self._proposed = self._moved = self._proposed_ms = 0
         self._passed = 0
         """How many turns have been chosen while lower priorities were waiting."""
         self._yields_since_ms = 0
@@ -207,21 +236,36 @@ class _Line(Register):
         entries = [each for each in entries if each[0] > oldest]
         if claim and (claim.writer == self.writer or claim.at_ms + 2 * FRESH_MS < time_ms):
             claim = None
-        for at_ms, amount in self.unused:
-            if at_ms > oldest:
-                unbook(entries, at_ms, amount)
         entries, self._moved = sorted([*entries, *self.late]), len(self.late)
-        _merge(entries)
         left = self._choose(claim, time_ms)
-        for turn in self.chosen:
-            turn.at_ms = book(entries, turn.rate, turn.amount, time_ms + self._lead_ms)
-        self._proposed_ms = time_ms
-        self._proposed, self._returned = len(self.chosen), len(self.unused)
+        self._book_chosen(entries, time_ms)
+        self._proposed, self._proposed_ms = len(self.chosen), time_ms
         is_ahead = left is not None and (claim is None or claim.priority <= left.queued_with)
         if left and is_ahead and left.request is None and self._rates.version.allows(CLAIMS):
             at_ms = max([turn.at_ms for turn in (*self.chosen, *self.booked)])
             claim = Claim(self.writer, left.queued_with, at_ms)
         return encode(_Claimed(entries, claim) if claim else entries) if entries else None
+
+    def _book_chosen(self, entries: Entries, time_ms: int) -> None:
+        """Give back the unused turns, and book the chosen ones."""
+        # While later turns are booked, nobody could use a turn sooner than its own task will.
+        kept = self.slotless if entries and entries[-1][0] > time_ms + FRESH_MS else {}
+        self._returned = [turn for turn in self.unused if turn not in kept or turn.was_passed]
+        oldest, soonest = time_ms - self._span_ms, time_ms + self._lead_ms
+        unused = {turn: self.unused[turn] for turn in self._returned if self.unused[turn] > oldest}
+        again = {turn: unused.pop(turn) for turn in self.chosen if turn in unused}
+        for turn, at_ms in unused.items():
+            unbook(entries, at_ms, turn.amount)
+        _merge(entries)
+        for turn in self.chosen:
+            if turn in again:
+                turn.at_ms = rebook(entries, turn.rate, turn.amount, again[turn], soonest)
+            else:
+                turn.at_ms = book(entries, turn.rate, turn.amount, soonest)
+
+    def _forget_returned(self) -> None:
+        while self._returned:
+            del self.unused[self._returned.pop()]
 
     def _choose(self, claim: Claim | None, time_ms: int) -> _Turn | None:
         """Choose the turns to book. If enough are booked, return the most urgent that is left."""
@@ -266,7 +310,8 @@ class _Line(Register):
 
     def agreed(self, now: int) -> None:
         turns, self.chosen = self.chosen[: self._proposed], self.chosen[self._proposed :]
-        del self.unused[: self._returned], self.late[: self._moved]
+        del self.late[: self._moved]
+        self._forget_returned()
         took_ms = self.time_ms - self._proposed_ms
         # A single slow swap may have waited for a failover, so it does not predict the next one.
         usual_ms, self._took_ms = min(took_ms, self._took_ms), took_ms
@@ -287,7 +332,7 @@ class _Line(Register):
             self.due = min(self.due, now + (self._span_ms + FRESH_MS) * MILLISECOND_NS)
 
     def doubted(self) -> None:
-        del self.unused[: self._returned]
+        self._forget_returned()
 
     def stalled(self, why: str) -> None:
         for turn in (*self.chosen, *[lane[0] for lane in self.lanes.values()]):
@@ -304,23 +349,22 @@ class Rates:
         self._registers = registers
         self._turns: dict[object, _Turn] = {}
         """The turns, by task or by the key of their request."""
-        self._used: dict[Task, _Turn] = {}
-        """The turns with which attempts were sent on time, until they expire."""
         self._coming: list[tuple[int, int, _Turn]] = []
         """A heap of the times at which turns start, and at which the turns of tasks expire."""
         self._order = 0
 
     def admits(self, task: Task, rate: Rate, now: int) -> bool:
         """Return whether a task at the gate has its turn. If not, it is touched when it does."""
-        if self._is_returned(task, rate):
-            self._restore(self._used.pop(task), now)
         turn = self._turns.get(task)
         if turn is None or turn.queued_with != turn.priority:
             self.withdraw(task)
             line = self._line_of(task, rate)
             turn = self._turns[task] = _Turn(line, task, None, rate, 1, now, task.attempts)
-            self._queue(turn)
-        elif task in self._gate.turn_ends:
+            if used := _returned_turn(task, line.key):
+                self._restore(turn, used, now)
+            else:
+                self._queue(turn)
+        if task in self._gate.turn_ends:
             if self._gate.turn_ends[task] >= now:
                 return True
             del self._gate.turn_ends[task]
@@ -333,30 +377,24 @@ class Rates:
         task.waits_for = f"the rate limit {turn.line.name}"
         return False
 
-    def _is_returned(self, task: Task, rate: Rate) -> bool:
-        """Return whether a task's attempt has come back unstarted, and its turn is still good."""
-        turn = self._used.get(task)
-        if turn is None or task in self._turns or task.attempts != turn.attempts + 1:
-            return False
-        never_began = any(last.status == REFUSED and last.is_over for last in task.history[-1:])
-        return never_began and turn.line is self._line_of(task, rate)
-
-    def _restore(self, used: _Turn, now: int) -> None:
-        """Give a task its turn again. It expires within its margin, as the next may be booked."""
-        left_ms = used.at_ms + used.margin_ms - used.line.time_at(now)
-        task, ends = used.task, min(used.ends, now + left_ms * MILLISECOND_NS)
-        # The old expiry is still in the heap, and must not apply to this turn.
-        turn = msgspec.structs.replace(used, attempts=task.attempts, ends=ends)
-        turn.line.booked[turn] = None
-        self._turns[task], self._gate.turn_ends[task] = turn, ends
-        if ends >= now:
-            self._look_at(ends + 1, turn)
+    def _restore(self, turn: _Turn, used: UsedTurn, now: int) -> None:
+        """Give a task the turn of its returned attempt, which is booked again if it has expired."""
+        task, turn.at_ms = turn.task, used.at_ms
+        task.history[-1].rate_turn, turn.queued_with = None, turn.priority
+        if used.ends < now:
+            self._again(turn)
+        else:
+            turn.line.booked[turn] = None
+            self._gate.turn_ends[task] = used.ends
+            self._look_at(used.ends + 1, turn)
 
     def diverts(self, task: Task, rate: Rate) -> bool:
         """Put a task behind the others with its value of `per`. Return whether it waits on disk."""
-        if task in self._turns or self._is_returned(task, rate):
+        if task in self._turns:
             return False
         line, backlog = self._line_of(task, rate), self._gate.backlog
+        if _returned_turn(task, line.key):
+            return False
         if not (line.lanes or line.chosen or line.booked or backlog.has_diverted(task, line.key)):
             return False
         task.waits_for = f"the rate limit {line.name}"
@@ -397,8 +435,8 @@ class Rates:
         if turn is None:
             return
         if task.attempts > turn.attempts:
-            if now <= turn.ends and not turn.is_late(now):
-                self._used[task] = turn
+            if task.current is not None and turn in turn.line.booked:
+                task.current.rate_turn = turn.used(now)
             self.withdraw(task, now)
         elif not self._gate.keeps(task):
             self.withdraw(task)
@@ -439,9 +477,7 @@ class Rates:
         while self._coming and self._coming[0][0] <= now:
             due, _, turn = heapq.heappop(self._coming)
             ends, task = due + turn.fresh_ns, turn.task
-            if self._used.get(task) is turn:
-                del self._used[task]
-            elif self._turns.get(task) is turn and task in self._gate.turn_ends:
+            if self._turns.get(task) is turn and task in self._gate.turn_ends:
                 if task.attempts == turn.attempts:
                     self._pass(turn)
                     turn.line.slotless[turn] = None
@@ -454,7 +490,7 @@ class Rates:
                 waited_ms = (now - turn.since) // MILLISECOND_NS
                 self._gate.note_limited(task, waited_ms)
                 if turn.request is None:
-                    self._gate.turn_ends[task] = turn.ends = ends
+                    self._gate.turn_ends[task] = ends
                     self._gate.touch(task)
                     self._look_at(ends + 1, turn)
                 else:
@@ -493,7 +529,7 @@ class Rates:
         if turn in line.slotless:
             del line.slotless[turn]
         else:
-            line.unused.append((turn.at_ms, turn.amount))
+            line.unused[turn] = turn.at_ms
         line.chosen.append(turn)
         self._registers.want(line)
 
@@ -507,7 +543,7 @@ class Rates:
             return
         del line.booked[turn]
         if used_at is None or turn.is_late(used_at):
-            line.unused.append((turn.at_ms, turn.amount))
+            line.unused[turn] = turn.at_ms
             if used_at is not None:
                 line.late.append((line.time_at(used_at), turn.amount))
         if line.lanes or line.unused:

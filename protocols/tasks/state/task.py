@@ -92,6 +92,14 @@ ASKING, HELD, RESUMING, CONFIRMING = "asking", "held", "resuming", "confirming"
 ACQUIRE, RENEW, RELEASE = "acquire", "renew", "release"
 
 
+class UsedTurn(NamedTuple):
+    """A turn under a rate limit: its register, its time there, and when it expires here."""
+
+    key: str
+    at_ms: int
+    ends: int
+
+
 class Attempt:
     """One attempt at a task. `slots` is None while it occupies no slot."""
 
@@ -114,6 +122,7 @@ class Attempt:
         "patience",
         "peer",
         "queued_at",
+        "rate_turn",
         "reclaimed_at",
         "requests",
         "seen",
@@ -170,6 +179,8 @@ class Attempt:
         """An earlier leader or process sent it, so the steps it has asked for are not known."""
         self.spent: Amounts | None = None
         """The spending that its outcome reported, until that is charged."""
+        self.rate_turn: UsedTurn | None = None
+        """The turn with which it was sent. Its task gets that back if it never begins."""
         self.reclaimed_at = 0
         """When its worker was asked to return it, so that it can run elsewhere."""
 

@@ -1,5 +1,7 @@
 """Rate limits across a mesh."""
 
+import random
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -8,7 +10,7 @@ from mesh import Agent, Context, TaskFailed
 from mesh.local.amounts import rate_of
 from mesh.testing import LocalMesh
 from protocols.tasks.bounds import Rate
-from protocols.tasks.limits.rates import ENTRIES_LIMIT, book
+from protocols.tasks.limits.rates import ENTRIES_LIMIT, book, rebook
 from protocols.tasks.worker import worker
 from simulations.world import store_driver
 
@@ -195,6 +197,41 @@ def test_bookings_keep_their_order_and_the_rate_though_times_are_merged(most, wa
         assert turns[-1][0] >= max(now, *[at for at, _ in turns])
         assert sum(amount for at, amount in turns if at > turns[-1][0] - 1000) <= most
         assert len(entries) <= ENTRIES_LIMIT
+
+
+@pytest.mark.parametrize("most", [1, 5, 20, 150])
+def test_turns_that_are_booked_again_keep_the_rate(most):
+    rng, rate, kept_places = random.Random(most), Rate(most, "requests", 1000), 0
+    for _ in range(20):
+        entries, turns, now = [], [], 0
+        for _ in range(3 * most + 20):
+            now += rng.randrange(1000 // most)
+            recent = [at for at in turns if now - 1000 < at <= now]
+            if recent and rng.random() < 0.3:
+                turns.remove(unused := rng.choice(recent))
+                turns.append(rebook(entries, rate, 1, unused, now))
+                kept_places += turns[-1] < max(turns)
+            else:
+                turns.append(book(entries, rate, 1, now))
+        assert busiest(turns, 1000) <= most
+    assert bool(kept_places) == (most > 1)
+
+
+@pytest.mark.parametrize("count", [20, 26])
+@pytest.mark.parametrize("options", [{"to": "peer-2"}, {"strategy": "least_loaded"}, {}])
+def test_tasks_that_wait_for_slots_or_are_moved_lose_nothing_of_the_rate(options, count):
+    hourly = Agent("hourly")
+
+    @hourly.skill(rate="20/h", slots=1)
+    async def report(ctx: Context) -> None:
+        ctx.log("begun")
+
+    with LocalMesh(peers=3, agents=hourly, seed=1, takes=0.3) as mesh:
+        handles = mesh.client.options(key="k", **options).submit_many(report, [{}] * count)
+        mesh.run(20)
+        assert len(begun(mesh)) == 20
+        for handle in handles:
+            handle.cancel()
 
 
 def test_rates_as_people_write_them():
