@@ -152,7 +152,7 @@ OVERRUN_FACTOR = 8
 """A task that has taken this many times its estimate shows that its peer's pace is not known."""
 DIRECT_SLOTS = 4
 OVERTAKING_LIMIT = 4
-"""How many urgent tasks may be sent to a host beyond the slots that are assumed there."""
+"""How many urgent tasks may be sent to a host beyond the send window."""
 ROUND_TRIP_BORNE_US = 8_000
 """The longest round trip that is allowed for when deciding whether a peer's slots are slow."""
 RECLAIMED_NS = SECOND_NS
@@ -176,6 +176,7 @@ class Slots:
         "claim",
         "claimed_us",
         "count",
+        "filled",
         "heard_at",
         "is_home",
         "lot",
@@ -211,6 +212,8 @@ class Slots:
         self.told = 0
         """How many attempts were running when the peer last advertised its load."""
         self.window = 1
+        self.filled = 0
+        """How many attempts the window allows, or more while those of a wider one are out."""
         self.peak = 0
         self.answered_at = 0
         self.heard_at = 0
@@ -452,20 +455,23 @@ class Pool:
             # A half-open peer runs one probe at a time, and an open one gives its slots back.
             return 1 - len(slots.running) if slots.breaker.state == HALF_OPEN else 0
         window = slots.window
-        if len(slots.running) >= slots.count and now >= slots.slow_at and not self.to:
+        if is_slow := len(slots.running) >= slots.count and now >= slots.slow_at and not self.to:
             window = 1
         elif window <= AHEAD_MOST and not self.to:
             window = min(window, slots.pace.window(self.target_us, self._left(slots)))
-        room = (slots.count - slots.owed) * window - len(slots.running)
-        return room if slots.lot else max(room, self._room_to_overtake(slots, room))
+        places, out = (slots.count - slots.owed) * window, len(slots.running)
+        slots.filled = max(places, min(slots.filled, out))
+        if slots.lot and (out <= places or is_slow or slots.owed):
+            return places - out
+        return max(places - out, self._room_to_overtake(slots))
 
-    def _room_to_overtake(self, slots: Slots, room: int) -> int:
+    def _room_to_overtake(self, slots: Slots) -> int:
         """Return how many tasks to send so that the most urgent ones reach the host's own queue.
 
-        Assumed slots are not reserved, so the attempts in them may be waiting behind those of all
-        other leaders. An urgent task must not wait here for one of them to end.
+        The window may not open for long. Attempts in assumed slots wait behind those of all other
+        leaders, and a whole batch is out if tasks that were short turn out long.
         """
-        queue = self.queue
+        queue, room = self.queue, slots.filled - len(slots.running)
         newest = islice(reversed(slots.running), 2 * OVERTAKING_LIMIT)
         lower = sum([task.envelope.priority < queue.priority for task in newest])
         if not lower or (first := queue.first()) is None:

@@ -339,6 +339,20 @@ class Hosted:
         # Without slots, the last worker is draining, and can only leave once its jobs have ended.
         return job if self._begun < self.slots or not self.slots else None
 
+    def in_the_way(self) -> list[HeldJob]:
+        """Return the jobs of a chunk that has turned out slow, if more urgent ones wait."""
+        if not 0 < self.limit < self.running:
+            return []
+        top, found = self.queue.priority if self.queue.size else None, []
+        for held in reversed(self._handed):
+            if held.job is None or held.state != HANDED:
+                continue
+            if top is None or held.job.priority >= top:
+                top = held.job.priority
+            elif held.lease_until == NEVER:  # A return can cost a task its lease.
+                found.append(held)
+        return found[::-1]
+
     def resume(self, job: HeldJob) -> None:
         """Give a returning job its place back."""
         assert self._begun < self.slots or not self.slots, "within-capacity: no place is free"

@@ -730,6 +730,8 @@ class Worker(Part):
             self._outbox.perform(ResumeJobs(keys))
         if runs:
             self._outbox.perform(RunJobs(tuple(runs)))
+        if hosted.running > hosted.slots and (outranked := hosted.in_the_way()):
+            self._return_unstarted(outranked)
 
     def wake(self, now: Now) -> None:
         """Stop overdue jobs, send heartbeats, and retransmit results."""

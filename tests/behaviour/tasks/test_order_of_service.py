@@ -103,6 +103,27 @@ def test_a_host_orders_the_tasks_that_leaders_have_sent_ahead(peers, seed):
             assert overtakers(mesh, started, peer) <= 3
 
 
+@pytest.mark.parametrize("options", [{"to": "peer-1"}, {"strategy": "least_loaded"}, {}])
+def test_an_urgent_task_passes_a_batch_that_was_expected_to_be_short(options):
+    agent, started = Agent("mixed"), []
+
+    @agent.skill(slots=1)
+    async def job(ctx: Context, who: str = "") -> None:
+        if who:
+            started.append(who)
+            await ctx.sleep(0.2)
+
+    with LocalMesh(peers=1, agents=[agent], seed=1) as mesh:
+        client = mesh.client.options(**options)
+        list(client.map("job", [{}] * 100))
+        client.submit_many("job", [{"who": "low"}] * 20)
+        mesh.run(0.7)
+        client.options(priority=1).submit("job", who="high")
+        assert overtakers(mesh, started, "high") <= 2
+        mesh.run(10)
+        assert len(started) == 21
+
+
 def test_an_urgent_task_passes_those_that_its_leader_has_sent_to_the_least_loaded_hosts():
     mesh, started = shop()
     with mesh:
