@@ -213,8 +213,12 @@ class Hosted:
 
     def direct_limit(self, priority: int) -> int:
         """Return how many jobs without a lot may be held when one of this priority comes."""
-        limit = max(DIRECT_QUEUE_PER_SLOT * self.slots + DIRECT_QUEUE_SPARE, self.limit)
-        return limit + DIRECT_QUEUE_SPARE * self.queue.has_below(priority)
+        # A chunk that has turned out slow is still with the agents.
+        handed = max(self.limit, self.running)
+        limit = max(DIRECT_QUEUE_PER_SLOT * self.slots + DIRECT_QUEUE_SPARE, handed)
+        last = self._handed[-1].job if self._handed else None
+        outranks = self.queue.has_below(priority) or (last is not None and last.priority < priority)
+        return limit + DIRECT_QUEUE_SPARE * outranks
 
     @property
     def slots_taken(self) -> int:

@@ -116,12 +116,12 @@ def test_an_urgent_task_passes_a_batch_that_was_expected_to_be_short(options):
     with LocalMesh(peers=1, agents=[agent], seed=1) as mesh:
         client = mesh.client.options(**options)
         list(client.map("job", [{}] * 100))
-        client.submit_many("job", [{"who": "low"}] * 20)
+        client.submit_many("job", [{"who": "low"}] * 50)
         mesh.run(0.7)
         client.options(priority=1).submit("job", who="high")
         assert overtakers(mesh, started, "high") <= 2
-        mesh.run(10)
-        assert len(started) == 21
+        mesh.run(20)
+        assert len(started) == 51
 
 
 def test_an_urgent_task_passes_those_that_its_leader_has_sent_to_the_least_loaded_hosts():
