@@ -125,10 +125,12 @@ def book(entries: Entries, rate: Rate, amount: int, time_ms: int) -> int:
 def rebook(entries: Entries, rate: Rate, amount: int, at_ms: int, time_ms: int) -> int:
     """Replace an unused turn that has not expired yet, and return its new time.
 
-    If it shares a window with all later turns, it fits anywhere among them.
+    Postponing it adds only to the windows that begin after `at_ms`. So it fits anywhere among the
+    later turns if all of those together leave room for it.
     """
     unbook(entries, at_ms, amount)
-    if not (entries and at_ms <= time_ms < entries[-1][0] < at_ms + span_of(rate)):
+    room = rate.most - sum([taken for then, taken in entries if then > at_ms])
+    if room < amount or not (entries and at_ms <= time_ms < entries[-1][0]):
         return book(entries, rate, amount, time_ms)
     insort(entries, (time_ms, amount))
     _merge(entries)

@@ -217,6 +217,13 @@ def test_turns_that_are_booked_again_keep_the_rate(most):
     assert bool(kept_places) == (most > 1)
 
 
+def test_a_turn_that_was_used_late_and_came_back_stays_a_window_from_the_next():
+    rate, entries = Rate(1, "requests", 60_000), []
+    first, second = book(entries, rate, 1, 0), book(entries, rate, 1, 0)
+    entries[0] = (first + 200, 1)
+    assert rebook(entries, rate, 1, first + 200, 59_000) >= second + 60_000
+
+
 @pytest.mark.parametrize("count", [20, 26])
 @pytest.mark.parametrize("options", [{"to": "peer-2"}, {"strategy": "least_loaded"}, {}])
 def test_tasks_that_wait_for_slots_or_are_moved_lose_nothing_of_the_rate(options, count):
