@@ -508,6 +508,7 @@ class Outcomes:
         else:
             task.refusals += 1
         attempt.is_over = not attempt.is_resent
+        self._shorten(task, attempt)
         if reason == OUTDATED:
             # This may go on for days, until somebody upgrades a worker.
             self._avoid(
@@ -516,7 +517,6 @@ class Outcomes:
                 self._wait(task, self._retries.default_backoff_ns(task.refusals), now),
             )
             self._record(task, attempt)
-            self._shorten(task, attempt)
             return
         if task.pool.placing or attempt.is_held_up or reason in (SUSPECT, LEASE_OVER, BEHIND):
             # A peer that refuses everything looks idle, and would be chosen again and again.
@@ -571,11 +571,16 @@ class Outcomes:
         return attempt
 
     def _shorten(self, task: Task, newest: Attempt) -> None:
-        """Trim a long history by its oldest suspension, continue-as-new or refusal."""
-        if len(task.history) <= HISTORY_LIMIT:
+        """Trim a long history by its oldest suspension, continue-as-new or refusal.
+
+        The last attempt that began stays, because it says which lease and agent the task had. It
+        must still be within the limit of a snapshot when the next attempt is out.
+        """
+        if len(task.history) < HISTORY_LIMIT:
             return
+        begun = next((each for each in reversed(task.history) if each.status != REFUSED), None)
         for attempt in task.history:
-            if attempt.status in (AWAY, ANEW, REFUSED) and attempt is not newest:
+            if attempt.status in (AWAY, ANEW, REFUSED) and attempt not in (newest, begun):
                 task.history = tuple([each for each in task.history if each is not attempt])
                 # A peer must not be blamed for the result of an attempt that was forgotten.
                 task.is_fresh = False
@@ -772,6 +777,7 @@ class Outcomes:
             task.failures += 1
         if ending.status == AWAY and task.steps is not None:
             task.steps.awaited = ending.awaited
+        if ending.status in (AWAY, REFUSED):
             self._shorten(task, attempt)
         task.due_wall = ending.due_wall_ns
         self.release(task)

@@ -421,6 +421,22 @@ def test_a_workflow_that_is_put_away_often_is_remembered_in_short() -> None:
     assert made["a"].settled[handler.task].attempts == 1
 
 
+@pytest.mark.parametrize("is_outdated", [False, True])
+def test_refusals_neither_pile_up_nor_displace_the_last_attempt_that_began(is_outdated) -> None:
+    made, handler = begin(workflow())
+    handler.keep(timed("1", "sleep", 1))
+    handler.end("away", ["1"])
+    handler.again()
+    handler.worker_version = 0
+    for _ in range(HISTORY_LIMIT + 2):
+        if is_outdated:
+            handler.recall()
+        handler.end("failed" if is_outdated else "returned")
+        handler.again()
+    history = made["a"].view(handler.task).history
+    assert [each.status for each in history[:2]] == ["away", "refused"]
+
+
 @pytest.mark.parametrize("value", [[], "x", [5]])
 def test_a_workflow_that_waits_for_nothing_has_failed(value: object) -> None:
     made, handler = begin(workflow())
