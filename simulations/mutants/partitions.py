@@ -104,9 +104,13 @@ def _shows_the_refused(original: Any, self: Commits, commit: Commit) -> None:
         raise
 
 
-def _releases_later_changes(self: Any, number: int, changes: Any) -> None:
-    for change in changes:
-        self._pending.pop(change.key, None)
+def _releases_later_changes() -> Patch:
+    release = LeaderRows.release
+
+    def early(self: LeaderRows, number: int, changes: Any) -> None:
+        release(self, self.last_commit, changes)
+
+    return patch.object(LeaderRows, "release", early)
 
 
 # Replicas.
@@ -211,7 +215,7 @@ PARTITION_MUTANTS = (
     ),
     Mutant(
         "a partition's leader forgets changes that are not applied",
-        lambda: patch.object(LeaderRows, "release", _releases_later_changes),
+        _releases_later_changes,
         _THREE,
     ),
     Mutant(
