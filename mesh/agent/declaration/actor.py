@@ -9,7 +9,7 @@ from typing import Any, TypeVar, get_args, overload
 from mesh.agent.actors.memory import checked_name
 from mesh.agent.actors.turn import ActorTerms, Busy
 from mesh.agent.context.steps import begin_turn
-from mesh.agent.signatures.annotations import wraps
+from mesh.agent.signatures.annotations import wraps_handler
 from mesh.agent.signatures.signature import Signature
 from mesh.local.errors import Refused
 from mesh.local.options import typed
@@ -140,7 +140,7 @@ def as_turn(
 ) -> Callable[..., Any]:
     """Returns a handler that gives its context the actor, and then runs `function`."""
 
-    @wraps(function)
+    @wraps_handler(function)
     async def turn(*context: Any, **inputs: Any) -> Any:
         if context:
             begin_turn(context[0], terms, signature())

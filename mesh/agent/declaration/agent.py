@@ -42,6 +42,7 @@ from mesh.local.options import labels as checked_labels
 from mesh.local.parsing.durations import retention_ms_of
 from mesh.local.parsing.sizes import worker_limit
 from mesh.local.requests.topics import checked_name
+from mesh.local.workers.checkpointer_skills import as_sent
 from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
 
 F = TypeVar("F", bound=Callable[..., Any])
@@ -241,7 +242,7 @@ class Skill:
 
     def declaration(self) -> SkillDeclaration:
         """Returns the message that declares this skill to a peer."""
-        return SkillDeclaration(
+        declared = SkillDeclaration(
             name=self.name,
             version=self.version,
             input_schema=self._input_schema(),
@@ -254,6 +255,7 @@ class Skill:
             quote=None if self.quote is None else self.quote.terms,
             requires=list(self.requires),
         )
+        return as_sent(declared)
 
     def _input_schema(self) -> str:
         """The schema, with what custodians are to know of the skill besides."""

@@ -9,7 +9,7 @@ from mesh.agent.context.yielded_parts import parts_in
 from mesh.agent.current import current_context
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.outcome import NoRetry
-from mesh.agent.signatures.annotations import wraps
+from mesh.agent.signatures.annotations import wraps_handler
 from mesh.agent.signatures.signature import InvalidOutput, Signature
 from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.messages import INPUT_LIMIT
@@ -46,7 +46,7 @@ def collecting(
         return parts.values
 
     is_async = inspect.isasyncgenfunction(function)
-    return wraps(function)(collect_async if is_async else collect)
+    return wraps_handler(function)(collect_async if is_async else collect)
 
 
 class _Parts:

@@ -6,6 +6,7 @@ imports. Such a name is treated as if it were in quotes.
 
 import functools
 import inspect
+import logging
 import sys
 import typing
 from collections.abc import Callable
@@ -25,6 +26,14 @@ def annotations_of(function: Callable[..., Any]) -> dict[str, Any]:
     return inspect.get_annotations(function, **_LAZY)
 
 
+def set_annotations(function: Any, types: dict[str, Any]) -> None:
+    """Gives a function annotations that `functools.wraps` keeps."""
+    if _LAZY:
+        function.__annotate__ = lambda format: types
+    else:
+        function.__annotations__ = types
+
+
 def wraps(function: Callable[..., Any]) -> Callable[[F], F]:
     """Like `functools.wraps`, which since 3.14 loses annotations that were assigned or changed."""
 
@@ -38,6 +47,22 @@ def wraps(function: Callable[..., Any]) -> Callable[[F], F]:
         return wrapper
 
     return decorate
+
+
+def wraps_handler(function: Callable[..., Any]) -> Callable[[Any], Callable[..., Any]]:
+    """`functools.wraps`, with a warning if that loses annotations which were assigned.
+
+    They stay lost, as in earlier releases. With them, an unchanged program would declare other
+    schemas than its older workers, and replay its runs with inputs that are converted otherwise.
+    """
+    if getattr(function, "__annotate__", True) is None and annotations_of(function):
+        logging.getLogger("mesh.agent").warning(
+            "handler %s: since Python 3.14, a generator or an actor's handler loses what is "
+            "assigned to __annotations__, so its values are not checked, converted or masked: set "
+            "`handler.__annotate__ = lambda format: types`, and give the skill a new version",
+            function.__name__,
+        )
+    return functools.wraps(function)
 
 
 def parameters_of(function: Callable[..., Any]) -> list[inspect.Parameter]:

@@ -2,8 +2,6 @@
 
 import json
 
-from mesh.local.values.sensitive import INTERNAL
-
 NAMED = ("properties", "patternProperties", "dependentSchemas")
 """Keywords whose values are schemas by name."""
 DEFINITIONS = ("$defs", "definitions")
@@ -18,8 +16,6 @@ NESTED = (
 
 def is_same_type(one: bytes, other: bytes) -> bool:
     """Return whether two schemas, as JSON text, are equal apart from their descriptions."""
-    if b"{}" in (one, other) and f'"{INTERNAL}"'.encode() in one + other:
-        return True  # On Python 3.14, earlier releases declare internal skills without types.
     return one == other or without_descriptions(one) == without_descriptions(other)
 
 

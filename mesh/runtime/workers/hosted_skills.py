@@ -19,6 +19,7 @@ from mesh.core.schemas import compile_schema
 from mesh.limits import TooMuchWork
 from mesh.local.messages import SkillDeclaration
 from mesh.local.values.schema_keywords import without_descriptions
+from mesh.local.workers.checkpointer_skills import as_hosted
 from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols.gossip.messages import LABEL_LIMIT, LABELS_PER_PEER_LIMIT
 from protocols.hosting import HostingLimit
@@ -369,6 +370,7 @@ def quote_terms(skill: SkillDeclaration) -> QuoteTerms | None:
 
 def skill_spec(skill: SkillDeclaration) -> SkillSpec:
     """A skill as the core is told of it."""
+    skill = as_hosted(skill)
     return SkillSpec(
         skill.name,
         skill.version,

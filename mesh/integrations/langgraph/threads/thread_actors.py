@@ -19,6 +19,7 @@ from msgspec.msgpack import decode, encode
 
 from mesh.agent import Context, Refused
 from mesh.agent.declaration.actor import QUERY_RETENTION_S, Actor
+from mesh.agent.signatures.annotations import set_annotations
 from mesh.agent.workflow.step_runner import StepRunner
 from mesh.integrations.durable import units
 from mesh.integrations.langgraph.digests import name_digest
@@ -31,6 +32,7 @@ from mesh.integrations.langgraph.threads.thread_writer import (
     contents_of,
 )
 from mesh.local.values.sensitive import InternalPayload
+from mesh.local.workers.checkpointer_skills import DESCRIPTION
 
 T = TypeVar("T")
 READS_LIMIT = 4
@@ -174,7 +176,6 @@ class ThreadActors:
         self, declare: Any, skill: str, answer: Callable[[Context, bytes], Awaitable[Any]]
     ) -> None:
         async def handle(ctx: Context, **inputs: str) -> str:
-            """Is used by LangGraph's checkpointer, and is not meant to be called directly."""
             found = await answer(ctx, b64decode(inputs["encoded_request"]))
             return b64encode(encode(found)).decode()
 
@@ -183,7 +184,8 @@ class ThreadActors:
         kind = inspect.Parameter.POSITIONAL_OR_KEYWORD
         parameters = [inspect.Parameter(name, kind, annotation=types[name]) for name in types]
         vars(handle)["__signature__"] = inspect.Signature(parameters)
-        handle.__annotations__ = {**types, "return": InternalPayload}
+        set_annotations(handle, {**types, "return": InternalPayload})
+        handle.__doc__ = DESCRIPTION
         declare(name=f"{self.type}.{skill}", retention=QUERY_RETENTION_S)(handle)
 
 

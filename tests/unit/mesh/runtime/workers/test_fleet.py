@@ -186,12 +186,10 @@ def test_other_things_named_description_are_part_of_the_interface(fleet, schema)
         join(fleet, "new", output_schema=schema.replace("X", "integer"))
 
 
-def test_only_an_internal_skill_may_gain_a_type_during_a_rollout(fleet):
+def test_a_skill_may_not_gain_a_type_during_a_rollout(fleet):
     join(fleet, "old", output_schema="{}")
     with pytest.raises(Refused, match="another type of result"):
         join(fleet, "other", output_schema='{"type": "string"}')
-    join(fleet, "new", output_schema='{"type": "string", "x-mesh-internal": true}')
-    assert fleet.hosts("s", "1") == ["old", "new"]
 
 
 def test_a_worker_that_arrives_draining_offers_nothing_but_can_bring_attempts(fleet):
