@@ -111,7 +111,8 @@ class Steering:
             form(self._viewer, fields, "Send", send, opened)
 
     async def _cancelled(self) -> str:
-        state = await (await self._viewer.client()).cancel(self._task, "cancelled on the page")
+        task = self._task
+        state = await (await self._viewer.client()).cancel(task, "cancelled on the page")
         if not state:
             raise ValueError("The task's leader has not answered: try again.")
         if state == "compensating":
@@ -124,10 +125,14 @@ class Steering:
         await self._viewer.act(self._redriven, self.refusal.set_text)
 
     async def _redriven(self) -> str:
-        told = await (await self._viewer.client()).redrive(self._task)
+        task = self._task  # The reader may pick another one before the answer comes.
+        told = await (await self._viewer.client()).redrive(task)
         if not told["redriven"]:
             why = told["refused"][0]["reason"] if told["refused"] else "no peer has answered"
-            self._explain(why)
+            if task == self._task:
+                self._explain(why)
+            else:
+                self._viewer.warn(f"The task {task} cannot be redriven: {why}")
             return ""
         return "The task is running again"
 
