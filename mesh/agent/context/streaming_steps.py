@@ -123,7 +123,7 @@ class StreamingSteps(Steps):
         A step inside the loop starts only when the generator has ended. Leaving the loop early
         closes the generator. Inside `gather`, `first` or a timeout of the event loop, the generator
         runs to its end before the first part is yielded. It shares the handler's event loop, so a
-        blocking call in it also delays the part before.
+        blocking call in it also delays the part before. Make such a call in a thread.
 
         Raises:
             StepFailed, OutcomeUnknown: As for `step`, after the parts of the last try.
