@@ -12,9 +12,11 @@ from msgspec.msgpack import encode
 
 from mesh.agent import Refused
 from mesh.agent.actors.memory import partial_answer_of
+from mesh.agent.actors.partial_answer import PartialAnswer
 from mesh.integrations.durable import units
 from mesh.integrations.langgraph.history.log import Log
 from mesh.integrations.langgraph.patches import is_interrupt_id, read_task_statuses
+from mesh.integrations.langgraph.threads.actor_memory import has_superseded
 from mesh.integrations.langgraph.threads.checkpoints import Checkpoints
 from mesh.integrations.langgraph.threads.thread_reader import Thread
 from mesh.limits import PARTIAL_TEXT_BYTES
@@ -23,12 +25,15 @@ ADDRESS = ("checkpoint_id", "checkpoint_map", "checkpoint_ns")
 """The configurable values with which a run starts from an earlier checkpoint."""
 
 
-async def stopped_answers() -> list[Any]:
+async def stopped_answers(*, then: Any = None) -> list[Any]:
     """Returns the messages that ``keep_partial=`` has kept, for the input of the turn's graph.
 
-    Write ``{"messages": [*await stopped_answers(), text]}``. They are deleted in the step that
+    Write ``{"messages": await stopped_answers(then=text)}``. They are deleted in the step that
     stores this input in the thread, so a turn that ends earlier leaves them for the next one.
-    If the turn is cancelled before that step, its own message is kept with them.
+
+    Args:
+        then: The turn's own message from the user, which is returned after the others. If the turn
+            is cancelled before that step, it is kept with them.
 
     Raises:
         Refused: The running handler has no ``keep_partial=``.
@@ -40,25 +45,31 @@ async def stopped_answers() -> list[Any]:
             "this handler keeps no stopped answers: declare it with "
             '`@threads.handler(keep_partial="stopped")`',
         )
+    if then is not None:
+        _keep(answer, then)
     kept = await ctx.memory.read(answer.name)
     answer.handed_over = list(kept)
-    return kept
+    return kept if then is None else [*kept, then]
 
 
 def keep_if_stopped(input: Any) -> None:
-    """Has ``keep_partial=`` keep the user's message that follows `stopped_answers` in an input.
-
-    The input must not be in the thread's state yet. `ThreadRun.takes_input` ends this.
-    """
+    """Has ``keep_partial=`` keep the user's message that follows `stopped_answers` in an input."""
     answer = partial_answer_of(units.workflow()[0].memory)
     match input:
         case {"messages": [*earlier, last]} if answer and earlier == answer.handed_over:
-            # A message that LangGraph would refuse must not fail the later turns too.
-            with suppress(ValueError, TypeError, LookupError, NotImplementedError):
-                (message,) = convert_to_messages([last])
-                item = {"role": "user", **message.model_dump(exclude_defaults=True)}
-                if message.type == "human" and len(encode(item)) <= PARTIAL_TEXT_BYTES:
-                    answer.message = item
+            _keep(answer, last)
+
+
+def _keep(answer: PartialAnswer, given: Any) -> None:
+    """Keeps a user's message until `ThreadRun.takes_input` has had its effect, in any attempt."""
+    if has_superseded(units.workflow()[1].history.steps.values(), answer.name):
+        return
+    # A message that LangGraph would refuse must not fail the later turns too.
+    with suppress(ValueError, TypeError, LookupError, NotImplementedError, OverflowError):
+        (message,) = convert_to_messages([given])
+        item = {"role": "user", **message.model_dump(exclude_defaults=True)}
+        if message.type == "human" and len(encode(item)) <= PARTIAL_TEXT_BYTES:
+            answer.message = item
 
 
 class Input:
@@ -85,8 +96,6 @@ class Input:
         resumes = self._continues and (self._resume is not None or not self._checkpoint)
         if self._log.thread is not None:
             self._log.take_notes(await self._log.thread.open(self._first_notes, resumes=resumes))
-            if not self._log.has_input:
-                keep_if_stopped(self._value)
 
     def for_leg(self) -> tuple[Any, RunnableConfig]:
         """Returns the input and the config of the next leg."""

@@ -125,6 +125,8 @@ class Run:
         actors, thread_id = self._saver.actors, self._actors_thread()
         ctx, step_runner = units.workflow()
         outer = step_runner.branch
+        if actors:
+            keep_if_stopped(self._input)
         # LangGraph would turn a dict into another instance of the schema for each leg.
         context = coerce_context(self._graph.context_schema, self._options.get("context"))
         self._options["context"] = context
@@ -135,8 +137,6 @@ class Run:
             if thread and self._chunks and (answer := partial_answer_of(ctx.memory)):
                 answer.elsewhere.append(self._chunks.finished_texts)
             async with thread.held() if thread else nullcontext():
-                if thread and thread.is_new:
-                    keep_if_stopped(self._input)
                 with (log := Log(self._serde, thread, self._chunks)).current():
                     return await self._run_legs(lane, log)
 

@@ -34,7 +34,7 @@ from langgraph.checkpoint.serde.types import ERROR
 
 from mesh.agent import Refused
 from mesh.agent.declaration.actor import Actor
-from mesh.integrations.langgraph.history.log import FORMAT, LOG, Log, current_log, includes_input
+from mesh.integrations.langgraph.history.log import FORMAT, LOG, Log, current_log
 from mesh.integrations.langgraph.history.stateful_subgraphs import CALL, CALLER
 from mesh.integrations.langgraph.records import StrictSerializer, Types
 from mesh.integrations.langgraph.threads.checkpoints import Checkpoints
@@ -139,7 +139,8 @@ class MeshSaver(BaseCheckpointSaver[str]):
             id = put.outline.id
         elif self.actors is not None:
             put = self._at(where).put(checkpoint, noted)
-            if log.thread and includes_input(where, metadata):
+            # LangGraph discards the checkpoint whose source is "input" if another input follows it.
+            if log.thread and not where["checkpoint_ns"] and metadata.get("source") == "loop":
                 log.thread.takes_input(id)
             await log.append("stored put", where, id, noted, stored=put)
         else:

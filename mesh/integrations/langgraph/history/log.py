@@ -8,7 +8,7 @@ them in that thread, beside the checkpoints (`thread_run`).
 import asyncio
 from base64 import b64decode, b64encode
 from collections import deque
-from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 from contextvars import ContextVar
@@ -52,7 +52,6 @@ class Log:
         answers: the interrupts that `Command(resume=…)` has answered, each with its answer.
         has_checkpoint: this run, and not one that it resumes, has made a checkpoint of `thread`.
         has_writes: the same for writes.
-        has_input: the same for a checkpoint whose state includes the run's input.
         latest: the newest checkpoint by thread and namespace. Ids do not tell: they follow the
             clock, and a run moves between hosts.
         stateful: which call of a stateful subgraph has made which checkpoint.
@@ -79,7 +78,7 @@ class Log:
         self.memory = RunThreads(serde=serde)
         self.finished: set[str] = set()
         self.answers: list[tuple[Interrupt[Any], Any]] = []
-        self.has_checkpoint = self.has_writes = self.has_input = False
+        self.has_checkpoint = self.has_writes = False
         self.latest: dict[str, dict[str, str]] = {}
         self.stateful = StatefulCalls()
         self.outputs: dict[str, str] = {}
@@ -243,12 +242,11 @@ class Log:
         match change:
             case ["begin", answers]:
                 self.answers += answers
-                self.has_checkpoint = self.has_writes = self.has_input = False
+                self.has_checkpoint = self.has_writes = False
             case ["stored put", where, id, metadata] if self.thread is not None:
                 # The thread has another id than the record if it is a copy.
                 self._add_checkpoint({**where, "thread_id": self.thread.id}, id, metadata)
                 self.has_checkpoint |= not where["checkpoint_ns"]
-                self.has_input |= includes_input(where, metadata)
             case ["stored writes", task, channels]:
                 self._add_writes(task, set(channels))
                 self.has_writes = True
@@ -282,11 +280,6 @@ class Log:
 
 LOG: ContextVar[Log | None] = ContextVar("mesh_checkpoints", default=None)
 """The checkpoint log of the durable graph run that the current code belongs to."""
-
-
-def includes_input(where: Mapping[str, Any], metadata: Mapping[str, Any]) -> bool:
-    """Whether a checkpoint keeps its run's input. A new input discards that of the first one."""
-    return not where["checkpoint_ns"] and metadata.get("source") == "loop"
 
 
 def is_on_loop() -> bool:

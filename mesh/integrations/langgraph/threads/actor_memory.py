@@ -1,11 +1,13 @@
 """How threads and stores use an actor's memory: as bytes, under names with a common prefix."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Protocol
 
 from mesh.agent import Context, Refused
 from mesh.agent.actors.memory import OPERATIONS_LIMIT
 from mesh.agent.masking.redaction import redactor
+from mesh.agent.records.step_records import DONE, LABEL_LIMIT, MEMORY
+from mesh.local.messages import KeptStep
 
 PREFIX = "langgraph/"
 
@@ -71,6 +73,9 @@ class OwnMemory:
     ) -> None:
         """Sets values, deletes those that are None and appends items, in one atomic step."""
         batch = self._memory.batch()
+        for name in values:
+            if own := self._superseded.pop(name, ""):
+                batch.delete(own)  # It comes first, because a step's label is cut off.
         lists: dict[str, list[bytes]] = {}
         for name, item in items:
             lists.setdefault(name, []).append(item)
@@ -79,10 +84,19 @@ class OwnMemory:
         for name, added in lists.items():
             batch.append(PREFIX + name, *added, sensitive=is_sensitive)
         for name, value in values.items():
-            if own := self._superseded.pop(name, ""):
-                batch.delete(own)
             if value is None:
                 batch.delete(PREFIX + name)
             else:
                 batch.set(PREFIX + name, value, sensitive=is_sensitive)
         await batch.commit()
+
+
+def has_superseded(history: Iterable[KeptStep], own: str) -> bool:
+    """Whether a turn's history has the step that `OwnMemory.delete_with` asks for.
+
+    The thread could tell that too, but an attempt may be stopped before it has read the thread.
+    """
+    label = f"delete {own}, "[:LABEL_LIMIT]
+    return any(
+        it.kind == MEMORY and it.state == DONE and it.label.startswith(label) for it in history
+    )

@@ -46,8 +46,6 @@ class ThreadRun:
         self._steps_seen = len(self._step_runner.history.steps)
         self._indexed: set[str] = set()
         self._failures, self._has_gone_on = lane.lane(FAILURE), has_gone_on
-        self.is_new = self._first_lane.following not in self._step_runner.history.steps
-        """Whether no earlier attempt has got as far as opening the thread."""
 
     @asynccontextmanager
     async def held(self) -> AsyncIterator[None]:

@@ -1,5 +1,7 @@
 """A stopped turn's partial answer does not repeat what its thread has stored."""
 
+import asyncio
+
 import pytest
 from langchain_core.language_models import FakeListChatModel
 from langchain_core.messages import HumanMessage
@@ -8,6 +10,7 @@ from langgraph.types import interrupt
 
 from mesh import Agent, Context
 from mesh.agent import current_context
+from mesh.agent.actors.memory import Memory
 from mesh.integrations.langgraph import MeshSaver, run_graph, stopped_answers, stream_graph
 from mesh.integrations.langgraph.threads.actor_memory import OwnMemory
 from mesh.testing import LocalMesh
@@ -135,6 +138,71 @@ def test_a_stopped_turns_message_reaches_the_thread_once(monkeypatch, seconds, f
         mesh.run(seconds)
         (said,) = mesh.client.call("chat", thread_id="ada", text="second")
     assert said == ["human: first", "human: second"]
+
+
+@pytest.mark.parametrize("is_stored", [False, True])
+def test_a_message_is_kept_once_if_a_later_attempt_is_stopped_before_it_has_read_the_thread(
+    monkeypatch, is_stored
+):
+    agent = Agent("bot")
+    threads, values, stalled = agent.actor("chat", key="thread_id"), OwnMemory.values, []
+
+    async def pause(state):
+        if not stalled:
+            await asyncio.Event().wait()
+
+    async def route(state):
+        if not is_stored:
+            await pause(state)
+        return "pause"
+
+    async def stalling(*given):
+        monkeypatch.setattr(OwnMemory, "values", values)
+        stalled.append(True)
+        await asyncio.Event().wait()
+
+    builder = StateGraph(MessagesState).add_node(pause).add_conditional_edges(START, route)
+    graph = builder.compile(MeshSaver(threads))
+
+    @threads.handler(keep_partial="stopped", busy="interrupt")
+    async def chat(ctx: Context, thread_id: str, text: str):
+        state = await run_graph(graph, {"messages": [*await stopped_answers(), text]})
+        yield [each.content for each in state["messages"]]
+
+    with LocalMesh(agents=[agent], peers=3) as mesh:
+        run = mesh.client.submit("chat", thread_id="ada", text="first")
+        mesh.run(5)
+        monkeypatch.setattr(OwnMemory, "values", stalling)
+        mesh.kill(*mesh.running(run))
+        mesh.run(40)
+        assert stalled
+        assert mesh.client.call("chat", thread_id="ada", text="second") == [["first", "second"]]
+
+
+def test_a_message_is_kept_if_its_turn_is_stopped_while_it_reads_the_stopped_answers(monkeypatch):
+    agent = Agent("bot")
+    threads, read = agent.actor("chat", key="thread_id"), Memory.read
+    builder = StateGraph(MessagesState).add_node(idle).add_edge(START, "idle")
+    graph = builder.compile(MeshSaver(threads))
+
+    async def stalling(*given):
+        monkeypatch.setattr(Memory, "read", read)
+        await asyncio.Event().wait()
+
+    @threads.handler(keep_partial="stopped", busy="interrupt")
+    async def chat(ctx: Context, thread_id: str, text: str):
+        state = await run_graph(graph, {"messages": await stopped_answers(then=text)})
+        await ctx.sleep(600)
+        await ctx.sleep(600)
+        yield [each.content for each in state["messages"]]
+
+    monkeypatch.setattr(Memory, "read", stalling)
+    with LocalMesh(agents=[agent], peers=1) as mesh:
+        for text, seconds in (("reading", 5), ("replayed", 630)):
+            mesh.client.submit("chat", thread_id="ada", text=text)
+            mesh.run(seconds)
+        (said,) = mesh.client.call("chat", thread_id="ada", text="last")
+    assert said == ["reading", "replayed", "last"]
 
 
 async def idle(state):
