@@ -29,6 +29,10 @@ ACTOR, SUBSCRIPTION = "actor=", "subscription="
 HOSTING_ROLES_LIMIT = 3
 """The roles that one limit may fill. More would not fit into a chain beside five root rotations."""
 ENTRIES_LIMIT = 64
+ISSUERS_HAVE_NO_LIMIT = (
+    "this peer is an issuer, so it could sign itself a credential without the hosting limit: "
+    "join its host as a new peer, with a token from `mesh invite --skills`"
+)
 
 HostingLimit = tuple[str, ...]
 LimitField = Annotated[tuple[str, ...], msgspec.Meta(max_length=ENTRIES_LIMIT)]

@@ -28,3 +28,5 @@ class Redeem(msgspec.Struct, frozen=True):
     request: int
     join: Join
     curve: bytes
+    is_issuer: bool = False
+    """The peer that `join` names is an issuer, so it cannot be given a hosting limit."""

@@ -19,7 +19,7 @@ import msgspec
 from protocols.credentials import CLOCK_TOLERANCE_S, ROLES_LIMIT
 from protocols.effects import Effect, Emit, Persist
 from protocols.errors import Malformed, Refused
-from protocols.hosting import limit_in, with_limit
+from protocols.hosting import ISSUERS_HAVE_NO_LIMIT, limit_in, with_limit
 from protocols.identity import Keyring
 from protocols.invitations.commands import OpenInvitation, Redeem
 from protocols.invitations.events import InvitationOpened, InvitationRedeemed
@@ -143,6 +143,8 @@ class Invitations:
     def _redeem(self, command: Redeem, now: Now) -> tuple[Effect, ...]:
         body, known = self._judge(command, now)
         roles = with_limit(known.roles, () if limit_in(known.roles) else body.hosting_limit)
+        if command.is_issuer and limit_in(roles):
+            raise Refused("is-issuer", ISSUERS_HAVE_NO_LIMIT)
         told = Emit(
             InvitationRedeemed(
                 command.request, body.invitation, body.peer, body.curve, body.name, roles

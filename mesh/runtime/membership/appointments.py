@@ -21,7 +21,7 @@ from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.local_server.views.core_views import Views
 from mesh.runtime.log import get_logger
-from mesh.runtime.membership.issuer import ISSUERS_HAVE_NO_LIMIT, Issuer
+from mesh.runtime.membership.issuer import Issuer
 from mesh.storage.appointments import Appointment, load_appointments, save_appointments
 from mesh.storage.authorities import Authority
 from mesh.storage.electorate import present_root
@@ -31,7 +31,7 @@ from protocols.credentials import DAY_S
 from protocols.errors import ConfigurationError, Refused
 from protocols.gossip.commands import Proclaim
 from protocols.gossip.events import RootRotated
-from protocols.hosting import limit_in
+from protocols.hosting import ISSUERS_HAVE_NO_LIMIT, limit_in
 from protocols.identity import peer_of_text, text_id
 from protocols.invitations.events import InvitationRedeemed
 from protocols.machine import SECOND_NS, Now

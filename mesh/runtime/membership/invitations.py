@@ -14,11 +14,11 @@ import trio
 
 from mesh.runtime.driver import CommandSink
 from mesh.runtime.local_server.arguments import checked
-from mesh.runtime.membership.issuer import ISSUERS_HAVE_NO_LIMIT, Issuer
+from mesh.runtime.membership.issuer import Issuer
 from mesh.runtime.transport.handshake import TurnedAway
 from protocols.credentials import ROLE_PEER, ROLES_LIMIT, RoleField
 from protocols.errors import ConfigurationError, Malformed, Refused
-from protocols.hosting import LimitField, limit_in, with_limit
+from protocols.hosting import ISSUERS_HAVE_NO_LIMIT, LimitField, limit_in, with_limit
 from protocols.invitations.commands import OpenInvitation, Redeem
 from protocols.invitations.events import InvitationOpened, InvitationRedeemed
 from protocols.invitations.messages import Join, Welcome, decode_body
@@ -103,13 +103,19 @@ class InvitationService:
         self._joining[request] = reply
         refusal = None
         try:
-            self._driver.submit(Redeem(request, join, curve))
+            self._driver.submit(Redeem(request, join, curve, self._is_from_issuer(join)))
         except Refused as refused:
             del self._joining[request]
             refusal = TurnedAway(refused.kind[:128], refused.message[:512])
         if refusal is None or refusal.kind not in UNVERIFIED:
             self._verified_at.append(self._now().monotonic_ns)
         return refusal
+
+    def _is_from_issuer(self, join: Join) -> bool:
+        try:
+            return self._issuer.is_appointed(decode_body(join).peer)
+        except Malformed:
+            return False  # The machine refuses it.
 
     def notify(self, event: msgspec.Struct) -> None:
         """Takes an event of the core; those of others are passed over."""
@@ -145,7 +151,8 @@ class InvitationService:
         return None
 
     def _welcome(self, event: InvitationRedeemed) -> Welcome | TurnedAway:
-        if self._issuer.is_outcast(event.peer):  # since it was asked
+        # The newcomer may have been revoked or appointed while the use was written to disk.
+        if self._issuer.is_outcast(event.peer):
             return OUTCAST
         if limit_in(event.roles) and self._issuer.is_appointed(event.peer):
             return TurnedAway("is-issuer", ISSUERS_HAVE_NO_LIMIT)

@@ -22,10 +22,6 @@ from protocols.invitations.messages import SEEDS_LIMIT, Seed
 from protocols.succession import founded
 
 LIVE = ("alive", "suspect")
-ISSUERS_HAVE_NO_LIMIT = (
-    "this peer is an issuer, so it could sign itself a credential without the hosting limit: "
-    "join its host as a new peer, with a token from `mesh invite --skills`"
-)
 
 
 class Issuer:

@@ -18,7 +18,7 @@ import trio
 from mesh.core.peer import PeerCore
 from mesh.runtime.local_server.arguments import checked
 from mesh.runtime.log import get_logger
-from mesh.runtime.membership.issuer import ISSUERS_HAVE_NO_LIMIT, Issuer
+from mesh.runtime.membership.issuer import Issuer
 from mesh.runtime.membership.membership import Membership
 from mesh.runtime.transport.dialling import DialFailed
 from mesh.runtime.transport.handshake import NO_ISSUER, Answer, Renewed, TurnedAway, encode_renew
@@ -32,7 +32,14 @@ from protocols.credentials import (
 )
 from protocols.errors import ConfigurationError, Refused
 from protocols.gossip.commands import Contact
-from protocols.hosting import HostingLimit, LimitField, limit_in, plain_roles, with_limit
+from protocols.hosting import (
+    ISSUERS_HAVE_NO_LIMIT,
+    HostingLimit,
+    LimitField,
+    limit_in,
+    plain_roles,
+    with_limit,
+)
 from protocols.identity import text_id
 
 LOOK_EVERY_S = 60.0

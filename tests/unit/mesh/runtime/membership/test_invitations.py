@@ -48,6 +48,7 @@ class Place:
         self.failure = ""
         self.names: dict[str, bytes] = {}
         self.outcasts: list[bytes] = []
+        self.appointed: list[bytes] = []
         self.signed: list[tuple[bytes, bytes]] = []
 
     def may_issue(self) -> bool:
@@ -64,6 +65,9 @@ class Place:
 
     def is_outcast(self, peer: bytes) -> bool:
         return peer in self.outcasts
+
+    def is_appointed(self, peer: bytes) -> bool:
+        return peer in self.appointed
 
     def seeds(self) -> tuple[Seed, ...]:
         return (HERE,)
@@ -161,6 +165,35 @@ async def test_who_is_revoked_while_its_use_is_written_gets_no_credential(scene:
     scene.place.outcasts = [ANNA.keyring.peer]
     scene.sync()
     assert (scene.refusal(), scene.place.signed) == ("revoked", [])
+
+
+async def test_an_issuer_is_refused_a_hosting_limit_and_its_token_admits_another() -> None:
+    scene = Scene()
+    await scene.invite(hosting_limit=["lint"])
+    scene.place.appointed = [ANNA.keyring.peer]
+    scene.come()
+    scene.sync()
+    assert scene.refusal() == "is-issuer"
+    ben = Newcomer(2, "ben")
+    scene.come(ben.join(SECRET), ben.curve)
+    scene.sync()
+    assert scene.place.signed == [(ben.keyring.peer, ben.curve)]
+
+
+async def test_an_issuer_is_readmitted_without_a_hosting_limit(scene: Scene) -> None:
+    scene.place.appointed = [ANNA.keyring.peer]
+    scene.come()
+    scene.sync()
+    assert isinstance(scene.answers.pop(), Welcome)
+
+
+async def test_who_is_appointed_while_its_use_is_written_gets_no_limited_credential() -> None:
+    scene = Scene()
+    await scene.invite(hosting_limit=["lint"])
+    scene.come()
+    scene.place.appointed = [ANNA.keyring.peer]
+    scene.sync()
+    assert (scene.refusal(), scene.place.signed) == ("is-issuer", [])
 
 
 async def test_a_peer_that_is_no_issuer_says_so_at_once() -> None:
