@@ -36,6 +36,7 @@ from simulations.checkers.cluster.blame import LiesAreNoticed, NobodyHonestIsBla
 from simulations.checkers.cluster.cut_links import WorkPassesCutLinks, has_only_lasting_cuts
 from simulations.checkers.cluster.membership import (
     MembershipConverges,
+    NewsIsNewer,
     NobodyIsBuriedAlive,
     OnlyTheAdmittedAreMembers,
     WhatIsToldIsLearnt,
@@ -58,7 +59,11 @@ from simulations.checkers.tasks.keys import OneKeyOneTask
 from simulations.checkers.tasks.limits import LimitsHold
 from simulations.checkers.tasks.order import ServedInOrder
 from simulations.checkers.tasks.prices import PricesDecide
-from simulations.checkers.tasks.promptness import LossesAreSeenAtOnce, NobodyWaitsBehindASlowOne
+from simulations.checkers.tasks.promptness import (
+    EndsArePushed,
+    LossesAreSeenAtOnce,
+    NobodyWaitsBehindASlowOne,
+)
 from simulations.checkers.tasks.quotes import BestQuotesWin
 from simulations.checkers.tasks.results import ResultsAreRight
 from simulations.checkers.tasks.slots import OneWinnerPerSlot
@@ -271,10 +276,12 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         WorkPassesCutLinks(has_only_lasting_cuts(plan)),
         _loss_checker(plan),
         NobodyWaitsBehindASlowOne(_may_run_anywhere(plan)),
+        EndsArePushed(_is_peaceful(plan) and not liars),
         NobodyHonestIsBlamed(),
         LiesAreNoticed(),
         OnlyTheAdmittedAreMembers(),
         WhatIsToldIsLearnt(_hears_everybody(plan) and not liars),
+        NewsIsNewer(),
         RevokedStayOut(),
         HostingLimitsHold(),
         NobodyIsBuriedAlive(_is_peaceful(plan) or bool(liars and not is_somebody_away)),

@@ -2,6 +2,7 @@
 
 import random
 from functools import partial
+from typing import Annotated
 
 import msgspec
 
@@ -25,6 +26,7 @@ class LimitLoad(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_
     """How many tasks run under limits."""
 
     tasks: int = 0
+    customers: Annotated[int, msgspec.Meta(ge=1, le=len(CUSTOMERS))] = 3
     stopped: Share = 0.1
     """The chance that a task is cancelled, and also that it has a short deadline."""
 
@@ -36,6 +38,7 @@ class Customers:
         self, load: LimitLoad, callers: Callers, runners: RunClients, rng: random.Random
     ) -> None:
         self._load = load
+        self._customers = CUSTOMERS[: load.customers]
         self._callers = callers
         self._runners = runners
         self._rng = rng
@@ -48,7 +51,7 @@ class Customers:
     def audit(self, world: World) -> None:
         """Ask for every permit at once. All other work must have ended."""
         for skill in (CRUNCH, SETTLE):
-            for customer in CUSTOMERS * CONCURRENCY:
+            for customer in self._customers * CONCURRENCY:
                 spec = TaskSpec(skill, encoded({"customer": customer, "ms": AUDIT_MS}))
                 self._callers.submit(world, self._rng.choice(world.homes), (spec,))
 
@@ -56,7 +59,7 @@ class Customers:
         if not world.homes:
             return
         rng, stopped = self._rng, self._load.stopped
-        customer = min(rng.choices(CUSTOMERS, k=2))
+        customer = min(rng.choices(self._customers, k=2))
         skill = rng.choice((CRUNCH, SETTLE, FETCH))
         value = {"sent_ns": world.now} if skill == FETCH else {"ms": rng.choice(DURATIONS_MS)}
         spec = TaskSpec(

@@ -15,7 +15,7 @@ LIMIT_MUTANTS = (
     Mutant(
         "a leader does not correct its count of permits when it is asked to",
         lambda: patch.object(Permits, "called", nothing),
-        ("limits",),
+        ("limits-blackouts",),
     ),
     Mutant(
         "each task has a rate limit of its own",

@@ -81,7 +81,8 @@ def _older_incarnations() -> Patch:
         member = self.members.get(record.peer)
         if member is None:
             return self._meet(record, envelope, now)
-        member.record = record
+        # This gets past the assertion, and leaves the other differences to be reported.
+        member.record = msgspec.structs.replace(member.record, incarnation=record.incarnation)
         self._update(member, record, envelope, now)
         return Merge.NEWER
 
@@ -284,7 +285,7 @@ MACHINE_MUTANTS = (
         lambda: patch.object(Trust, "restore", nothing),
         ("revoked",),
     ),
-    Mutant("old incarnations are taken", _older_incarnations, ("byzantine-replayer", "churn")),
+    Mutant("old incarnations are taken", _older_incarnations, ("start", "churn")),
     Mutant(
         "incarnations have no limit",
         lambda: patch.object(gossip, "INCARNATION_LIMIT", 1 << 63),
@@ -323,7 +324,7 @@ MACHINE_MUTANTS = (
         _late_results_ignored,
         ("paused-peer", "partition-heal", "everything-at-once"),
     ),
-    Mutant("the end of a known task is not told again", _ends_untold, ("calm", "crash-storm")),
+    Mutant("the end of a known task is not told again", _ends_untold, ("calm",)),
     Mutant("a peer's restart goes unnoticed", _restarts_unnoticed, ("quick-restarts",)),
     Mutant("nothing ever times out", _timeless, ("sick", "everything-at-once")),
     Mutant(
@@ -420,7 +421,7 @@ MACHINE_MUTANTS = (
     Mutant(
         "an exclusive attempt whose end nobody knows gives its lease back",
         _given_back_by_anybody,
-        ("exclusive",),
+        ("exclusive-cut-off",),
     ),
     Mutant(
         "a member's hosting limit is ignored",

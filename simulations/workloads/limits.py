@@ -4,7 +4,7 @@ import msgspec
 
 CRUNCH, SETTLE, FETCH = "crunch", "settle", "fetch"
 """A plain skill and a workflow with `CONCURRENCY`, and a plain skill with `RATE`."""
-CUSTOMERS = ("a", "b", "c")
+CUSTOMERS = tuple("abcdefghijkl")
 CONCURRENCY = 2
 RATE, WINDOW_S = 2, 4
 AUDIT_MS = 15_000

@@ -425,7 +425,7 @@ class Outcomes:
         self._gate.touch(task)
 
     def tell_again(self, task: Task) -> None:
-        """Report the end of a settled task again."""
+        """Report a settled task's end again, for a caller who repeats its key and awaits it."""
         self._ended_as(task).settled.append(told_of(task))
 
     # The attempt is over, but the task may not be.

@@ -3,6 +3,8 @@
 Invariants:
     membership-converges: when faults are over, every peer sees exactly those that run, at their
         doors.
+    news-is-newer: a peer never reports a member at a lower incarnation than before, unless it has
+        restarted or has forgotten that member.
     nobody-buried-alive: in a mesh without faults nobody who runs is declared dead, or said to have
         left.
     only-the-admitted: nobody without a credential of the mesh is taken for a member.
@@ -13,8 +15,8 @@ Invariants:
 import msgspec
 
 from protocols.machine import SECOND_NS
-from protocols.signals import MemberDown, MemberSuspected, MemberUp
-from simulations.world.observations import AgentsTold
+from protocols.signals import MemberDown, MemberForgotten, MemberSuspected, MemberUp
+from simulations.world.observations import AgentsTold, PeerStopped
 from simulations.world.peer import SimulatedPeer
 from simulations.world.world import Violation, World
 
@@ -92,6 +94,32 @@ def _incarnation(observer: SimulatedPeer, peer: SimulatedPeer) -> int:
     """The newest one of a peer that an observer knows, 0 for none."""
     known = None if observer.core is None else observer.core.gossip.record_of(peer.peer)
     return known.incarnation if known is not None else 0
+
+
+class NewsIsNewer:
+    """A late or replayed record never brings back a member's old address or skills."""
+
+    hears = (MemberUp, MemberForgotten, PeerStopped)
+
+    def __init__(self) -> None:
+        self._reported: dict[bytes, dict[bytes, int]] = {}
+        """The last incarnation that each peer has reported of each member."""
+
+    def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
+        """Compare each report with the same peer's last one."""
+        reported = self._reported.setdefault(peer.peer, {})
+        match event:
+            case PeerStopped():
+                reported.clear()
+            case MemberForgotten():
+                reported.pop(event.peer, None)
+            case MemberUp():
+                if event.incarnation < reported.get(event.peer, 0):
+                    raise Violation(f"news-is-newer: {peer.name} takes old news of {event.name}")
+                reported[event.peer] = event.incarnation
+
+    def finish(self, world: World) -> None:
+        """Nothing is left to say."""
 
 
 class OnlyTheAdmittedAreMembers:

@@ -8,6 +8,8 @@ Invariants:
         move: for five seconds, and then until the leader's next sweep.
     nobody-waits-in-vain: no job waits for a place at one peer while another that could run it has
         had nothing to do for a second.
+    ends-are-pushed: in a mesh without faults, a call that repeats the key of a task that is done
+        is sent the result without asking for it.
 """
 
 import msgspec
@@ -15,8 +17,21 @@ import msgspec
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
 from protocols.partitions.events import LeadershipEnded
 from protocols.tasks.events import AttemptsFailed, AttemptsStarted, TasksSettled
-from protocols.tasks.messages import ANEW, AWAY, MOVES, NOT_HELD, RETURNED, JobMoved, Rejected
-from protocols.tasks.state.task import LOST, RUNNING
+from protocols.tasks.ids import keyed_id
+from protocols.tasks.messages import (
+    ANEW,
+    AWAY,
+    MOVES,
+    NOT_HELD,
+    RETURNED,
+    JobMoved,
+    Rejected,
+    SubmitAnswer,
+    SubmitBatch,
+    TasksEnded,
+)
+from protocols.tasks.options import TaskSpec
+from protocols.tasks.state.task import DONE, LOST, RUNNING
 from simulations.clients.fleet import SKILL as ON_WORKERS
 from simulations.world.observations import JobFinished, JobHanded, PeerStarted, PeerStopped, Sent
 from simulations.world.peer import SimulatedPeer
@@ -197,3 +212,37 @@ class NobodyWaitsBehindASlowOne:
 
     def finish(self, world: World) -> None:
         """Nothing is left to say."""
+
+
+class EndsArePushed:
+    """A peer that has to ask for a result does so only after a second, so its caller would wait."""
+
+    def __init__(self, applies: bool) -> None:
+        """Only where no leader is lost between an acknowledgement and the result."""
+        self.hears = (TasksSettled, SubmitBatch, SubmitAnswer, TasksEnded) if applies else ()
+        self._done: set[str] = set()
+        self._unsent: dict[tuple[bytes, str], int] = {}
+        """The request of each repeated call that lacks its result, by its peer and its task."""
+        self._accepted: set[tuple[bytes, int]] = set()
+
+    def event(self, world: World, peer: SimulatedPeer, event: msgspec.Struct) -> None:
+        """Follow the calls of tasks that are done, and what their leaders send back."""
+        match event:
+            case TasksSettled():
+                self._done.update(each.task for each in event.settled if each.state == DONE)
+            case Sent(_, SubmitBatch(is_followed=True, is_dry_run=False) as batch):
+                for spec in msgspec.msgpack.decode(batch.specs, type=list[TaskSpec]):
+                    if (task := spec.id or keyed_id(spec.space, spec.key)) in self._done:
+                        world.coverage["a call repeats the key of a task that is done"] += 1
+                        self._unsent[peer.peer, task] = batch.request
+            case Sent(to, SubmitAnswer(request, copies)) if copies:
+                self._accepted.add((to, request))
+            case Sent(to, TasksEnded(ends, round=0)):  # Any other round answers a question.
+                for end in ends:
+                    self._unsent.pop((to, end.task), None)
+
+    def finish(self, world: World) -> None:
+        """Check that each of those calls that was accepted was also sent its result."""
+        for (peer, task), request in self._unsent.items():
+            if (peer, request) in self._accepted:
+                raise Violation(f"ends-are-pushed: {world.by_id[peer].name} must ask for {task}")

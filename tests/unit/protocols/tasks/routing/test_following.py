@@ -50,6 +50,17 @@ def test_whoever_asks_after_the_end_is_told_it_at_once():
     assert [(end.state, end.value) for end in told(made)] == [("done", raw(7))]
 
 
+def test_a_call_that_repeats_the_key_of_an_ended_task_gets_its_result_without_asking():
+    made = custodian(echo())
+    (task,) = made["a"].submit(spec(value=7, key="order"))
+    made.settle()
+    made.drop = lambda sender, to, message: isinstance(message, FollowTasks)
+    made.delay_ns = 0  # Messages keep their order, as on a real link.
+    assert made.submit("b", spec(value=7, key="order"), is_awaited=True) == [task]
+    made.run()
+    assert made["b"].settled[task].value == raw(7)
+
+
 def test_an_end_without_a_value_travels_too():
     made = custodian()
     (task,) = made["a"].submit(spec())
