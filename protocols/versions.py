@@ -95,6 +95,8 @@ INTRODUCED: dict[str, int] = {
     "protocols.tasks.bounds.Account:priority_changes": 9,
     "protocols.tasks.bounds.Account:priority_before": 9,
     "protocols.tasks.options.Envelope:queue_age_ms": 9,
+    "protocols.tasks.options.Envelope:stated": 9,
+    "protocols.tasks.options.StatedOptions": 9,
     "one order of service": 9,
     "protocols.tasks.options.Call:states_priority": 9,
     "protocols.tasks.messages.Job:priority": 9,

@@ -122,6 +122,15 @@ class Call(msgspec.Struct, frozen=True, array_like=True):
     states_priority: bool = False
 
 
+class StatedOptions(msgspec.Struct, frozen=True, array_like=True):
+    """Which options and labels a caller gave. They hold in every version of the skill."""
+
+    timeout: bool = False
+    retries: bool = False
+    backoff: bool = False
+    requires: tuple[str, ...] = ()
+
+
 class Envelope(msgspec.Struct, frozen=True, array_like=True):
     """The options that tasks which were submitted alike share. Durations of 0 mean none."""
 
@@ -169,6 +178,16 @@ class Envelope(msgspec.Struct, frozen=True, array_like=True):
     queue_age_ms: int = 0
     """It expires if it has not started after waiting for this long."""
     cause: CauseField = b""
+    stated: StatedOptions | None = None
+    """None if its caller gave none of them, or if it was accepted before mesh version 9."""
+
+
+def stated_in(spec: TaskSpec, version: ActiveVersion) -> StatedOptions | None:
+    """Return the `Envelope.stated` that may be sent and stored for a task."""
+    has_any = spec.timeout_ms or spec.retries >= 0 or spec.backoff or spec.requires
+    if not (has_any and version.allows("protocols.tasks.options.Envelope:stated")):
+        return None
+    return StatedOptions(spec.timeout_ms > 0, spec.retries >= 0, bool(spec.backoff), spec.requires)
 
 
 def version_of_new_history(version: ActiveVersion) -> int:

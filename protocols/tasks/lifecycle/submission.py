@@ -55,6 +55,7 @@ from protocols.tasks.options import (
     fault_of_options,
     likeness_of,
     spans_of,
+    stated_in,
     version_of_new_history,
 )
 from protocols.tasks.parameters import TaskParameters
@@ -697,6 +698,7 @@ class Checks:
             requires=requires,
             submitter=spec.principal or spec.submitter,
             backoff=spec.backoff or known.backoff,
+            stated=stated_in(spec, self._version),
             is_workflow=known.is_workflow,
             retention_ms=known.retention_ms,
             queue_age_ms=known.queue_age_ms and self._queue_age_ms(known),

@@ -261,6 +261,8 @@ def _as_fork(group: Group, original: Task) -> Group:
     # The inherited steps have to be replayed by the rules under which they were recorded.
     began_in = original.envelope.mesh_version
     envelope = replace(group.envelope, bounds=bounds, mesh_version=began_in)
+    # The fork's spec has a value for every option, also for those that no caller gave.
+    envelope = replace(envelope, stated=original.envelope.stated)
     return replace(group, envelope=replace(envelope, cause=original.envelope.cause))
 
 

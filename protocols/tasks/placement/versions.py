@@ -8,6 +8,7 @@ its subscription to the skill that declares it now.
 
 from collections.abc import Iterable
 from contextlib import suppress
+from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -15,7 +16,7 @@ from msgspec.structs import replace
 from protocols.errors import Refused
 from protocols.machine import Now
 from protocols.tasks.messages import NIL, UNDO
-from protocols.tasks.options import version_of_new_history
+from protocols.tasks.options import StatedOptions, version_of_new_history
 from protocols.tasks.parts import Part
 from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
@@ -26,6 +27,8 @@ from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.task import WAITING, Task
 from protocols.versions import INTRODUCED, ActiveVersion
+
+Option = TypeVar("Option")
 
 LATEST = "latest"
 _NOTHING_SHARED = (NIL, msgspec.Raw(msgspec.msgpack.encode(([], []))))
@@ -85,14 +88,17 @@ class Versions(Part):
         was = catalogue.remembered(old.skill, old.version) or new
         if _actor_in(was) != _actor_in(new):
             raise Refused("InvalidInput", f"cannot move to {name}, whose actor or key is different")
-        asked = set(old.requires).difference(was.spec.requires)
+        stated = old.stated or StatedOptions()
+        asked = set(old.requires).difference(was.spec.requires).union(stated.requires)
         return replace(
             old,
             skill=skill,
             version=version,
-            timeout_ms=_follow(old.timeout_ms, was.spec.timeout_ms, new.spec.timeout_ms),
-            retries=_follow(old.retries, was.spec.retries, new.spec.retries),
-            backoff=new.backoff if old.backoff == was.backoff else old.backoff,
+            timeout_ms=_follow(
+                old.timeout_ms, stated.timeout, was.spec.timeout_ms, new.spec.timeout_ms
+            ),
+            retries=_follow(old.retries, stated.retries, was.spec.retries, new.spec.retries),
+            backoff=_follow(old.backoff, stated.backoff, was.backoff, new.backoff),
             requires=tuple(sorted({*asked, *new.spec.requires})),
             is_workflow=new.is_workflow,
             retention_ms=new.retention_ms,
@@ -206,5 +212,6 @@ def _actor_in(known: KnownSkill) -> tuple[str, str, bool] | None:
     return None if known.actor is None else (known.actor.type, known.actor.key, known.actor.query)
 
 
-def _follow(value: int, old_default: int, new_default: int) -> int:
-    return new_default if value == old_default else value
+def _follow(value: Option, is_stated: bool, old_default: Option, new_default: Option) -> Option:
+    # For a task from before mesh version 9, only the difference shows that its caller gave it.
+    return value if is_stated or value != old_default else new_default

@@ -157,7 +157,7 @@ PER_TASK = {
         ),
         (
             Envelope,
-            "bid_limits deadline_wall_ns bounds queue_age_ms cause "
+            "bid_limits deadline_wall_ns bounds queue_age_ms cause stated "
             "is_workflow is_version_open retention_ms mesh_version",
             "deadline_ms terms is_one_way " + " ".join(sorted(PER_TASK)),
         ),

@@ -20,6 +20,7 @@ from protocols.tasks.bounds import (
 from protocols.tasks.limits.principals import Balance
 from protocols.tasks.limits.rates import Entries
 from protocols.tasks.messages import CacheTold, CacheWanted, PartsTold, PartsWanted
+from protocols.tasks.options import StatedOptions
 from protocols.tasks.records import AccountsRecorded, Envelope
 from protocols.tasks.state.schedule import Schedule
 from protocols.wire import encode
@@ -51,9 +52,9 @@ ACCOUNT = Account(
 FROZEN = [
     (
         Envelope("s", "1", "auction", b"", 0, 0, 0, 0, 0, "", "", 0, "", "", bounds=BOUNDS),
-        "dc001fa173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c29b84a472617465933ca674"
+        "dc0020a173a131a761756374696f6ec4000000000000a0a000a0a090a0c0a090c29b84a472617465933ca674"
         "6f6b656e73cd03e8a863616368655f6d7301a7726573657276659401020304a7726570656174730203919694"
-        "05060708c3a170a174c2c204a17205c090c0c0a0c2a09000a000c400c000c400",
+        "05060708c3a170a174c2c204a17205c090c0c0a0c2a09000a000c400c000c400c0",
     ),
     (
         AccountsRecorded((("t", ACCOUNT),)),
@@ -100,6 +101,10 @@ FROZEN = [
     (
         PartsTold(request=1, task="t", attempt=2, take=3, first=4, parts=(SEVEN,), is_replay=True),
         "98b07461736b732e70617274732d746f6c6401a1740203049107c3",
+    ),
+    (
+        StatedOptions(timeout=False, retries=True, backoff=False, requires=("eu",)),
+        "94c2c3c291a26575",
     ),
 ]
 
