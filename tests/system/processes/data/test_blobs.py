@@ -61,7 +61,8 @@ def test_files_go_in_and_come_out_and_a_removed_blob_is_gone(
         assert two.blobs.save(ref.blob, target) == MIB + 1
         assert target.read_bytes() == source.read_bytes()
         assert one.blobs.rm(ref)
-        assert not file_of(mesh, "peer-3", ref).exists()
+        # Another keeper answers once it has recorded the removal, and then deletes its file.
+        until(lambda: not file_of(mesh, "peer-3", ref).exists(), "the copy to be deleted")
         assert two.blobs.rm(ref)
         assert not file_of(mesh, "peer-1", ref).exists()
         with pytest.raises(Refused, match="NoHolder"):
