@@ -21,6 +21,7 @@ class PartialAnswer:
         unconfirmed: The places of its changes to that list whose outcome it has not learnt.
         elsewhere: Functions that return the texts which a framework has stored in another place.
         handed_over: The items that a framework has read. It deletes the list when it stores them.
+        read_at: The place of the step that reads those items.
         message: The user's message, while that framework has yet to store it. It is kept instead
             of the text, until the turn changes the list.
     """
@@ -30,6 +31,7 @@ class PartialAnswer:
         self.unconfirmed: list[str] = []
         self.elsewhere: list[Callable[[], Iterable[str]]] = []
         self.handed_over: list[Any] | None = None
+        self.read_at = ""
         self.message: dict[str, Any] | None = None
         self._appended: list[Any] = []
 

@@ -2,6 +2,7 @@
 
 import dataclasses
 from contextlib import suppress
+from itertools import islice
 from typing import Any
 
 from langchain_core.messages import convert_to_messages
@@ -38,13 +39,14 @@ async def stopped_answers(*, then: Any = None) -> list[Any]:
     Raises:
         Refused: The running handler has no ``keep_partial=``.
     """
-    ctx, _ = units.workflow()
+    ctx, step_runner = units.workflow()
     if ctx.actor is None or (answer := partial_answer_of(ctx.memory)) is None:
         raise Refused(
             "NoPartialAnswers",
             "this handler keeps no stopped answers: declare it with "
             '`@threads.handler(keep_partial="stopped")`',
         )
+    answer.read_at = step_runner.counting.following
     if then is not None:
         _keep(answer, then)
     kept = await ctx.memory.read(answer.name)
@@ -62,7 +64,10 @@ def keep_if_stopped(input: Any) -> None:
 
 def _keep(answer: PartialAnswer, given: Any) -> None:
     """Keeps a user's message until `ThreadRun.takes_input` has had its effect, in any attempt."""
-    if has_superseded(units.workflow()[1].history.steps.values(), answer.name):
+    history = units.workflow()[1].history
+    # The steps before the read may have stored the message of an earlier run in this turn.
+    later = islice(history.positions, history.position(answer.read_at), None)
+    if has_superseded((history.steps[place] for place in later), answer.name):
         return
     # A message that LangGraph would refuse must not fail the later turns too.
     with suppress(ValueError, TypeError, LookupError, NotImplementedError, OverflowError):

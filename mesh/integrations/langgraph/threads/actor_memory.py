@@ -91,12 +91,12 @@ class OwnMemory:
         await batch.commit()
 
 
-def has_superseded(history: Iterable[KeptStep], own: str) -> bool:
-    """Whether a turn's history has the step that `OwnMemory.delete_with` asks for.
+def has_superseded(steps: Iterable[KeptStep], own: str) -> bool:
+    """Whether these steps of a turn include one that `OwnMemory.delete_with` asks for.
 
     The thread could tell that too, but an attempt may be stopped before it has read the thread.
     """
     label = f"delete {own}, "[:LABEL_LIMIT]
     return any(
-        it.kind == MEMORY and it.state == DONE and it.label.startswith(label) for it in history
+        it.kind == MEMORY and it.state == DONE and it.label.startswith(label) for it in steps
     )

@@ -205,5 +205,41 @@ def test_a_message_is_kept_if_its_turn_is_stopped_while_it_reads_the_stopped_ans
     assert said == ["reading", "replayed", "last"]
 
 
+@pytest.mark.parametrize("seconds", [630, 2430])
+@pytest.mark.parametrize("form", ["list", "then", "task"])
+def test_the_message_of_a_turns_second_run_reaches_the_thread_once(form, seconds):
+    """That run is suspended twice before it stores its input, and the turn three times after."""
+    agent = Agent("bot")
+    threads = agent.actor("chat", key="thread_id")
+
+    async def route(state):
+        for _ in range(2 if state["messages"][-1].content == "second" else 0):
+            await current_context().sleep(600)
+        return "idle"
+
+    async def messages(text):
+        if form == "list":
+            return [*await stopped_answers(), text]
+        reading = stopped_answers(then=text)
+        return await (asyncio.create_task(reading) if form == "task" else reading)
+
+    builder = StateGraph(MessagesState).add_node(idle).add_conditional_edges(START, route)
+    graph = builder.compile(MeshSaver(threads))
+
+    @threads.handler(keep_partial="stopped", busy="interrupt")
+    async def chat(ctx: Context, thread_id: str, texts: list[str], pauses: int = 0):
+        for text in texts:
+            state = await run_graph(graph, {"messages": await messages(text)})
+        for _ in range(pauses):
+            await ctx.sleep(600)
+        yield [each.content for each in state["messages"]]
+
+    with LocalMesh(agents=[agent], peers=1) as mesh:
+        mesh.client.submit("chat", thread_id="ada", texts=["first", "second"], pauses=3)
+        mesh.run(seconds)
+        (said,) = mesh.client.call("chat", thread_id="ada", texts=["third"])
+    assert said == ["first", "second", "third"]
+
+
 async def idle(state):
     pass
