@@ -1,5 +1,6 @@
 """A worker's end of its link to one peer. A link is used by one thread at a time."""
 
+import contextlib
 import math
 import os
 from collections.abc import Container, Iterator
@@ -221,10 +222,10 @@ class Link:
         self._send(wire.Beat(now(), load=standby_load))
 
     def _send(self, message: wire.Message) -> None:
-        try:
+        # The queue has no limit, so this fails only if the connection is gone. The monitor reports
+        # that, and the attempts have the rest of their lease to move.
+        with contextlib.suppress(zmq.Again):
             self.socket.send(wire.encode(message), _NOBLOCK)
-        except zmq.Again:
-            self.ends_s = 0.0  # The queue has no limit, so the connection is gone.
 
     def close(self) -> None:
         """Close the connection."""

@@ -5,13 +5,15 @@ from concurrent.futures import Future
 from unittest.mock import Mock
 
 import pytest
+import zmq
 
 from mesh.local.ipc.codec import pack
 from mesh.runtime.remote import handlers as handler_process
 from mesh.runtime.remote import supervisor
-from mesh.runtime.remote.link import PeerGone
+from mesh.runtime.remote.link import Link, PeerGone
 from mesh.runtime.remote.session import Session
 from mesh.runtime.remote.wire import LEASE_S
+from tests.support.processes.rig import PATIENCE_S, until
 
 
 def dialled(worker, load, takes_attempts):
@@ -98,3 +100,30 @@ def test_there_is_no_search_after_the_lease_or_in_an_older_mesh(moving, change):
     moving._active.configure_mock(**change)
     lose_all(moving, -1)
     assert handlers.kill.called
+
+
+@pytest.fixture
+def closed_link():
+    """A real link whose peer has closed the connection, which the worker has not noticed yet."""
+    context, (public, secret) = zmq.Context.instance(), zmq.curve_keypair()
+    with context.socket(zmq.ROUTER) as peer:
+        peer.curve_secretkey, peer.curve_server = secret, True
+        port = peer.bind_to_random_port("tcp://127.0.0.1")
+        link = Link(context, f"tcp://127.0.0.1:{port}", public, Mock(changes=0))
+        link.socket.connect(link.address)
+        link.beat()
+        assert peer.poll(PATIENCE_S * 1000)
+    until(lambda: not link.socket.get(zmq.EVENTS) & zmq.POLLOUT, "the connection to end")
+    link.ends_s, link.allows_moves = LEASE_S, True
+    return link
+
+
+def test_sending_to_a_dead_peer_does_not_end_the_lease_of_the_attempts(moving, closed_link):
+    handlers, moving._links, moving._active = moving._handlers, [closed_link], closed_link
+    closed_link.beat()
+    assert closed_link.monitor.poll(PATIENCE_S * 1000)
+    moving._relay({closed_link.monitor: zmq.POLLIN})
+    assert not handlers.kill.called
+    third = dialled(moving, 0, takes_attempts=True)
+    moving._move()
+    assert b"the task" in third.outgoing
