@@ -176,7 +176,9 @@ class Relay:
         # The clocks of two peers may run at different rates, hence twice a ticket's time.
         self._ended = {p: end for p, end in self._ended.items() if now - end[0] < 2 * TICKET_NS}
         self.origins = {p: o for p, o in self.origins.items() if now - o.position[0] < TICKET_NS}
-        self.due = now + TICK_NS if self._detours or self._ended or self.origins else NEVER
+        expiries = [at + 2 * TICKET_NS for at, _ in self._ended.values()]
+        expiries += [origin.position[0] + TICKET_NS for origin in self.origins.values()]
+        self.due = now + TICK_NS if self._detours else min(expiries, default=NEVER)
 
     def divert(self, outward: list[Outward]) -> list[Outward]:
         """Return what leaves the core, with envelopes in place of messages for cut links."""

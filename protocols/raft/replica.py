@@ -364,10 +364,19 @@ class Replica:
         self._timeout_ns = least + self._rng.randrange(least)
         self._deadline_ns = now + self._timeout_ns
 
+    def check_quorum_early(self, now: int, within_ns: int) -> None:
+        """Make a quorum check that is due soon, if it passes already. That saves a `wake`."""
+        is_due = self.role is Role.LEADER and self._deadline_ns <= now + within_ns
+        if is_due and self._has_active_quorum():
+            self._check_quorum(now)
+
+    def _has_active_quorum(self) -> bool:
+        active = [follower for follower, progress in self._followers.items() if progress.is_active]
+        return is_quorum(self.configuration, [self.id, *active])
+
     def _check_quorum(self, now: int) -> None:
         """Step down unless a quorum has responded since the last check (thesis 6.2)."""
-        active = [follower for follower, progress in self._followers.items() if progress.is_active]
-        if not is_quorum(self.configuration, [self.id, *active]):
+        if not self._has_active_quorum():
             self._become_follower(now, self.term)
             return
         for progress in self._followers.values():

@@ -87,6 +87,7 @@ class Leadership:
     def tick(self, now: Instant, is_stopping: bool) -> None:
         """Send heartbeats, and look after snapshots, replicas and the balance of leaders."""
         self._raft.heartbeat(now)
+        self._raft.check_quorum_early(now, self._context.parameters.heartbeat_ns)
         self.snapshots.tick(now)
         self.repair.tick(now)
         if is_stopping:

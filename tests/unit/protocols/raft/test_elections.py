@@ -242,6 +242,20 @@ def test_a_leader_steps_down_when_it_hears_from_learners_only():
     assert (leader.role, leader.term, leader.leader) == (Role.FOLLOWER, 2, None)
 
 
+def test_an_early_quorum_check_neither_deposes_a_leader_nor_keeps_one_that_is_cut_off():
+    leader = Cluster().elect(A)
+    due = leader.deadline()
+    leader.check_quorum_early(due - 2, within_ns=1)
+    assert leader.deadline() == due
+    leader.check_quorum_early(due - 1, within_ns=1)
+    due += TIMEOUT - 1
+    assert leader.deadline() == due
+    leader.check_quorum_early(due - 1, within_ns=1)  # Nobody has responded since the last one.
+    assert (leader.role, leader.deadline()) == (Role.LEADER, due)
+    leader.wake(due)
+    assert leader.role is Role.FOLLOWER
+
+
 def test_a_replica_with_a_higher_term_makes_the_leader_step_down_and_rejoins():
     cluster = Cluster()
     cluster.elect(A)
