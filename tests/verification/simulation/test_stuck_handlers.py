@@ -28,6 +28,8 @@ def test_stuck_handlers_run_on_for_as_long_as_their_leases_are_renewed(monkeypat
         stop(workers, key, status)
 
     monkeypatch.setattr(Workers, "_stop", stop_late)
-    for seed in range(8):
+    for seed in range(40):  # Few seeds have a handler whose lease outlasts it.
+        if seed >= 8 and len(set(outlasted)) == 2:
+            break
         run("exclusive", seed)
     assert set(outlasted) == {True, False}
