@@ -314,7 +314,11 @@ class Reactions(Feeder[Share]):
         if share.behind_since is None:
             share.behind_since = now
         pause = min(RETRY_NS + (now - share.behind_since) // 4, LOST_NS)
-        self._retries.setdefault(share, now + pause)
+        # A long pause must not delay the end of the wait.
+        ends = [now + pause, share.led_since + LOST_NS, share.led_since + AWAY_NS]
+        if share.whole_since is not None:
+            ends.append(share.whole_since + LOST_NS)
+        self._retries.setdefault(share, min(end for end in ends if end > now))
 
     def _group(
         self, share: Share, template: Group, key: str, version: KeyVersion, cause: bytes

@@ -230,6 +230,8 @@ SEEDS: tuple[tuple[str, int], ...] = (
     ("topics", 568271299374),
     # Leaderships are rebalanced in an idle mesh, which leaves no room for needless timers.
     ("sixteen-partitions", 1029000986649),
+    # A leader's wait for a lost write ends in the middle of a long pause between two looks.
+    ("reactions-losses", 959012434958),
     # A child that was not asked for in time is asked for while it runs its undo steps.
     ("unclaimed", 143806945952),
     # A slot is recalled for a leader whose urgent work ends before the slot falls free.
