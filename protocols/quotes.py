@@ -16,12 +16,16 @@ from typing import Annotated, Literal
 import msgspec
 
 from mesh.limits import AMOUNT_LIMIT, UNDECODABLE, UNITS
-from protocols.signals import Group, Labels, LabelsField
+from protocols.signals import AGENTS_LIMIT, Group, Labels, LabelsField
 from protocols.wire import CountField, NameField, encode
 
 QUOTES_FORMAT = "protocols.signals.SkillAdvert:quote"
-QUOTES_PER_PEER_LIMIT = 64
-"""The most agents of one peer that take part in a lot."""
+MANY_QUOTES = "more than 64 quotes of a peer"
+QUOTES_PER_PEER_LIMIT, EARLY_QUOTES_LIMIT = 2 * AGENTS_LIMIT, 64
+"""The most groups of one peer that take part in a lot, and the same before `MANY_QUOTES`.
+
+During a rollout, remote workers run an agent with old and with new code, which makes two groups.
+"""
 REASON_LIMIT = 200
 BYTE_NS = 1_000
 """The time that is allowed for sending each byte of inputs in invitations."""
@@ -30,7 +34,7 @@ QUOTED = "quote:"
 PINNED = ":pinned"
 """Follows that id in an assignment if the task has named its peer, so that it cannot move."""
 MARK = "\0"
-IDS_REMEMBERED = 1024
+IDS_REMEMBERED = 2 * QUOTES_PER_PEER_LIMIT
 
 Answer = Literal["bid", "abstained", "failed", "silent"]
 """``failed`` is a handler's error or nonsense. ``silent`` is a timeout, or an absent agent."""

@@ -57,6 +57,20 @@ class QuoteTerms(msgspec.Struct, frozen=True, array_like=True):
     """In an advert: remote workers run the skill, and not only the peer's own agents."""
 
 
+SKILLS_LIMIT = AGENTS_LIMIT = 1024
+"""The most skills, and the most agents, of one peer together with its workers."""
+NAMED_AGENTS = "protocols.signals.SkillAdvert:agents"
+
+
+class AgentAdvert(msgspec.Struct, frozen=True, array_like=True, order=True):
+    """One agent that has a skill at a peer. Its name and labels tell it from all others."""
+
+    name: NameField
+    labels: LabelsField = ()
+    quotes: bool = False
+    is_sick: bool = False
+
+
 class SkillAdvert(msgspec.Struct, frozen=True, array_like=True):
     """One skill that a peer hosts: name, version, and the digest of its schemas."""
 
@@ -69,6 +83,8 @@ class SkillAdvert(msgspec.Struct, frozen=True, array_like=True):
     """If remote workers run it, the labels of each group that does. They replace the peer's."""
     quote: QuoteTerms | None = None
     """What the quote handlers for it at this peer need, if there are any."""
+    agents: Annotated[tuple[AgentAdvert, ...], msgspec.Meta(max_length=AGENTS_LIMIT)] = ()
+    """Who has it. Members name nobody before mesh version 10."""
 
     @property
     def key(self) -> tuple[str, str]:

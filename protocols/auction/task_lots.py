@@ -120,7 +120,9 @@ class TaskIssuer:
         is_first = lot.pause_ns == REPEAT_NS
         for peer, request in lot.wanted.requests:
             if lot.awaits_reveal(peer):
-                self._outbox.send(peer, messages.Book(lot.id, lot.sealed))
+                # Bidders recompute no award, so each needs only its own line, however many bid.
+                line = messages.Sealed(peer, lot.commitments[peer])
+                self._outbox.send(peer, messages.Book(lot.id, (line,)))
             elif lot.awaits_answer(peer) and (is_first or len(request.inputs) <= REPEATED_BYTES):
                 invite = messages.InviteQuotes(lot.id, lot.wanted.timeout_ms, request)
                 self._outbox.send(peer, invite)

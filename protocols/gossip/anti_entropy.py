@@ -12,12 +12,12 @@ import msgspec
 from protocols.gossip.drains import Drains
 from protocols.gossip.failure_detector import FailureDetector, Pinger
 from protocols.gossip.members import ALIVE, DEAD, LEFT, SUSPECT, Member, Roster
-from protocols.gossip.messages import Digest, DrainedPeers, MemberVersion
+from protocols.gossip.messages import Digest, DrainedPeers, Listing, MemberVersion
 from protocols.gossip.own_record import OwnRecord
 from protocols.gossip.parameters import DELTA_BYTES_LIMIT, LINK_MEMORY_LIMIT, GossipParameters
 from protocols.machine import Instant
 from protocols.outbox import Outbox
-from protocols.wire import Signed
+from protocols.wire import Signed, encode
 
 JITTER_PERCENT = 20
 
@@ -157,6 +157,12 @@ class AntiEntropy:
         """Sends one's present record to a peer that seems to hold an older one."""
         if self._own.envelope is not None and self._may_answer("record", link, now):
             self._outbox.send(link, self._own.envelope)
+
+    def show_listing(self, link: bytes, digest: bytes, now: Instant) -> None:
+        """Sends one's skills to a peer that has asked for their digest."""
+        is_present = self._own.record is not None and self._own.record.listing == digest
+        if is_present and self._may_answer(digest.hex(), link, now):
+            self._outbox.send(link, Listing(encode(self._own.skills)))
 
     def ask_stranger(self, link: bytes, now: Instant) -> None:
         """A peer pings us whose record we lack: ask for it, but seldom."""

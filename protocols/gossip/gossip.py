@@ -4,7 +4,8 @@ See `docs/internals/gossip.md` for the rules.
 What happens where: `members` has everybody's state, `failure_detector` pings, accuses
 and concludes, `dissemination` spreads rumours, `anti_entropy` compares, `own_record`
 speaks for this peer, `contacts` are whom it turns to when it is alone, `statements` are
-those of authorities, `drains` remembers who was drained.
+those of authorities, `drains` remembers who was drained, `listings` fetches long lists
+of skills.
 
 Deviations from SWIM: helpers are observers of the target, whose word counts; there is no message
 "confirm"; rumours travel in messages of their own, not only on probes. From Lifeguard: a timer
@@ -61,6 +62,7 @@ from protocols.gossip.contacts import Contacts, KnownDoor, door_of
 from protocols.gossip.dissemination import Dissemination
 from protocols.gossip.drains import Drains
 from protocols.gossip.failure_detector import FailureDetector, Pinger
+from protocols.gossip.listings import Listings
 from protocols.gossip.members import (
     ALIVE,
     DEAD,
@@ -76,8 +78,10 @@ from protocols.gossip.members import (
 from protocols.gossip.messages import (
     Accusation,
     Ack,
+    AskListing,
     Digest,
     DrainedPeers,
+    Listing,
     MemberRecord,
     Nack,
     Ping,
@@ -136,6 +140,7 @@ class Gossip:
             keyring, roster, self._own, self._contacts, self._detector, self._rumours, outbox
         )
         self._drains = Drains(outbox)
+        self._listings = Listings(roster, outbox)
         self._anti_entropy = AntiEntropy(
             parameters, rng, roster, self._own, self._detector, self._pinger, self._drains, outbox
         )
@@ -163,7 +168,7 @@ class Gossip:
         if record is None:
             return None
         state = LEFT if record.leaving else ALIVE
-        return view_of(record, state, self._pinger.load)
+        return view_of(record, self._own.skills, state, self._pinger.load)
 
     def record_of(self, peer: bytes) -> MemberRecord | None:
         """The newest record of a peer, oneself included."""
@@ -344,6 +349,10 @@ class Gossip:
                 self._take_ping_request(link, message, at)
             case Digest():
                 self._anti_entropy.answer(link, message, at)
+            case AskListing():
+                self._anti_entropy.show_listing(link, message.digest, at)
+            case Listing():
+                self._listings.take(link, message, at)
             case DrainedPeers():
                 if self.may_hold_replicas(link):
                     self._drains.merge(message.entries)
@@ -425,6 +434,8 @@ class Gossip:
                 self._anti_entropy.answer_lost(before, at)
             return
         self._rumours.add_record(record.peer, envelope, link, at)
+        if record.listing:
+            self._listings.ask(at)
         if record.leaving and record.for_good:
             self._drains.note(record.peer, record.boot)
         is_new = was not in PRESENT and not record.leaving
@@ -491,6 +502,8 @@ class Gossip:
             self._own.wake(at)
             if self._detector.wake(at):
                 self._each_interval(at)
+            if self._listings.due <= at:
+                self._listings.ask(at)
             if self._contacts.due <= at:
                 self._attempt_to_join(at)
         return self._end(None, at)
@@ -523,7 +536,7 @@ class Gossip:
             return least
         if oneself.record is not None:
             least = min(least, self._contacts.due)
-        return min(least, oneself.due, self._detector.deadline())
+        return min(least, oneself.due, self._listings.due, self._detector.deadline())
 
     def _begin(self, now: Now) -> Instant:
         """Notices at the beginning of a step whether this peer was away."""
@@ -607,6 +620,8 @@ class Gossip:
         self._contacts.check()
         self._drains.check()
         self._statements.check()
+        if not self._own.left:
+            self._listings.check()
         assert self._is_due_old or self._due == self._soonest(), "deadlines-are-known: gossip"
 
 

@@ -158,6 +158,9 @@ class Member:
     stale_record: MemberRecord | None = None
     """The record that it has sent itself while it was dead or had left, if that is no newer than
     `record`. It then runs on an older copy of its disk, and may have another address."""
+    skills: tuple[SkillAdvert, ...] = ()
+    listing: bytes = b""
+    """The digest of `skills`, if they were fetched. They are older unless the record has it too."""
 
     @property
     def peer(self) -> bytes:
@@ -187,13 +190,17 @@ class Member:
     def view(self, wall_offset_ms: int) -> MemberView:
         """Return a frozen copy, given how far our wall clock is ahead of our monotonic clock."""
         clock_ms = None if self.clock_ms is None else self.clock_ms - wall_offset_ms
-        return view_of(self.record, self.state, self.load, clock_ms)
+        return view_of(self.record, self.skills, self.state, self.load, clock_ms)
 
 
 def view_of(
-    record: MemberRecord, state: State, load: int, clock_ms: int | None = None
+    record: MemberRecord,
+    skills: tuple[SkillAdvert, ...],
+    state: State,
+    load: int,
+    clock_ms: int | None = None,
 ) -> MemberView:
-    """What a record says, with a state, a load and a clock."""
+    """What a record says, with all its skills, a state, a load and a clock."""
     return MemberView(
         peer=record.peer,
         name=record.name,
@@ -201,7 +208,7 @@ def view_of(
         state=state.name.lower(),
         incarnation=record.incarnation,
         boot=record.boot,
-        skills=allowed_skills(record),
+        skills=allowed_skills(record, skills),
         load=load,
         credential=record.credential,
         labels=record.labels,
@@ -209,11 +216,13 @@ def view_of(
     )
 
 
-def allowed_skills(record: MemberRecord) -> tuple[SkillAdvert, ...]:
-    """Return the skills of a record whose names its credential allows."""
+def allowed_skills(
+    record: MemberRecord, skills: tuple[SkillAdvert, ...]
+) -> tuple[SkillAdvert, ...]:
+    """Return the skills whose names a record's credential allows."""
     if not (limit := limit_of(record.credential)):
-        return record.skills
-    return tuple(skill for skill in record.skills if allows_skill(limit, skill.name))
+        return skills
+    return tuple(skill for skill in skills if allows_skill(limit, skill.name))
 
 
 def mark_of(record: MemberRecord) -> int:
@@ -300,6 +309,12 @@ class Roster:
         """The members from before the restart that have not been heard of since."""
         return self._contacts.unmet(self.members)
 
+    def unlisted(self) -> list[Member]:
+        """The live members whose listings have yet to be fetched."""
+        return [
+            it for it in self.members.values() if it.listing != it.record.listing and it.present
+        ]
+
     def is_suspect(self, peer: bytes) -> bool:
         """Whether a member is under suspicion."""
         return peer in self._suspects
@@ -331,6 +346,7 @@ class Roster:
             return Merge.NO_ROOM
         state = LEFT if record.leaving else ALIVE
         member = Member(record, envelope, state, now)
+        self._take_skills(member)
         self.members[record.peer] = member
         self._changed()
         if state is ALIVE:
@@ -343,8 +359,11 @@ class Roster:
 
     def _update(self, member: Member, record: MemberRecord, envelope: Signed, now: Instant) -> None:
         assert record.incarnation >= member.incarnation, "gossip-incarnation-grows"
-        before, was = member.record, member.state
+        before, was, skills = member.record, member.state, member.skills
         member.record, member.envelope = record, envelope
+        if record.boot != before.boot and record.listing != member.listing:
+            member.skills, member.listing = (), b""
+        self._take_skills(member)
         self._marks = None
         member.suspicion, member.evidence, member.stale_record = None, (), None
         self._suspects.pop(record.peer, None)
@@ -363,8 +382,24 @@ class Roster:
         self._contacts.remember(member.record, member.envelope)
         if before.credential != record.credential:
             self._outbox.emit(CredentialRenewed(record.peer, record.credential))
-        if was is not ALIVE or _described(before) != _described(record):
+        if was is not ALIVE or _described(before) != _described(record) or skills != member.skills:
             self._emit_up(member)
+
+    def _take_skills(self, member: Member) -> None:
+        """Give a member the skills of its record, or its listing if another has the same."""
+        listing = member.record.listing
+        if not listing:
+            member.skills, member.listing = member.record.skills, b""
+        elif twin := next((it for it in self.members.values() if it.listing == listing), None):
+            member.skills, member.listing = twin.skills, listing
+
+    def listed(self, listing: bytes, skills: tuple[SkillAdvert, ...]) -> None:
+        """Give fetched skills to the members whose records have their digest."""
+        for member in self.unlisted():
+            if member.record.listing == listing:
+                member.skills, member.listing = skills, listing
+                if member.state is ALIVE:  # A suspect is reported when it is acquitted.
+                    self._emit_up(member)
 
     def suspect(self, member: Member, suspicion: Suspicion, now: Instant) -> None:
         """A live member is under suspicion from now on."""
@@ -443,7 +478,7 @@ class Roster:
                 record.door,
                 record.incarnation,
                 record.boot,
-                allowed_skills(record),
+                allowed_skills(record, member.skills),
                 record.labels,
                 limit_of(record.credential),
             )
@@ -468,4 +503,4 @@ class Roster:
 
 def _described(record: MemberRecord) -> tuple[object, ...]:
     limit, version = limit_of(record.credential), record.software.active
-    return (record.name, record.door, record.boot, record.skills, record.labels, limit, version)
+    return (record.name, record.door, record.boot, record.labels, limit, version)

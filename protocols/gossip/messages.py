@@ -8,14 +8,17 @@ from typing import Annotated
 
 import msgspec
 
-from protocols.signals import SkillAdvert
+from protocols.signals import DigestField, SkillAdvert
 from protocols.statements import KINDS as STATEMENTS
 from protocols.trust import STATEMENT_ID_BYTES, STATEMENTS_LIMIT
 from protocols.versions import Software
 from protocols.wire import CountField, Message, NameField, PeerIdField
 
 CREDENTIAL_LIMIT = 2048
-SKILLS_PER_PEER_LIMIT = 128
+RECORD_SKILLS_LIMIT, RECORD_SKILLS_BYTES = 128, 12 * 1024
+"""How many skills a member record lists itself, and how much of it they and all labels may take."""
+LISTING_BYTES = 1024 * 1024
+LISTINGS = "gossip.listing"
 DIGEST_LIMIT = 8192
 DRAINS_LIMIT = 256
 """The most drained peers that are remembered."""
@@ -41,7 +44,7 @@ class MemberRecord(Message, frozen=True, array_like=True, tag="gossip.member"):
     name: NameField
     door: Annotated[str, msgspec.Meta(max_length=256)]
     boot: CountField
-    skills: Annotated[tuple[SkillAdvert, ...], msgspec.Meta(max_length=SKILLS_PER_PEER_LIMIT)]
+    skills: Annotated[tuple[SkillAdvert, ...], msgspec.Meta(max_length=RECORD_SKILLS_LIMIT)]
     credential: Annotated[bytes, msgspec.Meta(max_length=CREDENTIAL_LIMIT)]
     labels: Annotated[
         tuple[Annotated[str, msgspec.Meta(max_length=LABEL_LIMIT)], ...],
@@ -56,6 +59,20 @@ class MemberRecord(Message, frozen=True, array_like=True, tag="gossip.member"):
     for_good: bool = False
     """It is leaving, and has handed over all its replicas and tasks."""
     software: Software = Software()
+    listing: Annotated[bytes, msgspec.Meta(max_length=16)] = b""
+    """The digest of its skills, if they do not fit into `skills`; see `listings.py`."""
+
+
+class AskListing(Message, frozen=True, array_like=True, tag="gossip.ask-listing"):
+    """Asks a member for the skills whose digest its record shows."""
+
+    digest: DigestField
+
+
+class Listing(Message, frozen=True, array_like=True, tag=LISTINGS):
+    """A member's encoded adverts."""
+
+    skills: Annotated[bytes, msgspec.Meta(max_length=LISTING_BYTES)]
 
 
 class Accusation(Message, frozen=True, array_like=True, tag="gossip.accusation"):
@@ -140,4 +157,7 @@ class DrainedPeers(Message, frozen=True, array_like=True, tag="gossip.drained"):
     entries: Annotated[tuple[DrainedPeer, ...], msgspec.Meta(max_length=DRAINS_LIMIT)]
 
 
-KINDS = (MemberRecord, Accusation, Ping, Ack, PingRequest, Nack, Digest, DrainedPeers, *STATEMENTS)
+KINDS = (
+    MemberRecord, Accusation, Ping, Ack, PingRequest, Nack, Digest, DrainedPeers, AskListing,
+    Listing, *STATEMENTS,
+)  # fmt: skip

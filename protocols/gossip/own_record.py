@@ -5,16 +5,21 @@ import msgspec
 from protocols.errors import Refused
 from protocols.gossip.commands import Advertise
 from protocols.gossip.failure_detector import LocalHealth
-from protocols.gossip.messages import (
-    LABELS_PER_PEER_LIMIT,
-    SKILLS_PER_PEER_LIMIT,
-    MemberRecord,
+from protocols.gossip.listings import (
+    digest_of,
+    excess_of,
+    fits_record,
+    listing_decoder,
+    without_agents,
 )
+from protocols.gossip.messages import LISTINGS, RECORD_SKILLS_LIMIT, MemberRecord
 from protocols.gossip.parameters import INCARNATION_LIMIT, GossipParameters
 from protocols.gossip.records import IncarnationsReserved
 from protocols.identity import Keyring
 from protocols.machine import NEVER, Instant
 from protocols.outbox import Outbox
+from protocols.signals import SkillAdvert
+from protocols.versions import ActiveVersion
 from protocols.wire import SIGNED_BODY_LIMIT, Signed, encode, seal
 
 
@@ -71,6 +76,8 @@ class OwnRecord:
         self._outbox = outbox
         self.incarnations = Incarnations(parameters.incarnation_block)
         self.record: MemberRecord | None = None
+        self.skills: tuple[SkillAdvert, ...] = ()
+        """All its skills, whether the record has them or only their digest."""
         self.envelope: Signed | None = None
         self.left = False
         self._refuted_at: Instant | None = None
@@ -95,20 +102,25 @@ class OwnRecord:
         Raises:
             Refused: the description is too large.
         """
-        body = encode(self._draft(command, incarnation=2**62))
+        if excess := excess_of(command.skills, command.labels):
+            raise Refused("TooLarge", excess)
+        draft = self._draft(command, incarnation=2**62)
+        body = encode(draft)
         why = f"{len(body)} bytes" if len(body) > SIGNED_BODY_LIMIT else ""
         try:
             # As all others will: what they cannot decode would cost this peer its place.
             _record_decoder.decode(body)
+            if draft.listing:
+                listing_decoder.decode(encode(command.skills))
         except msgspec.ValidationError as error:
             why = str(error)
         if why:
             raise Refused(
                 "TooLarge",
                 f"this peer's member record is too large ({why}): the limits are "
-                f"{SIGNED_BODY_LIMIT} bytes, {SKILLS_PER_PEER_LIMIT} skills and "
-                f"{LABELS_PER_PEER_LIMIT} labels, and names and versions have a maximum length; "
-                "host fewer skills here, or shorten their names",
+                f"{SIGNED_BODY_LIMIT} bytes, {RECORD_SKILLS_LIMIT} skills until `mesh upgrade "
+                "finalize`, and a maximum length of names and versions; host fewer skills here, "
+                "or shorten their names",
             )
 
     def advertise(self, command: Advertise) -> bool:
@@ -116,10 +128,16 @@ class OwnRecord:
         old = self.record
         if old is not None and old == self._draft(command, old.incarnation):
             return False
+        self.skills = command.skills
         self._announce(self._draft(command, self.incarnations.raise_above(0, self._outbox)))
         return True
 
     def _draft(self, command: Advertise, incarnation: int) -> MemberRecord:
+        skills, listing = command.skills, b""
+        if not ActiveVersion(command.software.active).allows(LISTINGS):
+            skills = without_agents(skills)
+        elif not fits_record(skills, command.labels):
+            skills, listing = (), digest_of(encode(skills))
         return MemberRecord(
             peer=self._keyring.peer,
             incarnation=incarnation,
@@ -127,11 +145,12 @@ class OwnRecord:
             name=command.name,
             door=command.door,
             boot=self._boot,
-            skills=command.skills,
+            skills=skills,
             credential=self.credential,
             labels=command.labels,
             data_port=command.data_port,
             software=command.software,
+            listing=listing,
         )
 
     def _announce(self, record: MemberRecord) -> None:

@@ -18,7 +18,7 @@ from protocols.tasks.messages import (
 )
 from protocols.tasks.options import TaskSpec as TaskSpec
 from protocols.tasks.rosters import ListWorkers, WorkersListed
-from protocols.tasks.skill_specs import SkillSpec, SlotGroup
+from protocols.tasks.skill_specs import PlainAgent, SkillSpec, SlotGroup
 
 NOBODY = bytes(PEER_ID_BYTES)
 """Stands in `TaskSpec.to` for a name that the submitting peer does not know."""
@@ -175,6 +175,8 @@ class HostSkills(msgspec.Struct, frozen=True):
     """This peer's labels, which tasks and skills can require."""
     groups: tuple[SlotGroup, ...] = ()
     """The slots of remote workers. A skill that only they run has no slots in `skills`."""
+    agents: tuple[PlainAgent, ...] = ()
+    """The agents without a quote handler. The others are among `groups`."""
 
 
 class QuoteGiven(msgspec.Struct, frozen=True):

@@ -287,6 +287,7 @@ class AttemptView(msgspec.Struct, frozen=True):
     message: str
     fencing_token: int = 0
     award: bytes = b""
+    agent: str = ""
 
 
 Encoded = bytes

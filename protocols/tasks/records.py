@@ -61,6 +61,7 @@ class Ending(msgspec.Struct, frozen=True, array_like=True):
     """When the next attempt is due; 0 for at once."""
     awaited: tuple[str, ...] = ()
     """The places that a suspended workflow waits for."""
+    agent: str = ""
 
 
 class AttemptsEnded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.ended"):
@@ -91,6 +92,8 @@ class End(msgspec.Struct, frozen=True, array_like=True):
     """Who cancelled it, in the format of `StepSnapshot.by`."""
     signature: bytes = b""
     """An encoded `messages.Cancelled` and that peer's signature, as `StepSnapshot` has it."""
+    agent: str = ""
+    """That attempt's agent. A snapshot has it in the history instead."""
 
 
 class EndsRecorded(msgspec.Struct, frozen=True, array_like=True, tag="tasks.settled"):
@@ -292,6 +295,7 @@ class AttemptSnapshot(msgspec.Struct, frozen=True, array_like=True):
     message: str
     token: int = 0
     award: bytes = b""
+    agent: str = ""
 
 
 class TaskSnapshot(msgspec.Struct, frozen=True, array_like=True):

@@ -7,11 +7,11 @@ from typing import Annotated
 
 import msgspec
 
-from protocols.signals import LabelsField
+from protocols.signals import SKILLS_LIMIT, LabelsField
 from protocols.wire import CountField, Message, NameField, TextField
 
 PAGE_LIMIT = 256
-"""The most workers in one page, and the most skills in one row."""
+"""The most workers in one page."""
 
 
 class WorkerRow(msgspec.Struct, frozen=True, array_like=True):
@@ -19,7 +19,7 @@ class WorkerRow(msgspec.Struct, frozen=True, array_like=True):
 
     name: NameField
     state: NameField
-    skills: Annotated[tuple[TextField, ...], msgspec.Meta(max_length=PAGE_LIMIT)]
+    skills: Annotated[tuple[TextField, ...], msgspec.Meta(max_length=SKILLS_LIMIT)]
     labels: LabelsField
     slots: CountField
     running: CountField

@@ -20,7 +20,7 @@ from mesh.selection import LATER_REACTIONS, ONLY_CALLS, SCHEMAS_REMEMBERED, sele
 from mesh.topic_format import SKILL_SUBSCRIPTIONS_LIMIT
 from mesh.where import parse
 from protocols.hosting import HostingLimit, allows_actor, allows_skill, allows_subscription
-from protocols.signals import QuoteTerms
+from protocols.signals import Group, QuoteTerms
 from protocols.tasks.bounds import (
     NO_SKILL_TERMS,
     ActorTerms,
@@ -75,6 +75,16 @@ class SlotGroup(msgspec.Struct, frozen=True):
     slots: int
     quote: QuoteTerms | None = None
     """If set, the group is one agent, which may be the peer's own; see `protocols.quotes`."""
+
+
+class PlainAgent(msgspec.Struct, frozen=True):
+    """An agent that has a skill without quoting for it, and the group whose slots it shares."""
+
+    skill: str
+    version: str
+    name: str
+    group: Group = None
+    is_sick: bool = False
 
 
 VERSIONS_REMEMBERED = 1024

@@ -14,8 +14,9 @@ from mesh.agent.context.streaming_steps import GENERATOR
 from mesh.local.errors import MeshError
 from mesh.local.messages import SkillDeclaration
 from mesh.local.options import SkillLike, skill_named
-from mesh.runtime.workers.hosted_skills import quote_terms, skill_spec
+from mesh.runtime.workers.hosted_skills import excess_in, quote_terms, skill_spec, with_agents
 from protocols.quotes import own_group
+from protocols.tasks.commands import HostSkills
 from protocols.tasks.skill_specs import SkillSpec, SlotGroup, naming_agent
 from simulations.executor.foreign_awaits import RefusingLoop
 from simulations.executor.probes import Probe
@@ -65,6 +66,7 @@ class HandlerSkill:
     def __init__(self, agent: Agent, skill: Skill) -> None:
         """Takes the skill and the agent that it belongs to."""
         self.agent = agent
+        self.agent_name = agent.name
         self.skill = skill
         self.declaration: SkillDeclaration = skill.declaration()
 
@@ -291,4 +293,8 @@ def _skills(agents: list[Agent]) -> list[HandlerSkill]:
                     f"{found[key].agent.name} and {agent.name}"
                 )
             found[key] = hosted
+    offers = [(each.agent.name, [each.declaration]) for each in found.values()]
+    labels = tuple(sorted({label for agent in agents for label in agent.labels}))
+    if excess := excess_in(with_agents(HostSkills((), labels=labels), offers)):
+        raise ValueError(f"{excess}: run some of these agents at another peer")
     return list(found.values())

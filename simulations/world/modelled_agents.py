@@ -71,6 +71,10 @@ class HostedSkill(Protocol):
         """What callers call; versions share it."""
 
     @property
+    def agent_name(self) -> str:
+        """The name of its agent, or "" if it has none."""
+
+    @property
     def slots(self) -> int:
         """How many attempts may run at once."""
 
@@ -108,6 +112,11 @@ class ModelledSkill(msgspec.Struct, frozen=True):
     timeout_ms: int = 2_000
     behaviour: Behaviour = Behaviour()
     is_indexed: bool = False
+
+    @property
+    def agent_name(self) -> str:
+        """A modelled skill belongs to no agent."""
+        return ""
 
     @property
     def group(self) -> SlotGroup | None:

@@ -31,7 +31,7 @@ from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Instant
 from protocols.partitions.commands import ProposeCommits, RetireReplicas
 from protocols.partitions.storage.store import Write
 from protocols.tasks.commands import FreezeLocalStore, HostSkills
-from protocols.tasks.skill_specs import SkillSpec
+from protocols.tasks.skill_specs import PlainAgent, SkillSpec
 from protocols.voting.commands import AskVoter
 from simulations.world.adversary import Adversary
 from simulations.world.blob_files import BlobFiles
@@ -208,7 +208,13 @@ class SimulatedPeer:
             by_key.setdefault((spec.name, spec.version), (spec, 0 if each.group else each.slots))
         skills = tuple(by_key.values())
         groups = tuple(filter(None, [each.group for each in self.skills]))
-        command = self.with_remote_workers(HostSkills(skills, self.sick, self.labels, groups))
+        agents = tuple(
+            PlainAgent(*key, each.agent_name, None, key in self.sick)
+            for each in self.skills
+            if each.agent_name and not each.group and (key := (each.name, each.spec().version))
+        )
+        own = HostSkills(skills, self.sick, self.labels, groups, agents)
+        command = self.with_remote_workers(own)
         self.most_remote_slots = max(self.most_remote_slots, sum(g.slots for g in command.groups))
         self.submit(command)
         self._world.observe(self, AgentsTold())

@@ -117,7 +117,8 @@ def _attempt_lines(attempt: dict[str, Any], begin: float) -> list[str]:
     number, peer = attempt["attempt"], attempt["peer"]
     token = attempt.get("fencing_token")
     under = f", under token {token}" if token else ""
-    lines = [f"  {_since(begin, attempt['started'])}  attempt {number} at {peer}{under}"]
+    by = f", by {attempt['agent']}" if attempt.get("agent") else ""
+    lines = [f"  {_since(begin, attempt['started'])}  attempt {number} at {peer}{under}{by}"]
     if attempt["ended"]:
         message = attempt["message"].partition("\n")[0]
         told = f": {message}" if message else ""

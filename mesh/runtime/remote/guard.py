@@ -19,6 +19,7 @@ from mesh.runtime.workers.hosted_skills import skill_spec
 from protocols.errors import Refused
 from protocols.hosting import HostingLimit
 from protocols.machine import SECOND_NS
+from protocols.signals import AGENTS_LIMIT, SKILLS_LIMIT
 from protocols.tasks.rows.tables import UNREADABLE
 from protocols.tasks.skill_specs import forbidden_part
 from protocols.wire import NAME_LIMIT
@@ -32,7 +33,8 @@ CONTEXT_VERBS = frozenset({
 RESERVED_SPACE = "mesh/"
 """The keys of both boards that configure the mesh, such as its policies and budgets."""
 BUILT_IN = {skill.name: skill for skill in builtin_agent.agent.skills.values()}
-AGENTS_LIMIT, SKILLS_LIMIT, SLOTS_LIMIT = 256, 1024, 65_536
+DECLARATIONS_LIMIT, SLOTS_LIMIT = 4 * SKILLS_LIMIT, 65_536
+"""A skill counts once for each agent that declares it."""
 REQUESTS_LIMIT = 4096
 """The requests of one worker that wait for their answers, not counting steps and calls."""
 REASON_LIMIT = 4096
@@ -221,8 +223,10 @@ class WorkerGuard:
     def _count(self, agent: str, skills: int = 0) -> None:
         self._agents.add(agent)
         self._declared += skills
-        if len(self._agents) > AGENTS_LIMIT or self._declared > SKILLS_LIMIT:
-            raise _forbidden(f"have more than {AGENTS_LIMIT} agents or {SKILLS_LIMIT} skills")
+        if len(self._agents) > AGENTS_LIMIT or self._declared > DECLARATIONS_LIMIT:
+            raise _forbidden(
+                f"have more than {AGENTS_LIMIT} agents, or {DECLARATIONS_LIMIT} skills among them"
+            )
         if len(agent) > NAME_LIMIT:
             raise _forbidden(f"have an agent whose name has more than {NAME_LIMIT} characters")
 

@@ -22,10 +22,11 @@ from mesh.runtime.workers.attempts import WorkerLink
 from mesh.runtime.workers.hosted_skills import HostedSkills, Key
 from protocols.auction.commands import PricedSlots, SetPrice
 from protocols.errors import Refused
+from protocols.signals import SKILLS_LIMIT
 from protocols.wire import NAME_LIMIT
 
-PRICES_LIMIT = 256
-"""Skills that one message may price; more are not looked at."""
+PRICES_LIMIT = SKILLS_LIMIT
+"""Skills that one message may price. A peer hosts no more than that."""
 VALID_LEAST_MS, VALID_MOST_MS = 100, 2 * 3600 * 1000
 REASON_LIMIT = 512
 LOOK_S = 1.0
@@ -80,7 +81,8 @@ class AgentReports:
         if (priced := self._priced.get((worker, message.agent))) is not None:
             priced.skills = skills
         self._orphans = [key for key in self._orphans if key not in skills]
-        self.tell()
+        if not message.more:
+            self.tell()
 
     def left(self, worker: WorkerLink) -> None:
         """A worker is gone, and nothing that it asked holds."""
@@ -109,19 +111,19 @@ class AgentReports:
             word = "agent.sick" if reason else "agent.well"
             event: dict[str, Any] = {"event": word, "agent": message.agent}
             self._show({**event, "reason": reason} if reason else event)
-        self._declare()
+            self._declare()
 
     def _price(self, worker: WorkerLink, message: Price) -> None:
         priced = self._priced.setdefault((worker, message.agent), _Priced())
         priced.holds_until = trio.current_time() + valid_s(message)
         prices = message.prices[:PRICES_LIMIT] if not message.fault else []
-        priced.prices = {(price.name, price.version): price for price in prices}
+        before, priced.prices = priced.prices, {(it.name, it.version): it for it in prices}
         if message.fault:
             self._failed(message.agent, priced, message.fault[:REASON_LIMIT])
         elif priced.fault:
             priced.fault = ""
             self._show({"event": "agent.bid-restored", "agent": message.agent})
-        self.tell()
+        self.tell({*before, *priced.prices, *priced.skills})
 
     def _failed(self, agent: str, priced: _Priced, reason: str) -> None:
         """Told once for each time that an agent has no price, whatever the reasons."""
@@ -129,13 +131,21 @@ class AgentReports:
             self._show({"event": "agent.bid-failed", "agent": agent, "reason": reason})
         priced.fault = reason
 
-    def tell(self) -> None:
-        """Tells the auction of every price that is not what it was told last."""
+    def tell(self, only: set[Key] | None = None) -> None:
+        """Tells the auction of every price, or every one of `only`, that has changed."""
         asked = {key: SetPrice(*key, is_unknown=True) for key in self._orphans}
         for (_, agent), priced in self._priced.items():
+            if (
+                only is not None
+                and only.isdisjoint(priced.skills)
+                and only.isdisjoint(priced.prices)
+            ):
+                continue
             for key in dict.fromkeys((*priced.prices, *priced.skills)):
                 asked[key] = _dearer(asked.get(key), _command(key, priced.prices.get(key), agent))
-        for key in [key for key in self._told if key not in asked]:
+        asked = asked if only is None else {key: it for key, it in asked.items() if key in only}
+        stale = self._told.keys() - asked.keys()
+        for key in sorted(stale if only is None else stale & only):
             del self._told[key]
             self._driver.submit(SetPrice(*key))
         for key, worst in asked.items():

@@ -26,6 +26,7 @@ from mesh.local.messages import (
     Progress,
     Register,
     Run,
+    SkillDeclaration,
     WorkflowProgress,
 )
 from mesh.local.parsing.sizes import shown
@@ -90,6 +91,10 @@ class WorkerLink:
         self.is_remote = connection.is_remote
         self.is_embedded = False
         self.jobs: dict[int, None] = {}
+        self.agents: dict[tuple[str, str], str] = {}
+        """By skill and version, its agent that has no quote handler."""
+        self.offers: list[tuple[str, list[SkillDeclaration]]] = []
+        """The agents that it has registered, while it says that more will follow."""
         self.memory: list[int] = []
         """What its agents may hold, in bytes."""
         self.returns = False
@@ -110,6 +115,8 @@ class WorkerLink:
         """Note what the worker says that it can do."""
         self.returns, self.abandons = message.returns, message.abandons
         self.is_embedded = message.embedded
+        plain = [(it.name, it.version) for it in message.skills if it.quote is None]
+        self.agents |= dict.fromkeys(plain, message.agent[:KIND_LIMIT])
         self.mesh_version = max(0, message.mesh_version)
 
     def can_replay(self, job: LocalJob) -> bool:
@@ -334,6 +341,9 @@ class Attempts:
             runs := tuple(self.running[job.job].id for job in jobs if job.workflow is not None)
         ):
             self._driver.submit(WorkerOutdated(runs, worker.mesh_version))
+        for job in jobs:
+            agent = job.agent[:KIND_LIMIT] or worker.agents.get((job.skill, job.version), "")
+            self.running[job.job].agent = agent
         send_jobs(worker.connection, jobs)
 
     def number_of(self, job_id: JobId) -> int | None:

@@ -23,27 +23,33 @@ from mesh.runtime.workers.hosted_skills import (
     Key,
     SkillConflict,
     checked_spec,
+    early_excess_in,
+    excess_in,
     quote_terms,
     refuse_clash,
 )
 from mesh.selection import selection_in
 from protocols.auction.commands import PricedSlots, SetGroupPrices
 from protocols.errors import Refused
-from protocols.gossip.messages import SKILLS_PER_PEER_LIMIT
+from protocols.gossip.messages import LISTINGS
 from protocols.quotes import MARK, remote_group
-from protocols.signals import LABEL_LIMIT, LABELS_LIMIT, NO_PRICE, Labels, QuoteTerms
+from protocols.signals import (
+    AGENTS_LIMIT,
+    LABEL_LIMIT,
+    LABELS_LIMIT,
+    NO_PRICE,
+    SKILLS_LIMIT,
+    Labels,
+    QuoteTerms,
+)
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.rosters import WorkerRow
-from protocols.tasks.skill_specs import SkillSpec, SlotGroup, agent_in, naming_agent
-from protocols.tasks.skills.adverts import advertised
-from protocols.wire import NAME_LIMIT, encode
+from protocols.tasks.skill_specs import PlainAgent, SkillSpec, SlotGroup, agent_in, naming_agent
+from protocols.versions import NEWEST_VERSION, ActiveVersion
+from protocols.wire import NAME_LIMIT
 
-ADVERTS_BYTES = 12 * 1024
-"""How much of a member record the skills and all labels may take."""
 SLOTS_LIMIT = 65_536
 """The most slots that one worker has for one skill."""
-AGENTS_LIMIT = SKILLS_PER_PEER_LIMIT
-"""The most agents of one worker whose health and prices are kept."""
 
 L = TypeVar("L")
 
@@ -79,6 +85,8 @@ class _Worker(Generic[L]):
         self.labels: Labels = ()
         self.skills: dict[tuple[str, ...], _Slots[L]] = {}
         """By skill and version, and also by agent if that quotes."""
+        self.names: set[Key] = set()
+        self.agents: set[str] = set()
         self.sick: dict[str, str] = {}
         self.prices: dict[str, tuple[float, Price]] = {}
         """By agent, when its prices expire, and its report."""
@@ -100,13 +108,16 @@ class _Worker(Generic[L]):
 class Fleet(Generic[L]):
     """The remote workers of one peer. `L` is a worker's link."""
 
-    def __init__(self) -> None:
+    def __init__(self, version: ActiveVersion | None = None) -> None:
+        self._version = version or ActiveVersion(NEWEST_VERSION)
         self._workers: dict[L, _Worker[L]] = {}
         self._groups: dict[GroupKey, list[_Slots[L]]] = {}
         """The healthy workers of each group. A group stays while it has only unhealthy ones."""
         self._specs: dict[Key, SkillSpec] = {}
         """Each skill as the newest worker declares it."""
         self._quotes: dict[GroupKey, QuoteTerms] = {}
+        self._agents: dict[tuple[Key, str, Labels], bool] = {}
+        """Whether each agent without a quote handler is sick at all its workers."""
         self._jobs: dict[int, _Slots[L]] = {}
         self._told: dict[GroupKey, tuple[PricedSlots, ...]] = {}
 
@@ -131,16 +142,15 @@ class Fleet(Generic[L]):
         except SkillConflict as error:
             self.drain(link)
             raise Refused("SkillConflict", str(error)) from None
-        if not message.more and worker.state != "draining":
+        if message.more and worker.state != "ready":
+            return
+        worker.apply_prices()
+        if worker.state != "draining":
             worker.state = "ready"
         self._regroup()
-        if not self._fits(own):
+        if excess := self._excess(own):
             self.drain(link)
-            raise Refused(
-                "PeerFull",
-                f"a peer advertises at most {SKILLS_PER_PEER_LIMIT} skills, in {ADVERTS_BYTES} "
-                "bytes with their workers' labels; use fewer different labels, or more peers",
-            )
+            raise Refused("PeerFull", f"{excess}: attach this worker to another peer")
 
     def _take(self, link: L, message: Register, own: HostSkills) -> None:
         worker = self._workers[link]
@@ -151,8 +161,12 @@ class Fleet(Generic[L]):
             raise SkillConflict(
                 f"a worker has at most {LABELS_LIMIT} labels of up to {LABEL_LIMIT} characters"
             )
-        if len(worker.skills) + len(message.skills) > SKILLS_PER_PEER_LIMIT:
-            raise SkillConflict(f"a worker has at most {SKILLS_PER_PEER_LIMIT} skills")
+        worker.names.update([(skill.name, skill.version) for skill in message.skills])
+        worker.agents.add(message.agent)
+        if len(worker.names) > SKILLS_LIMIT or len(worker.agents) > AGENTS_LIMIT:
+            raise SkillConflict(
+                f"a worker has at most {SKILLS_LIMIT} skills and {AGENTS_LIMIT} agents"
+            )
         known = self._specs | _specs_of(own)
         for skill in message.skills:
             key = (skill.name, skill.version)
@@ -168,7 +182,6 @@ class Fleet(Generic[L]):
             slots.quote = quote_terms(skill)
             worker.skills[(*key, message.agent) if slots.quote else key] = slots
         worker.labels, worker.code = labels, message.code[:NAME_LIMIT]
-        worker.apply_prices()
 
     def resize(self, link: L, key: Key, agent: str, count: int) -> None:
         """Change a worker's slots for a skill, if it has registered that skill."""
@@ -177,22 +190,25 @@ class Fleet(Generic[L]):
             slots.count = count
             worker.apply_prices()
 
-    def report(self, link: L, message: Price | Health, now_s: float) -> None:
-        """Take an agent's prices or its health, which may come before its skills."""
+    def report(self, link: L, message: Price | Health, now_s: float) -> bool:
+        """Take an agent's prices or health, even before its skills. Return whether it is news."""
         worker, agent = self._workers[link], message.agent
         if isinstance(message, Health):
-            worker.sick.pop(agent, None)
+            if not (worker.sick.pop(agent, None) or message.sick):
+                return False
             if message.sick and len(worker.sick) < AGENTS_LIMIT:
                 worker.sick[agent] = message.sick[:REASON_LIMIT]
             self._regroup()
-            return
-        worker.prices.pop(agent, None)
+            return True
+        _, before = worker.prices.pop(agent, (0, None))
         if len(worker.bidders) < AGENTS_LIMIT:
             worker.bidders.add(agent)
         if not message.fault and len(worker.prices) < AGENTS_LIMIT:
             kept = msgspec.structs.replace(message, prices=message.prices[:PRICES_LIMIT])
             worker.prices[agent] = (now_s + valid_s(message), kept)
-        worker.apply_prices()
+        if is_news := message != before and bool(worker.skills):
+            worker.apply_prices()
+        return is_news
 
     def expire_prices(self, now_s: float) -> None:
         """Drop the prices that their workers have not repeated in time."""
@@ -212,7 +228,7 @@ class Fleet(Generic[L]):
         self._regroup()
 
     def _regroup(self) -> None:
-        self._groups, self._specs, self._quotes = {}, {}, {}
+        self._groups, self._specs, self._quotes, self._agents = {}, {}, {}, {}
         for worker in self._workers.values():
             for slots in worker.skills.values() if worker.state == "ready" else ():
                 self._specs[slots.key] = slots.advertised
@@ -220,6 +236,10 @@ class Fleet(Generic[L]):
                 if slots.quote is not None:
                     key = (*slots.key, remote_group(slots.agent, worker.code, worker.labels))
                     self._quotes[key] = slots.quote
+                else:
+                    agent = (slots.key, slots.agent, worker.labels)
+                    is_sick = slots.agent in worker.sick
+                    self._agents[agent] = is_sick and self._agents.get(agent, True)
                 group = self._groups.setdefault(key, [])
                 if slots.agent not in worker.sick:
                     group.append(slots)
@@ -234,14 +254,22 @@ class Fleet(Generic[L]):
             SlotGroup(*key, sum(slots.count for slots in group), self._quotes.get(key))
             for key, group in sorted(self._groups.items())
         ]
+        agents = [
+            PlainAgent(*key, name, labels, is_sick)
+            for (key, name, labels), is_sick in sorted(self._agents.items())
+        ]
         return msgspec.structs.replace(
-            own, skills=(*own.skills, *more), groups=(*own.groups, *groups)
+            own,
+            skills=(*own.skills, *more),
+            groups=(*own.groups, *groups),
+            agents=(*own.agents, *agents),
         )
 
-    def _fits(self, own: HostSkills) -> bool:
-        adverts = advertised(self.added_to(own))
-        size = len(encode((adverts, own.labels)))
-        return len(adverts) <= SKILLS_PER_PEER_LIMIT and size <= ADVERTS_BYTES
+    def _excess(self, own: HostSkills) -> str:
+        whole = self.added_to(own)
+        return excess_in(whole) or (
+            "" if self._version.allows(LISTINGS) else early_excess_in(whole)
+        )
 
     def displaced_by(self, own: HostSkills) -> Iterator[L]:
         """Drain and yield the workers that no longer fit beside the peer's own skills."""
@@ -253,7 +281,7 @@ class Fleet(Generic[L]):
                 )
                 for slots in worker.skills.values()
             )
-            if worker.state != "draining" and (differs or not self._fits(own)):
+            if worker.state != "draining" and (differs or self._excess(own)):
                 self.drain(link)
                 yield link
 

@@ -32,7 +32,6 @@ from mesh.local.messages import (
     Resize,
     Resume,
     Return,
-    SkillDeclaration,
     Stop,
     Stuck,
     Submit,
@@ -48,7 +47,13 @@ from mesh.runtime.workers.arrivals import Arrivals
 from mesh.runtime.workers.attempts import Attempts, JobId, WorkerLink, stop_status
 from mesh.runtime.workers.fleet import SLOTS_LIMIT, Fleet
 from mesh.runtime.workers.forked_worker import ForkedWorker
-from mesh.runtime.workers.hosted_skills import GroupKey, HostedSkills, SkillConflict
+from mesh.runtime.workers.hosted_skills import (
+    GroupKey,
+    HostedSkills,
+    Offers,
+    SkillConflict,
+    early_excess_in,
+)
 from mesh.runtime.workers.inline import InlineHost, InlinePort, SendInside, inline_skills
 from mesh.runtime.workers.quote_jobs import QuoteJobs
 from mesh.runtime.workers.replacing import Replacements
@@ -56,6 +61,7 @@ from mesh.runtime.workers.retiring import Retirements
 from mesh.runtime.workers.rival_code import RivalCode
 from mesh.runtime.workers.worker_process import WorkerProcess
 from protocols import errors
+from protocols.gossip.messages import LISTINGS
 from protocols.hosting import HostingLimit
 from protocols.quotes import QUOTES_FORMAT, agent_of, is_own
 from protocols.signals import BoardCopy, Group
@@ -124,7 +130,7 @@ class WorkerHost:
         self._memory = memory
         self._python = python
         self._skills: HostedSkills[WorkerLink] = HostedSkills(labels)
-        self.fleet: Fleet[WorkerLink] = Fleet()
+        self.fleet: Fleet[WorkerLink] = Fleet(version)
         self._own = HostSkills((), labels=labels)
         """What this peer hosts without its remote workers."""
         self._declared: HostSkills | None = None
@@ -339,6 +345,9 @@ class WorkerHost:
         if self._nursery is not None and skills != self._declared:
             self._declared = skills
             self._driver.submit(skills)
+            # It is no ailment, which would stop the very upgrade that ends it.
+            if not self._version.allows(LISTINGS) and (why := early_excess_in(skills, True)):
+                self._log.error("agents-left-out", error=why)
         self._reports.tell()
         self._declare_prices()
 
@@ -597,8 +606,11 @@ class WorkerHost:
             except errors.Refused as error:
                 self._log.error("worker-refused", name=worker.connection.name, error=error.message)
                 worker.connection.send(Refused(request=0, kind=error.kind, message=error.message))
-        else:
-            self.fleet.report(worker, message, trio.current_time())
+            else:
+                if message.more:
+                    return
+        elif not self.fleet.report(worker, message, trio.current_time()):
+            return
         self._declare()
 
     def _register(self, worker: WorkerLink, message: Register) -> None:
@@ -616,41 +628,59 @@ class WorkerHost:
             worker.process.limit_memory(worker.memory)
             if self._replacements.registered(worker, worker.process, message):
                 return
-        inline = [skill for skill in message.skills if skill.inline]
-        process = worker.process
-        if inline and process is not None and self._nursery is not None:
-            others = [skill for skill in message.skills if not skill.inline]
-            self._host(worker, message.agent, others)
-            self._nursery.start_soon(self._take_inline, worker, process, message.agent, inline)
-        else:
-            self._host(worker, message.agent, message.skills)
-            if process is not None:
-                process.ready()
+        worker.offers.append((message.agent, message.skills))
+        if not message.more:
+            offers, worker.offers = worker.offers, []
+            self._take_agents(worker, offers)
 
-    def _host(self, worker: WorkerLink, agent: str, skills: list[SkillDeclaration]) -> None:
-        if worker.connection.closed:
-            return
+    def _take_agents(self, worker: WorkerLink, offers: Offers) -> None:
+        """Host all agents of a worker in one step, so that the mesh is told only once."""
+        process, nursery = worker.process, self._nursery
         try:
-            self._skills.add(worker, worker.process, agent, skills)
+            self._skills.check_room(offers, process)
         except SkillConflict as error:
-            self._log.error("skill-conflict", agent=agent, error=str(error))
-            worker.connection.send(Refused(request=0, kind="SkillConflict", message=str(error)))
+            self._refuse(worker, offers[-1][0], error)
             return
+        if process is None or nursery is None:
+            self._host(worker, offers)
+            return
+        others = [(agent, [it for it in skills if not it.inline]) for agent, skills in offers]
+        inline = [(agent, [it for it in skills if it.inline]) for agent, skills in offers]
+        if not self._host(worker, others):
+            return
+        if inline := [(agent, skills) for agent, skills in inline if skills]:
+            nursery.start_soon(self._take_inline, worker, process, inline)
+        else:
+            process.ready()
+
+    def _host(self, worker: WorkerLink, offers: Offers) -> bool:
+        """Add a worker's skills, and return whether it is still there and was not refused."""
+        if worker.connection.closed:
+            return False
+        for agent, skills in offers:
+            try:
+                self._skills.add(worker, worker.process, agent, skills)
+            except SkillConflict as error:
+                self._refuse(worker, agent, error)
+                return False
         self._declare()
         self._place_waiting()
+        return True
+
+    def _refuse(self, worker: WorkerLink, agent: str, error: SkillConflict) -> None:
+        self._log.error("skill-conflict", agent=agent, error=str(error))
+        worker.connection.send(Refused(request=0, kind="SkillConflict", message=str(error)))
 
     async def _take_inline(
-        self,
-        worker: WorkerLink,
-        process: WorkerProcess,
-        agent: str,
-        skills: list[SkillDeclaration],
+        self, worker: WorkerLink, process: WorkerProcess, offers: Offers
     ) -> None:
         """Imports an agent's file here for its inline skills; failing that, workers run them."""
-        if not all(self._inline.hosts(skill.name, skill.version) for skill in skills):
+        for agent, skills in offers:
+            if all(self._inline.hosts(skill.name, skill.version) for skill in skills):
+                continue
             found = await inline_skills(process.target, agent, skills)
             if found is None or not self._skills.try_inline(skills, agent):
-                self._host(worker, agent, skills)
+                self._host(worker, [(agent, skills)])
             else:
                 self._inline.add(found)
                 self._inline_code.add(process.code)

@@ -9,6 +9,7 @@ A skill is *sick* where no agent that has it can work. An agent that a worker pr
 calls sick stays so when that process ends, until the next one says otherwise.
 """
 
+from collections import Counter
 from itertools import chain
 from typing import Generic, TypeVar
 from zlib import crc32
@@ -22,19 +23,22 @@ from mesh.local.values.schema_keywords import without_descriptions
 from mesh.local.workers.checkpointer_skills import as_hosted
 from mesh.runtime.workers.worker_process import WorkerProcess
 from mesh.selection import selection_in
-from protocols.gossip.messages import LABEL_LIMIT, LABELS_PER_PEER_LIMIT
+from protocols.gossip.listings import excess_of, fits_record, without_agents
+from protocols.gossip.messages import LABEL_LIMIT, LABELS_PER_PEER_LIMIT, RECORD_SKILLS_LIMIT
 from protocols.hosting import HostingLimit
-from protocols.quotes import agent_of, own_group
+from protocols.quotes import EARLY_QUOTES_LIMIT, QUOTES_PER_PEER_LIMIT, agent_of, own_group
 from protocols.signals import Labels, QuoteTerms
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.skill_specs import (
     REQUIRES_LIMIT,
     SKILL_SPEC_LIMIT,
+    PlainAgent,
     SkillSpec,
     SlotGroup,
     forbidden_part,
     naming_agent,
 )
+from protocols.tasks.skills.adverts import advertised
 from protocols.wire import encode
 
 CRASHES_LIMIT = 3
@@ -44,11 +48,13 @@ VERSION_LIMIT = 32
 
 Key = tuple[str, str]
 GroupKey = tuple[str, str, Labels]
+Offers = list[tuple[str, list[SkillDeclaration]]]
+"""The names of agents, each with its skills."""
 L = TypeVar("L")
 
 
 class SkillConflict(Exception):
-    """A worker declares a skill otherwise than another one of the same name and version."""
+    """A worker declares a skill otherwise than another one does, or exceeds a limit."""
 
 
 class HostedSkills(Generic[L]):
@@ -86,6 +92,7 @@ class HostedSkills(Generic[L]):
         for skill in skills:
             self._check(skill, agent)
         self._promised[process] = {(skill.name, skill.version): skill for skill in skills}
+        self._agents.update({(process, key): agent for key in self._promised[process]})
 
     def withdraw_promise(self, process: WorkerProcess) -> None:
         """This process will not run again."""
@@ -139,6 +146,11 @@ class HostedSkills(Generic[L]):
         """
         for skill in skills:
             self._check(skill, agent, instead_of)
+
+    def check_room(self, offers: Offers, instead_of: WorkerProcess | None) -> None:
+        """Raise `SkillConflict` unless a worker's agents fit, in place of those of a process."""
+        if excess := excess_in(with_agents(self._now(instead_of), offers)):
+            raise SkillConflict(f"{excess}: run some of these agents at another peer")
 
     def remove(self, link: L) -> None:
         """A worker is gone; skills of a process that will be restarted stay promised."""
@@ -222,11 +234,13 @@ class HostedSkills(Generic[L]):
         """Return whether a worker takes only those tasks of a skill that are meant for it."""
         return self._by_link[link][1][key].quote is not None
 
-    def _quoting_groups(self, specs: dict[Key, SkillSpec]) -> tuple[SlotGroup, ...]:
+    def _quoting_groups(
+        self, specs: dict[Key, SkillSpec], without: WorkerProcess | None
+    ) -> tuple[SlotGroup, ...]:
         """Return the groups of the agents that quote. One that is away or sick has no slots."""
         found: dict[GroupKey, SlotGroup] = {}
         for owner, (link, groups) in self._quoting.items():
-            for key, group in groups.items():
+            for key, group in groups.items() if owner is not without else ():
                 is_able = link in self._by_link and (owner, agent_of(key[2])) not in self._sick
                 slots = group.slots * is_able + (found[key].slots if key in found else 0)
                 found[key] = msgspec.structs.replace(group, slots=slots)
@@ -248,12 +262,13 @@ class HostedSkills(Generic[L]):
         self._declared = declared
         return declared
 
-    def _now(self) -> HostSkills:
+    def _now(self, without: WorkerProcess | None = None) -> HostSkills:
         well: dict[Key, int] = {}
         sick: dict[Key, int] = {}
         specs: dict[Key, SkillSpec] = {}
+        agents: dict[tuple[str, str, str], bool] = {}
         for owner, skills in self._sources():
-            for key, skill in skills.items():
+            for key, skill in skills.items() if without is None or owner is not without else ():
                 spec = skill_spec(skill)
                 if forbidden_part(self.limit, spec):
                     continue
@@ -263,11 +278,14 @@ class HostedSkills(Generic[L]):
                     continue
                 slots = well if self._is_well(owner, key) else sick
                 slots[key] = slots.get(key, 0) + skill.slots
+                if agent := self._agents.get((owner, key), ""):
+                    agents[*key, agent] = slots is sick and agents.get((*key, agent), True)
         return HostSkills(
             tuple((specs[key], well.get(key) or sick.get(key, 0)) for key in sorted(specs)),
             tuple(key for key in sorted(specs) if key not in well),
             tuple(sorted({*self._labels, *chain(*self._labels_of.values())})),
-            self._quoting_groups(specs),
+            self._quoting_groups(specs, without),
+            tuple(PlainAgent(*agent, None, is_sick) for agent, is_sick in sorted(agents.items())),
         )
 
     def forbidden(self) -> dict[str, str]:
@@ -311,6 +329,49 @@ class HostedSkills(Generic[L]):
                     f"{skill.name}@{skill.version} is declared twice, differently: "
                     "give one of them another version"
                 )
+
+
+def with_agents(command: HostSkills, offers: Offers) -> HostSkills:
+    """Return what a peer would advertise with further agents of its own. Slots are not added up."""
+    skills = {(spec.name, spec.version): (spec, slots) for spec, slots in command.skills}
+    groups, agents = list(command.groups), list(command.agents)
+    for agent, declared in offers:
+        for skill in declared:
+            key = (skill.name, skill.version)
+            if key not in skills:
+                skills[key] = (skill_spec(skill), 1)
+            if (terms := quote_terms(skill)) is None:
+                agents.append(PlainAgent(*key, agent))
+            else:
+                groups.append(SlotGroup(*key, own_group(agent, ""), 1, terms))
+    return HostSkills(tuple(skills.values()), (), command.labels, tuple(groups), tuple(agents))
+
+
+def excess_in(command: HostSkills) -> str:
+    """Return which limit a peer would exceed by hosting all this, in words, or ""."""
+    if excess := excess_of(advertised(command), command.labels):
+        return excess
+    count, most = _most_bidders(command), QUOTES_PER_PEER_LIMIT
+    excess = f"this peer would have {count} bidders for one skill, and its limit is {most}"
+    return excess if count > most else ""
+
+
+def early_excess_in(command: HostSkills, with_bidders: bool = False) -> str:
+    """Return which of the lower limits before mesh version 10 a peer would exceed, or ""."""
+    if not fits_record(without_agents(advertised(command)), command.labels):
+        most = f"{RECORD_SKILLS_LIMIT} skills with short names and few labels"
+    elif with_bidders and _most_bidders(command) > EARLY_QUOTES_LIMIT:
+        most = f"{EARLY_QUOTES_LIMIT} agents for one skill"
+    else:
+        return ""
+    return f"until you run `mesh upgrade finalize`, a peer can offer only {most}"
+
+
+def _most_bidders(command: HostSkills) -> int:
+    """Count the groups of the skill that has most, and the peer's own slots."""
+    counts = Counter([(group.skill, group.version) for group in command.groups])
+    counts.update([(spec.name, spec.version) for spec, slots in command.skills if slots])
+    return max(counts.values(), default=0)
 
 
 def refuse_clash(first: str, hosted: SkillSpec, second: str, spec: SkillSpec) -> None:

@@ -177,6 +177,7 @@ class Replacements:
         try:
             for _, message in offers:
                 self._skills.check(message.skills, old, message.agent)
+            self._skills.check_room([(it.agent, it.skills) for _, it in offers], old)
         except SkillConflict as error:
             replacement.settle(str(error))
             return

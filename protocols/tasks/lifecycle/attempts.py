@@ -18,8 +18,8 @@ from mesh.limits import WRITTEN_LIMIT
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import PINNED, QUOTED
-from protocols.signals import MISSED_FOR_MS, CompletionObserved
-from protocols.tasks.awards import AWARDS_LIMIT
+from protocols.signals import MISSED_FOR_MS, NAMED_AGENTS, CompletionObserved
+from protocols.tasks.awards import AWARDS_LIMIT, decoded_award
 from protocols.tasks.causes import own_entry_in, without_seen
 from protocols.tasks.commands import LeaseTold
 from protocols.tasks.events import AttemptsStarted, TaskProgressed
@@ -223,13 +223,14 @@ class Attempts:
             slots.answered_at = now.monotonic_ns
         mono, wall = now.monotonic_ns, now.wall_ns
         ticket, is_ordered = outbox.ticket(partition), self._store.version.allows(ONE_ORDER)
+        agent = self._agent_in(pool, slots) if self._store.version.allows(NAMED_AGENTS) else ""
         keys: list[JobKey] = []
         jobs: list[Job] = []
         size = 0
         for task in tasks:
             task.attempts = number = task.attempts + 1
             attempt = Attempt(number, lot, peer, slots, mono, wall)
-            attempt.patience, attempt.ticket = patience, ticket
+            attempt.patience, attempt.ticket, attempt.agent = patience, ticket, agent
             attempt.award, attempt.claim = slots.award, slots.claim
             task.history += (attempt,)
             task.current = attempt
@@ -264,6 +265,12 @@ class Attempts:
             for task in tasks:
                 outbox.touch(task)
                 self._store.adoptions.expect(task, self._leaders.count)
+
+    def _agent_in(self, pool: Pool, slots: Slots) -> str:
+        """Return the agent whose quote has won these slots, or else the host's only one."""
+        award = decoded_award(slots.award) if slots.lot.startswith(QUOTED) else None
+        quoted = "" if award is None else award.bids[0].agent
+        return quoted or self._catalogue.agent_for(slots.peer, (pool.skill, pool.version))
 
     def _job(
         self, task: Task, attempt: Attempt, wall: int, is_ordered: bool, memory: bytes = b""
@@ -433,6 +440,9 @@ class Attempts:
                     self._outbox.blame(link, "a result of an attempt that it was never given")
                     is_blamed = True
                 continue
+            is_renamed = outcome.agent != attempt.agent and outcome.agent
+            if is_renamed and self._store.version.allows(NAMED_AGENTS):
+                attempt.agent = outcome.agent
             has_stopped = outcome.status != LOST and outcome.error_kind != NOT_STOPPED
             if attempt.token and has_stopped:
                 attempt.is_over = True

@@ -208,6 +208,7 @@ class Outcomes:
         end = End(
             task.id, DONE, attempt.number, outcome.status, value, task.error_kind,
             task.error_message, outcome.incomplete, outcome.confidence, outcome.elapsed_us,
+            agent=attempt.agent,
         )  # fmt: skip
         self._close(task, end, now)
 
@@ -332,15 +333,17 @@ class Outcomes:
         task.move(end.state)
         task.error_kind = end.error_kind
         task.error_message = end.error_message
-        number, status = 0, ""
+        number, status, agent = 0, "", ""
         if attempt is not None:
             attempt.ended_wall = now.wall_ns
-            number, status = attempt.number, attempt.status
+            number, status, agent = attempt.number, attempt.status, attempt.agent
             attempt.message = attempt.message or task.error_message
             task.producer = attempt.peer
             task.decided = number
         own = own_message(task, attempt)
-        end = msgspec.structs.replace(end, attempt=number, status=status, attempt_message=own)
+        end = msgspec.structs.replace(
+            end, attempt=number, status=status, attempt_message=own, agent=agent
+        )
         self._close(task, end, now)
 
     def put_to_people(self, task: Task) -> None:
@@ -597,7 +600,7 @@ class Outcomes:
         attempt = self._ended(task, status, "", now)
         attempt.is_over = True
         self._breakers.succeeded(task.pool.breaker_of(attempt.peer), 1, now.monotonic_ns)
-        ending = Ending(task.id, attempt.number, status, "", False, 0, awaited)
+        ending = Ending(task.id, attempt.number, status, "", False, 0, awaited, attempt.agent)
         self._ended_as(task).endings.append(ending)
         self.release(task)
         return attempt
@@ -658,9 +661,10 @@ class Outcomes:
         is_suspect = bool(task.suspicions) and attempt.peer in task.suspicions
         self._ended_as(task).endings.append(
             Ending(
-                task.id, attempt.number, attempt.status, attempt.message, is_suspect, task.due_wall
+                task.id, attempt.number, attempt.status, attempt.message, is_suspect, task.due_wall,
+                agent=attempt.agent,
             )
-        )
+        )  # fmt: skip
 
     def _tell_failed(self, task: Task, attempt: Attempt, retried: bool) -> None:
         entry = (task.id, attempt.number, attempt.status, attempt.message, retried)
@@ -794,6 +798,7 @@ class Outcomes:
         if attempt is None or attempt.number != ending.attempt:
             return
         attempt.status, attempt.message, attempt.ended_wall = ending.status, ending.message, wall
+        attempt.agent = ending.agent
         if ending.is_suspect and attempt.peer not in task.suspicions:
             task.suspicions = (*task.suspicions, attempt.peer)
         if ending.status == LOST:

@@ -40,6 +40,7 @@ from protocols.tasks.parts import TimedPart
 from protocols.tasks.placement.absent_hosts import AbsentHosts
 from protocols.tasks.placement.bound_runs import awaited_agent, is_bound
 from protocols.tasks.placement.gate import Gate
+from protocols.tasks.placement.invitees import FILLED_LIMIT, Invitees
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.quote_holds import QuoteHold, hold_number
 from protocols.tasks.placement.quote_ranking import Answers, Bidder, Bidders, Ranking
@@ -51,12 +52,17 @@ from protocols.versions import ActiveVersion
 
 LOTS_LIMIT, LOTS_BYTES = 32, 4 * 1024 * 1024
 """The most open lots of one pool, and the most bytes of their tasks."""
-WINDOW, WINDOW_MOST = 32, 256
+ASKED_LIMIT = 512
+"""A pool opens no further lot while one host may be running this many quote handlers for it."""
+WINDOW, WINDOW_MOST = 32, 16_384
 """How many of a pool's tasks are asking or in lines. The second limit holds while an agent has a
 free slot, because its work may be further back, and for tasks that are more urgent than those."""
+QUOTES_LIMIT = 524_288
+"""A window with this many quotes is as full as one with `WINDOW_MOST` tasks."""
+REVIEWED_LIMIT = 256
+"""A review ranks this many of a window's oldest tasks again, and as many of the others in turn."""
 UNBID_LIMIT = 1024
 """How many of a pool's tasks may wait for a bid without taking room in its window."""
-INVITED_LIMIT = 16
 TOLD_LIMIT = 1000
 """The most characters with which a wait lists the hosts' answers."""
 REVIEW_LEAST_NS, REVIEW_NS = 250 * MILLISECOND_NS, SECOND_NS
@@ -84,6 +90,8 @@ class _Window:
     Attributes:
         to_ask: Those that need a lot, and wait for room among the open ones.
         bidders: The agents that answered the latest lot.
+        quotes: How many quotes its tasks hold.
+        reviewed: How far the reviews have come through the tasks behind the oldest.
         priority: The lowest priority among the tasks, or less.
         most: What it has grown to. It keeps that size, or the queue would stand still while it
             shrinks, and with it the shares of other callers.
@@ -92,12 +100,15 @@ class _Window:
 
     pool: Pool
     hosts: list[bytes]
+    invitees: Invitees
     tasks: dict[Task, "_Bidding"] = field(default_factory=dict)
     to_ask: dict["_Bidding", None] = field(default_factory=dict)
     bidders: list[Bidder] = field(default_factory=list)
     lots: int = 0
     size: int = 0
     unbid: int = 0
+    quotes: int = 0
+    reviewed: int = 0
     priority: int = NEVER
     most: int = WINDOW
     probe_at: int = 0
@@ -127,6 +138,7 @@ class _Bidding:
     asked_at: int = 0
     ask_at: int = NEVER
     rounds: int = 0
+    quotes: int = 0
     failures: dict[tuple[bytes, str], int] = field(default_factory=dict)
 
 
@@ -185,10 +197,13 @@ class QuotedTasks(TimedPart):
     def fill(self, pool: Pool, now: Now) -> None:
         """Start the tasks whose winners have room, and open lots for the head of a pool's queue."""
         self._pools.stop_buying(pool)
-        window = self._windows.get(pool) or _Window(pool, self._hosts(pool))
-        self._windows[pool] = window
+        if (window := self._windows.get(pool)) is None:
+            hosts = self._hosts(pool)
+            invitees = Invitees(self._catalogue, pool, hosts)
+            window = self._windows[pool] = _Window(pool, hosts, invitees)
         self._start_ready(now)
-        while window.hosts and window.lots < LOTS_LIMIT and window.size < LOTS_BYTES:
+        most_lots = min(LOTS_LIMIT, max(1, ASKED_LIMIT // window.invitees.most_agents))
+        while window.hosts and window.lots < most_lots and window.size < LOTS_BYTES:
             # Lots that are repeated leave room for new tasks, and the other way round.
             prefers_new = not window.to_ask or self._number % 2
             if prefers_new and self._admit(window, now):
@@ -213,14 +228,18 @@ class QuotedTasks(TimedPart):
         if count >= window.most:
             has_room = any(bidder.has_room for bidder in window.bidders)
             is_urgent = first.envelope.priority > window.priority
-            if count >= WINDOW_MOST * (has_room or is_urgent) + WINDOW * is_urgent:
+            most = WINDOW_MOST if window.quotes < QUOTES_LIMIT else window.most
+            if count >= most * (has_room or is_urgent) + WINDOW * is_urgent:
                 return False
         is_saturated = pool.parked > PARKED_SPARE and (
             pool.parked > PARKED_PER_SLOT * self._bidders.slots_for(pool.key[:2]) + PARKED_SPARE
         )
         if (task := pool.queue.pop(is_saturated)) is None:
             return False
-        window.most = min(max(window.most, count + 1), WINDOW_MOST)
+        if window.quotes < QUOTES_LIMIT:
+            window.most = min(max(window.most, count + 1), WINDOW_MOST)
+        if count >= WINDOW:  # The tasks behind it have to come from the disk to be quoted for.
+            self._gate.backlog.set_aside(task)
         task.is_aside = True
         pool.aside += 1
         bidding = _Bidding(task, window, task.envelope.priority, task.redriven_wall, now.wall_ns)
@@ -243,9 +262,7 @@ class QuotedTasks(TimedPart):
             self._gate.take_back(task)
             return
         window.to_ask.pop(bidding, None)
-        peers = [peer for peer in window.hosts if peer not in bidding.invited] or window.hosts
-        if len(peers) > INVITED_LIMIT:
-            peers = self._rng.sample(peers, INVITED_LIMIT)
+        peers = window.invitees.choose(bidding.invited, self._rng)
         bidding.invited += tuple(peers)
         budget = share_of(task.bounds.limits, len(peers))
         quoted, requests, timeout_ms = self.skills.get(window.pool.key[:2], {}), [], 0
@@ -301,10 +318,21 @@ class QuotedTasks(TimedPart):
                 bidding.answers[peer] = quotes
         self._settle(bidding)
         bidding.is_asking = False
-        if is_waiting:
+        if is_waiting and self._lacks_agent(bidding):
+            window.to_ask[bidding] = None
+        elif is_waiting:
             self._rank(bidding, now)
             if bidding.ranking.winner is None:
                 self._without_bid(bidding, now)
+            else:
+                _drop_abstentions(bidding)
+
+    def _lacks_agent(self, bidding: _Bidding) -> bool:
+        """Return whether an agent's host was silent, and another of its hosts can be asked."""
+        if len(bidding.window.hosts) <= FILLED_LIMIT:
+            return False
+        answered = [peer for peer, quotes in bidding.answers.items() if isinstance(quotes, tuple)]
+        return bidding.window.invitees.lacks_agent(bidding.invited, answered)
 
     def _settle(self, bidding: _Bidding) -> None:
         while bidding.holds:
@@ -417,10 +445,10 @@ class QuotedTasks(TimedPart):
         del self._waiting[task], window.tasks[task], self._gate.followed[task]
         window.to_ask.pop(bidding, None)
         window.unbid -= bidding.is_unbid
+        window.quotes -= bidding.quotes
         task.waits_for = ""
         if (winner := _winner_of(bidding)) is not None:
-            if left := winner.lined.pop(bidding.priority) - 1:
-                winner.lined[bidding.priority] = left
+            _leave_count(bidding)
             if is_in_line:
                 winner.line.purge((task,))
         self._pools.touch(window.pool)
@@ -475,6 +503,7 @@ class QuotedTasks(TimedPart):
         self.follow()
         for pool, window in tuple(self._windows.items()):
             before, window.hosts = window.hosts, self._hosts(pool) if self.serves(pool) else []
+            window.invitees = Invitees(self._catalogue, pool, window.hosts)
             if not window.hosts:
                 for bidding in tuple(window.tasks.values()):
                     self._requeue(bidding)
@@ -509,9 +538,36 @@ class QuotedTasks(TimedPart):
             return
         self.follow()
         self._reviewed_at = mono
-        lined = [each for each in self._waiting.values() if each.ranking.winner is not None]
-        for winner in filter(None, map(_winner_of, lined)):
-            winner.lined.clear()
+        oldest: set[_Bidding] = set()
+        behind: list[_Bidding] = []
+        for window in self._windows.values():
+            won = [each for each in window.tasks.values() if each.ranking.winner is not None]
+            oldest.update(won[:REVIEWED_LIMIT])
+            start = window.reviewed if REVIEWED_LIMIT <= window.reviewed < len(won) else 0
+            window.reviewed = max(start, REVIEWED_LIMIT) + REVIEWED_LIMIT
+            behind += won[window.reviewed - REVIEWED_LIMIT : window.reviewed]
+        self._review([each for each in self._waiting.values() if each in oldest], behind, now)
+        self.due = mono + REVIEW_NS if oldest else NEVER
+        for window in self._windows.values():
+            self._pools.touch(window.pool)
+            waiting = window.tasks.values()
+            window.priority = min([each.priority for each in waiting], default=NEVER)
+            may_probe = not window.lots and window.probe_at <= mono
+            if may_probe and (won := [each for each in waiting if not each.is_unbid]):
+                self._ask_again(min(won, key=lambda each: each.asked_at))
+            for bidding in waiting:
+                if bidding.ask_at <= mono:
+                    self._ask_again(bidding)
+                if bidding.ask_at < NEVER:
+                    self._review_by(bidding.ask_at)
+
+    def _review(self, lined: list[_Bidding], behind: list[_Bidding], now: Now) -> None:
+        """Rank the oldest tasks as if they came anew, and each of `behind` as if it came last."""
+        for bidding in lined:
+            _leave_count(bidding)
+        rest = {winner: winner.lined for winner in filter(None, map(_winner_of, lined))}
+        for winner in rest:
+            winner.lined = {}
         joined: set[tuple[Bidder, int, str]] = set()
         for bidding in sorted(lined, key=lambda each: -each.priority):
             task, before = bidding.task, _winner_of(bidding)
@@ -525,18 +581,14 @@ class QuotedTasks(TimedPart):
             elif lane in joined:  # An older task has come from another line, and goes first.
                 after.line.purge((task,))
                 _line_up(task, after)
-        self.due = mono + REVIEW_NS if lined else NEVER
-        for window in self._windows.values():
-            self._pools.touch(window.pool)
-            waiting = window.tasks.values()
-            window.priority = min([each.priority for each in waiting], default=NEVER)
-            may_probe = not window.lots and window.probe_at <= mono
-            if may_probe and (won := [each for each in waiting if not each.is_unbid]):
-                self._ask_again(min(won, key=lambda each: each.asked_at))
-            for bidding in waiting:
-                if bidding.ask_at <= mono:
-                    self._ask_again(bidding)
-                self._review_by(bidding.ask_at)
+        for winner, counts in rest.items():
+            for priority, count in counts.items():
+                winner.lined[priority] = winner.lined.get(priority, 0) + count
+        for bidding in behind:
+            _leave_count(bidding)
+            self._rank(bidding, now, is_counted=False)
+            if bidding.ranking.winner is None:
+                self._ask_again(bidding)
 
     def check(self) -> None:
         """Check the invariant in the module docstring."""
@@ -554,6 +606,28 @@ class QuotedTasks(TimedPart):
 
 def _winner_of(bidding: _Bidding) -> Bidder | None:
     return None if bidding.ranking.winner is None else bidding.ranking.winner[0]
+
+
+def _leave_count(bidding: _Bidding) -> None:
+    """Stop counting a task among those that its winner has to run first."""
+    winner = _winner_of(bidding)
+    if winner is not None and (left := winner.lined.pop(bidding.priority) - 1):
+        winner.lined[bidding.priority] = left
+
+
+def _drop_abstentions(bidding: _Bidding) -> None:
+    """Keep only as many free abstentions as an award can list, now that the task has a bid."""
+    room = NEVER if bidding.task.steps else BIDS_LIMIT  # A run has to know if its agent is there.
+    before, bidding.quotes = bidding.quotes, 0
+    for peer, quotes in bidding.answers.items():
+        if isinstance(quotes, tuple) and len(quotes) > room:
+            idle = [it for it in quotes if it.answer == "abstained" and it.spent is None]
+            others = [it for it in quotes if it.answer != "abstained" or it.spent is not None]
+            bidding.answers[peer] = (*others, *idle[:room])
+        bidding.quotes += len(_quotes_in(bidding.answers[peer]))
+    bidding.window.quotes += bidding.quotes - before
+    bids, most = bidding.ranking.bids, bidding.quotes
+    bidding.ranking = bidding.ranking._replace(bids=bids[: max(most, BIDS_LIMIT)])
 
 
 def _line_up(task: Task, winner: Bidder) -> None:

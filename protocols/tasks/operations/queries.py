@@ -284,6 +284,7 @@ def _attempt_view(attempt: Attempt) -> AttemptView:
         attempt.message,
         attempt.token,
         attempt.award,
+        attempt.agent,
     )
 
 

@@ -178,6 +178,7 @@ class Recovery:
             self.start_attempt(
                 task, last.number, last.lot, last.peer, last.started_wall, last.token, last.award
             )
+            task.history[-1].agent = last.agent
         elif is_between_steps(task) and task.history[-1].token:
             exclusion = self._exclusion
             if exclusion.restored(task, task.history[-1], self._now.monotonic_ns):

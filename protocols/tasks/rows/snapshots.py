@@ -49,7 +49,7 @@ def snapshot_of(task: Task, store: ResidentTasks, with_steps: bool = True) -> Ta
                 AttemptSnapshot(
                     attempt.number, attempt.lot, attempt.peer, attempt.started_wall,
                     attempt.ended_wall, attempt.status, attempt.message, attempt.token,
-                    attempt.award,
+                    attempt.award, attempt.agent,
                 )
                 for attempt in task.history[-HISTORY_LIMIT:]
             ]

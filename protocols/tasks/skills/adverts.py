@@ -3,10 +3,11 @@
 from msgspec.structs import replace
 
 from mesh.limits import QUOTE_INPUTS_LIMIT
-from protocols.quotes import is_own, labels_of
-from protocols.signals import QuoteTerms, SkillAdvert
+from protocols.quotes import agent_of, is_own, labels_of
+from protocols.signals import AgentAdvert, Labels, QuoteTerms, SkillAdvert
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.skill_specs import SlotGroup, has_scoped_limits
+from protocols.wire import NAME_LIMIT
 
 
 def advertised(command: HostSkills) -> tuple[SkillAdvert, ...]:
@@ -14,10 +15,10 @@ def advertised(command: HostSkills) -> tuple[SkillAdvert, ...]:
     by_skill: dict[tuple[str, str], list[SlotGroup]] = {}
     for group in command.groups:
         by_skill.setdefault((group.skill, group.version), []).append(group)
-    adverts = []
+    adverts, agents, sick = [], _agents(command), frozenset(command.sick)
     for spec, own_slots in command.skills:
         key = (spec.name, spec.version)
-        groups, is_sick = by_skill.get(key, []), key in command.sick
+        groups, is_sick = by_skill.get(key, []), key in sick
         labels = {labels_of(group.labels, command.labels) for group in groups}
         if groups:
             labels |= {command.labels} if own_slots else set()
@@ -25,8 +26,28 @@ def advertised(command: HostSkills) -> tuple[SkillAdvert, ...]:
         quote = _merged([group.quote for group in groups if group.quote is not None])
         if quote is not None and not all(is_own(group.labels) for group in groups):
             quote = replace(quote, has_workers=True)
-        adverts.append(SkillAdvert(*key, spec.digest(), is_sick, tuple(sorted(labels)), quote))
+        label_sets, named = tuple(sorted(labels)), agents.get(key, ())
+        adverts.append(SkillAdvert(*key, spec.digest(), is_sick, label_sets, quote, named))
     return tuple(adverts)
+
+
+def _agents(command: HostSkills) -> dict[tuple[str, str], tuple[AgentAdvert, ...]]:
+    """Return the distinct agents of each skill. One is sick only if all its workers are."""
+    every = [(it.skill, it.version, it.name, it.group, it.is_sick) for it in command.agents]
+    every += [
+        (it.skill, it.version, agent_of(it.labels), it.labels, not it.slots)
+        for it in command.groups
+    ]
+    found: dict[tuple[str, str], dict[tuple[str, Labels, bool], bool]] = {}
+    for skill, version, name, group, is_sick in every:
+        if name:
+            agent = (name[:NAME_LIMIT], labels_of(group, command.labels), bool(agent_of(group)))
+            agents = found.setdefault((skill, version), {})
+            agents[agent] = is_sick and agents.get(agent, True)
+    return {
+        key: tuple(sorted([AgentAdvert(*agent, is_sick) for agent, is_sick in agents.items()]))
+        for key, agents in found.items()
+    }
 
 
 def _merged(every: list[QuoteTerms]) -> QuoteTerms | None:

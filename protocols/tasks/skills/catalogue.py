@@ -18,7 +18,7 @@ from protocols.hosting import HostingLimit, allows_skill
 from protocols.identity import text_id
 from protocols.machine import Now
 from protocols.quotes import agent_of
-from protocols.signals import Labels, LoadChanged, MemberUp, QuoteTerms, SkillAdvert
+from protocols.signals import AgentAdvert, Labels, LoadChanged, MemberUp, QuoteTerms, SkillAdvert
 from protocols.tasks.bounds import ActorTerms, ReactionTerms, SubscriptionTerms
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.events import WaitingDeclared
@@ -96,6 +96,7 @@ class Catalogue(Part):
         self._departed: set[bytes] = set()
         """The peers that have left in an orderly way, and have not come back."""
         self._hosts: dict[tuple[str, str], dict[bytes, bytes]] = {}
+        self._hosts_of_digest: dict[bytes, dict[tuple[bytes, tuple[str, str]], None]] = {}
         self._versions: dict[str, dict[str, None]] = {}
         """The keys of `_hosts`, by skill."""
         self._own: dict[tuple[str, str], SkillSpec] = {}
@@ -105,6 +106,7 @@ class Catalogue(Part):
         """Those that the journal names."""
         self._labels: dict[tuple[bytes, tuple[str, str]], tuple[Labels, ...]] = {}
         """By host and skill, the labels of each group that runs it there."""
+        self._agents: dict[tuple[bytes, tuple[str, str]], tuple[AgentAdvert, ...]] = {}
         self.quoted: dict[tuple[str, str], dict[bytes, QuoteTerms]] = {}
         """By skill and version, the live hosts that have quote handlers for it."""
         self.withheld: set[tuple[str, str]] = set()
@@ -272,6 +274,7 @@ class Catalogue(Part):
         self._see(own)
         for advert in adverts:
             self._labels[peer, advert.key] = advert.label_sets or (own,)
+            self._agents[peer, advert.key] = advert.agents
             if advert.quote is not None:
                 self.quoted.setdefault(advert.key, {})[peer] = advert.quote
             for labels in advert.label_sets:
@@ -300,16 +303,23 @@ class Catalogue(Part):
                 self._sick.setdefault(key, {})[peer] = None
 
     def _add_host(self, peer: bytes, key: tuple[str, str], digest: bytes) -> None:
-        self._hosts.setdefault(key, {})[peer] = digest
+        if self._hosts.setdefault(key, {}).setdefault(peer, digest) == digest:
+            self._hosts_of_digest.setdefault(digest, {})[peer, key] = None
         self._versions.setdefault(key[0], {})[key[1]] = None
 
     def _unhost(self, peer: bytes, keys: tuple[tuple[str, str], ...]) -> None:
         for key in keys:
             self._labels.pop((peer, key), None)
+            self._agents.pop((peer, key), None)
             if self.quoted.get(key, {}).pop(peer, None) and not self.quoted[key]:
                 del self.quoted[key]
             hosts = self._hosts.get(key)
-            if hosts is not None and hosts.pop(peer, None) is not None and not hosts:
+            digest = None if hosts is None else hosts.pop(peer, None)
+            if digest is not None:
+                del self._hosts_of_digest[digest][peer, key]
+                if not self._hosts_of_digest[digest]:
+                    del self._hosts_of_digest[digest]
+            if digest is not None and not hosts:
                 del self._hosts[key], self._versions[key[0]][key[1]]
                 if not self._versions[key[0]]:
                     del self._versions[key[0]]
@@ -359,6 +369,15 @@ class Catalogue(Part):
         """Return the hosts with these labels at which the skill is healthy."""
         sick = self._sick.get((skill, version), ())
         return [peer for peer in self.hosts(skill, version, requires) if peer not in sick]
+
+    def agents_at(self, peer: bytes, key: tuple[str, str]) -> tuple[AgentAdvert, ...]:
+        """Return the agents that have a skill at a host, as far as it has named them."""
+        return self._agents.get((peer, key), ())
+
+    def agent_for(self, peer: bytes, key: tuple[str, str]) -> str:
+        """Return who gets the attempts in a host's slots, or "" if only their outcome can tell."""
+        names = {it.name for it in self._agents.get((peer, key), ()) if not it.quotes}
+        return names.pop() if len(names) == 1 else ""
 
     def lacks(self, peer: bytes, key: tuple[str, str], requires: Labels) -> list[str]:
         """Return the required labels that are missing in a host's closest group for a skill."""
@@ -451,7 +470,7 @@ class Catalogue(Part):
             known = KnownSkill(spec, self._compile)
         except (ValueError, TypeError, RecursionError) as error:
             known = f"the schema of {spec.name}@{spec.version} does not compile: {error}"
-        if len(self._known) >= SPECS_LIMIT:
+        if len(self._known) >= SPECS_LIMIT + len(self._hosts_of_digest):
             self._known.clear()
         self._known[digest] = known
         return known
@@ -557,17 +576,14 @@ class Catalogue(Part):
 
     def want(self, digest: bytes, now: int) -> None:
         """Request a spec, unless it is here or has already been requested."""
-        if digest in self._specs or digest in self._wanted or len(self._wanted) >= SPECS_LIMIT:
+        if digest in self._specs or digest in self._wanted:
             return
         self._wanted[digest] = _Wanted()
         self._ask(digest, now)
 
     def _advertisers(self, digest: bytes) -> list[bytes]:
-        return [
-            member.peer
-            for member in self.members.values()
-            if any(skill.digest == digest for skill in member.skills)
-        ]
+        hosts = self._hosts_of_digest.get(digest, ())
+        return list(dict.fromkeys([peer for peer, _ in hosts if peer != self._me]))
 
     def _ask(self, digest: bytes, now: int) -> None:
         peers = self._advertisers(digest)
@@ -609,7 +625,7 @@ class Catalogue(Part):
         return True
 
     def keep(self, spec: SkillSpec) -> None:
-        """Add a spec that is on disk. Over the limit, evict the oldest that nobody hosts."""
+        """Add a spec that is on disk. Those that nobody hosts have a limit, and the oldest go."""
         digest = spec.digest()
         self._specs[digest] = spec
         self._kept[digest] = None
@@ -620,10 +636,9 @@ class Catalogue(Part):
             self.limited[spec.name] = None
         if SUBSCRIPTIONS.encode() in spec.input_schema or REACTIONS in spec.input_schema:
             self.subscribers[spec.name] = None
-        if len(self._kept) > SPECS_LIMIT:
-            used = {d for hosts in self._hosts.values() for d in hosts.values()}
-            used |= {each.digest() for each in self.waiting.values()}
-            unused = [d for d in self._kept if d not in used] or list(self._kept)
+        if len(self._kept) > SPECS_LIMIT + len(self._hosts_of_digest):
+            used = {*self._hosts_of_digest, *(each.digest() for each in self.waiting.values())}
+            unused = [d for d in self._kept if d not in used]
             for old in unused[: max(1, len(unused) // 2)]:
                 self._drop(old)
             self.indexed = {name: None for name, _ in self._latest if name in self.indexed}

@@ -105,6 +105,7 @@ class Attempt:
 
     __slots__ = (
         "adrift_until",
+        "agent",
         "award",
         "claim",
         "ended_wall",
@@ -143,6 +144,8 @@ class Attempt:
         self.lot = lot
         self.peer = peer
         self.slots = slots
+        self.agent = ""
+        """The name of the agent that runs it, if that is known and may be stored."""
         self.award = b""
         """The encoded `awards.Award` by which it was placed, if any."""
         self.claim: tuple[str, int] | None = None
@@ -461,6 +464,7 @@ def restore_history(task: Task, kept: TaskSnapshot) -> None:
         attempt = Attempt(one.number, one.lot, one.peer, None, 0, one.started_wall_ns)
         attempt.ended_wall, attempt.status = one.ended_wall_ns, one.status
         attempt.message, attempt.token, attempt.award = one.message, one.token, one.award
+        attempt.agent = one.agent
         task.history += (attempt,)
         task.attempts = max(task.attempts, one.number)
 
@@ -479,7 +483,7 @@ def restore_outcome(task: Task, end: End, wall: int) -> None:
     task.by, task.signature = end.by, end.signature
     attempt = task.attempt(end.attempt) if end.attempt else None
     if attempt is not None:
-        attempt.status = end.status
+        attempt.status, attempt.agent = end.status, end.agent or attempt.agent
         attempt.ended_wall = wall
         if end.state != DONE:
             attempt.message = end.attempt_message or end.error_message

@@ -16,6 +16,8 @@ from mesh.limits import UNDECODABLE, NotAValue, check_value
 from protocols.errors import Refused
 from protocols.machine import MICROSECOND_NS, MILLISECOND_NS, SECOND_NS, Now
 from protocols.quotes import (
+    EARLY_QUOTES_LIMIT,
+    MANY_QUOTES,
     QUOTES_PER_PEER_LIMIT,
     Load,
     Quote,
@@ -39,6 +41,7 @@ from protocols.tasks.parts import TimedPart
 from protocols.tasks.worker.jobs import Hosted, HostedKey
 from protocols.tasks.worker.step_client import STOPPED
 from protocols.tasks.worker.worker import Worker
+from protocols.versions import ActiveVersion
 from protocols.wire import NAME_LIMIT, encode
 
 KEPT_LIMIT = 16_384
@@ -48,7 +51,7 @@ STOPPING_NS = 100 * MILLISECOND_NS
 """How long a handler that has timed out has to report what it has spent."""
 RETURN_NS = 30 * SECOND_NS
 """An agent that has gone counts as away for this long, because it may only be restarting."""
-GONE_LIMIT = 256
+GONE_LIMIT = 4096
 
 
 @dataclass(slots=True, eq=False)
@@ -76,7 +79,10 @@ class _Lot:
 class Quoting(TimedPart):
     """The quotes of one peer's agents."""
 
-    def __init__(self, boot: int, worker: Worker, outbox: TaskOutbox) -> None:
+    def __init__(
+        self, boot: int, worker: Worker, outbox: TaskOutbox, version: ActiveVersion
+    ) -> None:
+        self._version = version
         self._worker = worker
         self._outbox = outbox
         self._labels: Labels = ()
@@ -112,11 +118,13 @@ class Quoting(TimedPart):
         request, mono = asked.request, now.monotonic_ns
         skill, wanted = (request.skill, request.version), frozenset(request.requires)
         gone = {key[2]: None for key, end in self._gone.items() if key[:2] == skill and mono < end}
+        # The host refuses or reports agents beyond the limit, so it cuts only those that are gone.
+        most = QUOTES_PER_PEER_LIMIT if self._version.allows(MANY_QUOTES) else EARLY_QUOTES_LIMIT
         groups = [
             (group, terms)
             for group, terms in (self._groups.get(skill, {}) | gone).items()
             if wanted.issubset(labels_of(group, self._labels))
-        ][:QUOTES_PER_PEER_LIMIT]
+        ][:most]
         try:
             check_value(msgspec.Raw(request.inputs))
         except NotAValue:

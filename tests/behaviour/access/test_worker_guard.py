@@ -62,7 +62,7 @@ def refusal(guard, message):
         register(timeout_ms=-1),
         register(slots=0),
         register(slots=limits.SLOTS_LIMIT + 1),
-        register(limits.SKILLS_LIMIT + 1),
+        register(limits.DECLARATIONS_LIMIT + 1),
         register(agent="x" * 129),
     ],
 )

@@ -12,6 +12,7 @@ from mesh.core.settings import CoreSettings
 from mesh.testing import LocalMesh
 from protocols.tasks.lifecycle import quoted_tasks
 from protocols.tasks.parameters import TaskParameters
+from protocols.tasks.placement import invitees
 from protocols.versions import Software
 
 
@@ -267,9 +268,9 @@ def test_a_task_that_nobody_wants_ends_as_soon_as_a_restarted_host_has_had_its_t
 
 
 def test_the_other_hosts_are_invited_if_the_first_ones_do_not_bid(monkeypatch):
-    monkeypatch.setattr(quoted_tasks, "INVITED_LIMIT", 1)
-    with mesh_of(*[doctor(name, only(name)) for name in "abc"]) as mesh:
-        assert [mesh.client.call("diagnose", topic=name) for name in "abcabc"] == list("abcabc")
+    monkeypatch.setattr(invitees, "FILLED_LIMIT", 1)
+    with mesh_of(*[doctor("same", only(name)) for name in "abc"]) as mesh:
+        assert [mesh.client.call("diagnose", topic=name) for name in "abcabc"] == ["same"] * 6
 
 
 @pytest.mark.parametrize("options", [{"rate": "2/s"}, {"concurrency": 1, "per": "topic"}, {}])

@@ -167,8 +167,8 @@ FROZEN = [
     (
         Frozen(task=TASK, told=("q",)),
         "92dc0016dc0020a173a131a761756374696f6ec4000102030405a0a000a0a090a0c0a090c2c0c2a16f9000a0"
-        "00c400c000c400c097a17407a16b06a0c3c40008c40166010203919901a36c6f74c401700900a0a000c40000c0"
-        "90000092dc0018a131a46e6f7465a16ea4646f6e6507a0a0a0c0000000a0c40000c2c400c2a0c0c2c0ffc0dc00"
+        "00c400c000c400c097a17407a16b06a0c3c40008c40166010203919a01a36c6f74c401700900a0a000c400a000"
+        "c090000092dc0018a131a46e6f7465a16ea4646f6e6507a0a0a0c0000000a0c40000c2c400c2a0c0c2c0ffc0dc00"
         "18a16da46d61696ca46e657773a46f70656e07a0a0a0c0000000a0c40000c2c400c2a0c0c2c0ffc007900090c0"
         "c09107c40091a171",
     ),
@@ -182,8 +182,8 @@ FROZEN = [
 ROWS = {
     b"t/t\x00h": (
         "94dc0016dc0020a173a131a761756374696f6ec4000102030405a0a000a0a090a0c0a090c2c0c2a16f9000a0"
-        "00c400c000c400c097a17407a16b06a0c3c40008c40166010203919901a36c6f74c401700900a0a000c40000c0"
-        "90000090c0900090c0c090c4000491a171c0"
+        "00c400c000c400c097a17407a16b06a0c3c40008c40166010203919a01a36c6f74c401700900a0a000c400a000"
+        "c090000090c0900090c0c090c4000491a171c0"
     ),
     b"t/t\x00v": ("92079107"),
     b"t/t\x00s1": (
@@ -211,6 +211,11 @@ def test_the_rows_of_a_task_are_frozen():
 def test_a_head_without_the_numbers_of_its_ends_is_read():
     earlier = b"\x93" + bytes.fromhex(ROWS[b"t/t\x00h"])[1:-1]
     assert tables.read_task(b"t/t\0", {b"h": earlier}).head.ends is None
+
+
+def test_an_attempt_without_an_agent_is_read():
+    earlier = bytes.fromhex("9901a36c6f74c401700900a0a000c400")
+    assert msgspec.msgpack.decode(earlier, type=AttemptSnapshot) == TASK.history[0]
 
 
 def test_a_step_without_a_confidence_is_read():

@@ -460,6 +460,7 @@ class Views:
             "attempt": attempt.attempt,
             "lot": attempt.lot or None,
             "peer": self.name_of(attempt.peer),
+            "agent": attempt.agent or None,
             "started": seconds(attempt.started_wall_ns),
             "ended": seconds(attempt.ended_wall_ns),
             "status": attempt.status,

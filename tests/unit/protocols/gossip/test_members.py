@@ -5,7 +5,7 @@ from protocols.effects import Emit, Persist, Send
 from protocols.errors import Refused, StorageCorrupt
 from protocols.gossip.commands import Advertise, Contact, Join, Leave, SetLoad
 from protocols.gossip.messages import (
-    SKILLS_PER_PEER_LIMIT,
+    RECORD_SKILLS_LIMIT,
     Ack,
     Digest,
     MemberVersion,
@@ -31,6 +31,7 @@ from protocols.signals import (
     MemberUp,
     SkillAdvert,
 )
+from protocols.versions import Software
 from protocols.wire import Signed
 from tests.support.protocols.gossip_mesh import peer_id
 from tests.unit.protocols.gossip.one import ME, One, accusation, blames, events, record, sent
@@ -185,6 +186,9 @@ def test_saying_the_same_again_says_nothing() -> None:
     assert one.incarnation == before
 
 
+OLDER, LONG_SKILL = Software(active=9), SkillAdvert("s" * 128, "1", bytes(16))
+
+
 @pytest.mark.parametrize(
     ("command", "kind"),
     [
@@ -192,11 +196,9 @@ def test_saying_the_same_again_says_nothing() -> None:
         (Advertise("x", "d" * 257, ()), "TooLarge"),
         (Advertise("x", "tcp://a:1", (SkillAdvert("s" * 129, "1", bytes(16)),)), "TooLarge"),
         (Advertise("x", "tcp://a:1", (SkillAdvert("s", "v" * 33, bytes(16)),)), "TooLarge"),
-        (Advertise("x", "d", (SKILL,) * (SKILLS_PER_PEER_LIMIT + 1)), "TooLarge"),
-        (
-            Advertise("x", "d", (SkillAdvert("s" * 128, "1", bytes(16)),) * SKILLS_PER_PEER_LIMIT),
-            "TooLarge",
-        ),
+        (Advertise("x", "d", (SKILL,) * (RECORD_SKILLS_LIMIT + 1), software=OLDER), "TooLarge"),
+        (Advertise("x", "d", (LONG_SKILL,) * RECORD_SKILLS_LIMIT, software=OLDER), "TooLarge"),
+        (Advertise("x", "d", (SkillAdvert("s" * 129, "1", bytes(16)),) * 200), "TooLarge"),
     ],
 )
 def test_a_description_too_large_to_sign_is_refused(command: Advertise, kind: str) -> None:

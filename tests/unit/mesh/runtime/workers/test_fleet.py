@@ -15,12 +15,13 @@ from mesh.runtime.workers.hosted_skills import HostedSkills, SkillConflict, skil
 from mesh.runtime.workers.listing import WorkerListing
 from mesh.topic_format import BOARD_TOPIC, BoardChange, TopicEvent
 from protocols.errors import Refused
-from protocols.gossip.messages import SKILLS_PER_PEER_LIMIT
-from protocols.signals import LABEL_LIMIT, LABELS_LIMIT
+from protocols.gossip.messages import RECORD_SKILLS_LIMIT
+from protocols.signals import LABEL_LIMIT, LABELS_LIMIT, SKILLS_LIMIT
 from protocols.tasks.commands import HostSkills
 from protocols.tasks.events import RosterReceived
 from protocols.tasks.rosters import WorkerRow
 from protocols.tasks.skills.adverts import advertised
+from protocols.versions import ActiveVersion
 from protocols.wire import MESSAGE_LIMIT, encode
 
 OWN = HostSkills((), labels=("zone:a",))
@@ -104,6 +105,23 @@ def test_starting_sick_and_draining_workers_get_nothing(fleet):
     assert fleet.place(GROUP, [1]) == ["sick"]
 
 
+def test_a_long_list_of_skills_has_to_wait_for_the_finalisation(fleet):
+    names = list(map(str, range(RECORD_SKILLS_LIMIT + 1)))
+    with pytest.raises(Refused, match=r"PeerFull.*mesh upgrade finalize"):
+        join(Fleet(ActiveVersion(9)), "many", names=names)
+    join(fleet, "many", names=names)
+    assert len(adverts(fleet)) == len(names)
+
+
+def test_an_agent_is_sick_only_if_all_its_workers_with_those_labels_are(fleet):
+    for name, labels in (("one", ()), ("two", ()), ("gpu", ["gpu"])):
+        join(fleet, name, labels)
+    for name in ("one", "gpu"):
+        fleet.report(name, Health(agent="a", sick="no database"), 0)
+    agents = [(it.name, it.labels, it.is_sick) for it in adverts(fleet)[0].agents]
+    assert agents == [("a", (), False), ("a", ("gpu",), True)]
+
+
 def test_a_rollout_may_change_a_description(fleet):
     join(fleet, "old")
     join(fleet, "new", description="better")
@@ -116,9 +134,12 @@ def test_a_rollout_may_change_a_description(fleet):
         ("SkillConflict", {"output_schema": '{"type": "string"}'}),
         ("SkillConflict", {"labels": list(map(str, range(LABELS_LIMIT + 1)))}),
         ("SkillConflict", {"labels": ["x" * (LABEL_LIMIT + 1)]}),
-        ("SkillConflict", {"names": list(map(str, range(SKILLS_PER_PEER_LIMIT + 1)))}),
-        ("PeerFull", {"names": list(map(str, range(SKILLS_PER_PEER_LIMIT)))}),
-        ("PeerFull", {"names": "abcd", "labels": [f"{each:60}" for each in range(60)]}),
+        ("SkillConflict", {"names": list(map(str, range(SKILLS_LIMIT + 1)))}),
+        ("PeerFull", {"names": list(map(str, range(SKILLS_LIMIT)))}),
+        (
+            "PeerFull",
+            {"names": list(map(str, range(150))), "labels": [f"{each:60}" for each in range(60)]},
+        ),
     ],
 )
 def test_a_refused_worker_changes_nothing(fleet, kind, fields):
