@@ -44,6 +44,16 @@ OUTAGE_LINE = (
     rf"\nThe provider (.{{1,{PROVIDER_LIMIT}}}) is unavailable for (?:now|([0-9]{{1,6}}) s)\.\Z"
 )
 """The pattern of an error message's last line, if the error comes from a provider's outage."""
+NO_ANSWER_LINE = rf"\nThe provider .{{1,{PROVIDER_LIMIT}}} could not answer\.\Z"
+"""The same for an outage that no run waits for."""
+REFUSAL_LINE = rf"\nThe provider .{{1,{PROVIDER_LIMIT}}} does not serve this agent\.\Z"
+"""The same if the agent's credit, key, quota or model is the cause."""
+DECLINED = "it declined to answer"
+"""What a model's error says if the model or a content filter has turned a prompt down."""
+NO_RETRY = b"\xc3"
+"""The value of a step whose function has raised `NoRetry`: an encoded True."""
+HELD, HELD_WITH_FALLBACK = "held", "held with fallback"
+"""The labels of the warning with which an attempt asks whether a rival would take its run."""
 BOARD_READS = ("board.get", "board.scan", "board.changes", "board.search", "board.sql")
 """The requests with which a handler reads the blackboard, and the labels of their steps."""
 REQUEST_FINGERPRINT = b"79335eb8 "

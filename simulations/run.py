@@ -56,6 +56,7 @@ from simulations.checkers.tasks.attempts import AttemptsRunOnce, ResultsAreEarne
 from simulations.checkers.tasks.backlog import ChildrenOnDisk
 from simulations.checkers.tasks.children import ChildrenFollow
 from simulations.checkers.tasks.ends import CancelledStaysCancelled, EndsHaveReasons, NoLateStarts
+from simulations.checkers.tasks.fallbacks import RunsFallBack
 from simulations.checkers.tasks.hosting import HostingLimitsHold
 from simulations.checkers.tasks.keys import OneKeyOneTask
 from simulations.checkers.tasks.limits import LimitsHold
@@ -227,7 +228,7 @@ def _can_fail(plan: Plan) -> bool:
     harm = harm or plan.scenario.actors.is_any or plan.scenario.topics.batches
     harm = harm or plan.scenario.agents.priced_calls
     harm = harm or plan.scenario.limits.tasks or plan.scenario.reactions.is_any
-    harm = harm or plan.scenario.quotes.submissions
+    harm = harm or plan.scenario.quotes.is_any
     is_slow = any(isinstance(fault, Slow) for fault in plan.faults)
     return bool(harm or plan.scenario.liars or not _is_peaceful(plan) or is_slow)
 
@@ -236,7 +237,7 @@ def _may_run_anywhere(plan: Plan) -> bool:
     """Whether each task may run at each peer, and each peer is well."""
     scenario = plan.scenario
     load, agents = scenario.load, scenario.agents
-    if scenario.quotes.submissions:
+    if scenario.quotes.is_any:
         return False
     is_bound = load.direct or load.rare or load.nested or agents != AgentLoad()
     return _is_peaceful(plan) and not (is_bound or scenario.liars or scenario.workers.count)
@@ -262,6 +263,7 @@ def checkers_of(plan: Plan) -> tuple[Checker, ...]:
         PricesDecide(bool(plan.scenario.agents.priced_calls)),
         ClaimsAreHonoured(),
         BestQuotesWin(),
+        RunsFallBack(),
         AcknowledgedResultsCount(),
         EndsHaveReasons(_can_fail(plan)),
         TurnsEndByTheRules(),

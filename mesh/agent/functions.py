@@ -4,6 +4,8 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from typing import Any
 
+import msgspec
+
 from mesh.agent.failures.error_groups import members_of
 from mesh.agent.failures.error_text import name_of
 from mesh.agent.failures.foreign_loop import is_of_foreign_loop
@@ -20,6 +22,7 @@ from mesh.agent.records.step_records import (
     failed,
 )
 from mesh.agent.signatures.signature import InvalidOutput, WriteOutput
+from mesh.limits import NO_RETRY
 from mesh.local.errors import Refused, TaskFailed
 from mesh.local.options import Backoff, Options
 
@@ -81,7 +84,10 @@ async def outcome_of(
                     mark(error, None)  # The step's own policy says that it does not run again.
                 elif await hold(error):
                     continue
-                return failed(error, (final or members)[0])
+                noted = failed(error, (final or members)[0])
+                if any(isinstance(each, NoRetry) for each in members):
+                    return msgspec.structs.replace(noted, value=msgspec.Raw(NO_RETRY))
+                return noted
             seconds = max(_pause_after(each, backoff.pause(failures)) for each in members)
         await pause(failures, seconds, is_timeout)
 

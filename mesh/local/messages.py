@@ -454,6 +454,7 @@ class WorkflowReport(msgspec.Struct, frozen=True, omit_defaults=True):
     deferred: bytes = b""
     partial: tuple[str, bytes, list[str]] | None = None
     outage: tuple[str, str, int, int | None] | None = None
+    may_begin_again: bool = False
 
 
 class LocalJob(msgspec.Struct, frozen=True, omit_defaults=True, kw_only=True):

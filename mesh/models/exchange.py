@@ -9,7 +9,8 @@ import msgspec
 
 from mesh.agent import Context, RetryAfter
 from mesh.agent.context.observing import Observation
-from mesh.agent.failures.outages import mark, outage_at
+from mesh.agent.failures.outages import blame_provider, mark, outage_at
+from mesh.limits import DECLINED
 from mesh.local.options import Backoff
 from mesh.local.values.step_summaries import MODEL
 from mesh.models.answers import WHOLE, Answer
@@ -183,8 +184,12 @@ class Exchange:
             return 0
         self._failures += 1
         reason = f"model {self._body['model']}: {failure}"
+        provider = outage_at(self._host, self._body["model"]).provider
         if failure.is_final:
-            raise ModelRefused(reason) from None
+            refused = ModelRefused(reason)
+            if failure.is_refusal:
+                blame_provider(refused, provider, may_pass=False)
+            raise refused from None
         # What a reader has been given cannot be taken back.
         has_streamed = self._body.get("stream") and self._answer.parts
         is_last = self._failures > self._retries or has_streamed
@@ -193,6 +198,8 @@ class Exchange:
             error = ModelFailed(reason) if asked_s is None else RetryAfter(asked_s, reason)
             if failure.is_outage and self._retries:
                 mark(error, outage_at(self._host, self._body["model"], asked_s or 0))
+            elif failure.is_outage:
+                blame_provider(error, provider, may_pass=True)
             raise error from None
         seconds = BACKOFF.pause(self._failures) if failure.wait_s is None else failure.wait_s
         if self.context:
@@ -223,7 +230,7 @@ class Exchange:
     def _check(self, text: str) -> None:
         finish = self._answer.finish
         if self._answer.has_declined or finish == "content_filter":
-            raise Failure(f"it declined to answer: {excerpt(text or finish)}", is_final=True)
+            raise Failure(f"{DECLINED}: {excerpt(text or finish)}", is_final=True)
         is_cut_off = finish in ("length", "model_length")
         if not is_cut_off and finish not in WHOLE:
             raise Failure(f"its answer broke off with the finish reason {excerpt(finish)!r}")

@@ -11,6 +11,8 @@ REASON_LIMIT = 500
 _DURATION = re.compile(r"[0-9]{1,12}(\.[0-9]{1,9})?s")
 UNBILLED = (500, 502, 503, 521, 522, 523, 529)
 """A provider, or what is behind its gateway, has failed. An outage must not use up a budget."""
+REFUSING = (401, 402, 403, 404, 429)
+"""A final error with such a status is about a key, credit, a quota or the model's name."""
 _HINTS = {
     401: "Check the key, which `secret=` names",
     403: "Check the key's permissions",
@@ -40,6 +42,7 @@ class Failure(Exception):
         is_free: Whether the try certainly cost nothing.
         is_final: Whether a retry would fail in the same way.
         is_outage: Whether the endpoint is at fault, and not the request or the model's answer.
+        is_refusal: Whether the endpoint would turn down any request, as when credit is gone.
         wait_s: The seconds that the endpoint asked to wait before a retry, or None.
         complaint: The endpoint's full error, if it rejected the request's fields as invalid.
     """
@@ -49,6 +52,7 @@ class Failure(Exception):
     ) -> None:
         super().__init__(redactor.clean(reason))
         self.is_free, self.is_final, self.is_outage = is_free, is_final, is_outage
+        self.is_refusal = False
         self.wait_s: float | None = None
         self.complaint: str | None = None
 
@@ -75,6 +79,7 @@ def reported_failure(who: str, error: object, status: int = 0) -> Failure:
         is_final=not is_transient or fields.get("code") == "insufficient_quota",
     )
     failure.is_outage, failure.wait_s = not failure.is_final, delay_in(error)
+    failure.is_refusal = failure.is_final and status in REFUSING
     if status in (400, 422):
         failure.complaint = str(error)
     return failure

@@ -134,7 +134,7 @@ def _is_child(task: Row) -> bool:
 
 
 def _goes_on(task: Row) -> bool:
-    return not (task["settled"] or task.get("ends_as"))
+    return not task["settled"] and task.get("ends_as") in (None, "accepted")
 
 
 def _has_failed(task: Row) -> bool:

@@ -216,6 +216,7 @@ class WorkflowStatus(msgspec.Struct, frozen=True, array_like=True):
             deleted in portions. No attempt starts until they are gone.
         outage: its last wait for a provider, or a wait of no length after stale reads were dropped.
             It stays, because the history has changed its order.
+        falls_back: once its undo steps have succeeded, it begins again instead of `ending`.
     """
 
     warnings: tuple[str, ...] = ()
@@ -230,6 +231,7 @@ class WorkflowStatus(msgspec.Struct, frozen=True, array_like=True):
     fork_group: tuple[str, int] | None = None
     is_clearing: bool = False
     outage: OutageWait | None = None
+    falls_back: bool = False
 
 
 NO_STATUS = WorkflowStatus()

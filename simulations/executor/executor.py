@@ -404,6 +404,7 @@ class HandlerExecutor:
                     strict=job.skill.is_strict,
                     provider_wait=job.skill.provider_wait,
                     retries=job.skill.retries,
+                    fallback=job.skill.fallback,
                 )
         variables = copy_context()
         variables.run(CURRENT.set, partial(self._context, job))

@@ -13,7 +13,6 @@ import msgspec
 
 from mesh.agent import Agent
 from mesh.agent.context.steps import step_runner_of
-from mesh.agent.failures.outages import outage_in, with_outage
 from mesh.agent.workflow import scheduler
 from mesh.local.errors import TaskFailed
 from mesh.local.messages import Ask, Cancel, JobEnd, Keep, Part, Recall, Submit
@@ -25,6 +24,7 @@ from protocols.tasks.events import ChildrenAccepted, RunJobs, RunQuote, StopQuot
 from protocols.tasks.ids import keyed_id
 from protocols.tasks.messages import NOTE, Noted
 from protocols.tasks.reactions import reactions, share
+from protocols.tasks.state.failures import is_providers_fault
 from simulations.clients.tenants import TenantLoad
 from simulations.executor.executor import HandlerExecutor, Job
 from simulations.executor.hosted_agents import HandlerSkill, HostedAgents
@@ -57,7 +57,8 @@ class Handlers:
         self._reactors = [
             reactor(version, scenario.reactions.orders > 0) for version in reactor_versions
         ]
-        self._has_specialists = bool(scenario.quotes.submissions)
+        self._has_specialists = scenario.quotes.is_any
+        self._specialist = partial(specialist, takes_orders=bool(scenario.quotes.orders))
         agent.skill(slots=1, retries=5, timeout=60)(plain.nest)
         if scenario.actors.is_any:
             counters.declare(agent)
@@ -85,7 +86,7 @@ class Handlers:
                 peer.name: [
                     self._agent,
                     *self._reactors,
-                    *map(specialist, agents_at(at) * self._has_specialists),
+                    *map(self._specialist, agents_at(at) * self._has_specialists),
                 ]
                 for at, peer in enumerate(world.peers)
             }
@@ -202,7 +203,7 @@ class _ObservedExecutor(HandlerExecutor):
             self._world.coverage["a handler ends with its child's error"] += 1
         raised = HandlerRaised(*job.key, type(error).__name__, end.error_message)
         self._world.observe(self._peer, raised)
-        return msgspec.structs.replace(end, error_message=_first_line(end.error_message))
+        return msgspec.structs.replace(end, error_message=_without_traceback(end.error_message))
 
     def asked(
         self, number: int, link: InsideLink, message: Submit | Cancel | Ask | Keep | Recall | Part
@@ -214,7 +215,7 @@ class _ObservedExecutor(HandlerExecutor):
         elif isinstance(message, Keep) and message.kind == NOTE:
             noted = msgspec.msgpack.decode(message.body, type=Noted)
             if "\n" in noted.error_message:
-                text = with_outage(_first_line(noted.error_message), outage_in(noted.error_message))
+                text = _without_traceback(noted.error_message)
                 cut = msgspec.structs.replace(noted, error_message=text)
                 message = msgspec.structs.replace(message, body=encoded(cut))
         super().asked(number, link, message)
@@ -250,5 +251,6 @@ def _call(skill: str, inputs: msgspec.Raw) -> str:
     return f"{skill} {given.get('counter', '')}{given['index']}"
 
 
-def _first_line(text: str) -> str:
-    return text.partition("\n")[0]
+def _without_traceback(text: str) -> str:
+    first, _, rest = text.partition("\n")
+    return f"{first}\n{rest.splitlines()[-1]}" if is_providers_fault(text) else first

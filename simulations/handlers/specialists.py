@@ -10,6 +10,7 @@ from protocols.scores import MILLION
 from protocols.tasks.bounds import Terms
 from protocols.tasks.commands import TaskSpec
 from simulations.clients.callers import Callers
+from simulations.handlers import rivals
 from simulations.handlers.attempt import ATTEMPT
 from simulations.workloads import quotes
 from simulations.workloads.programs import Stumble, encoded
@@ -18,9 +19,11 @@ from simulations.world.world import World
 BATCH_MOST = 8
 
 
-def specialist(name: str) -> Agent:
+def specialist(name: str, takes_orders: bool = False) -> Agent:
     """Return the agent of this name."""
     agent = Agent(name)
+    if takes_orders:
+        rivals.declare(agent)
 
     @agent.skill(name=quotes.SKILL, slots=2, retries=4, timeout=10)
     async def advise(ctx: Context, index: int, private: str) -> Any:
@@ -70,3 +73,4 @@ def plan_questions(
             for index in range(first, first + 3 * rng.randint(1, BATCH_MOST), 3)
         )
         world.after(rng.randrange(duration_ns), partial(submit, specs))
+    rivals.plan_orders(load.orders, callers, world, duration_ns, rng)

@@ -20,9 +20,15 @@ MAX_COST = 2.0
 
 
 class QuoteLoad(msgspec.Struct, frozen=True, omit_defaults=True, forbid_unknown_fields=True):
-    """How often the specialists are called."""
+    """How often the specialists are called, and how often for the workflows of `fallbacks.py`."""
 
     submissions: Annotated[int, msgspec.Meta(ge=0)] = 0
+    orders: Annotated[int, msgspec.Meta(ge=0)] = 0
+
+    @property
+    def is_any(self) -> bool:
+        """Whether peers host the specialists."""
+        return bool(self.submissions or self.orders)
 
 
 class Quoted(msgspec.Struct, frozen=True):

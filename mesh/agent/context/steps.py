@@ -543,12 +543,16 @@ class Steps(Shared):
         """A key that is the same for every attempt, for external services that accept one.
 
         In a handler it identifies the task. Inside a step's function it identifies the step, and
-        inside a framework's tool or node it identifies that call.
+        inside a framework's tool or node it identifies that call. It changes only when a run
+        with effects or undo steps falls back to another agent.
         """
         place = STEP.get()
         if not place and self._step_runner is not None and LANE.get() is not None:
             place = self._step_runner.branch.place.removesuffix(".")
-        return self._key_of(place) if place else self.task
+        if place:
+            return self._key_of(place)
+        given_up = _gone_on(self._job)[4:]
+        return f"{self.task}/fallback-{given_up[0]}" if given_up else self.task
 
     def _key_of(self, place: str) -> str:
         times, place = _gone_on(self._job)[0], first_try(place)
@@ -666,6 +670,7 @@ class Steps(Shared):
         strict: bool = False,
         provider_wait: float | None = PROVIDER_WAIT_S,
         retries: int = 0,
+        fallback: bool = False,
     ) -> Any:
         """Runs a workflow's handler, replaying recorded steps and recording new ones. Internal.
 
@@ -678,12 +683,14 @@ class Steps(Shared):
             strict: Whether every difference between the handler and its history is an error.
             provider_wait: As `Skill.provider_wait`.
             retries: The workflow's declared retries.
+            fallback: As `Skill.fallback`.
         """
         self._in_thread = in_thread
         run = self._begin_run(function, leave, after, strict=strict)
         run.provider_wait, run.retries = provider_wait, retries
         if (step_runner := self._workflow("follow")).mesh_version >= WARN_SINCE:
             step_runner.history.on_warning = self._store_warning
+            step_runner.may_begin_again = fallback
         return await run.run(partial(function, self, **inputs), function)
 
     def _store_warning(self, warning: str) -> None:
@@ -736,12 +743,13 @@ class Steps(Shared):
         """
         raw = encode_plain([_gone_on(self._job)[0] + 1, state], KEPT)
         values, progress = SENSITIVE.get(), self._job.workflow
+        times, kept = msgspec.msgpack.decode(raw, type=list[msgspec.Raw])
+        spans, given_up = b"", _gone_on(self._job)[4:]
         if values and values.masks and progress and progress.mesh_version >= SPANS_SINCE:
-            times, kept = msgspec.msgpack.decode(raw, type=list[msgspec.Raw])
-            if spans := values.spans_in(kept):
-                raw = msgspec.Raw(
-                    msgspec.msgpack.encode([times, kept, self._job.task, spans.hex()])
-                )
+            spans = values.spans_in(kept)
+        if spans or given_up:
+            whole = [times, kept, self._job.task, spans.hex(), *given_up]
+            raw = msgspec.Raw(msgspec.msgpack.encode(whole))
         size = memoryview(raw).nbytes
         if size > INPUT_LIMIT:
             raise Refused(
@@ -1063,5 +1071,8 @@ def _as_it_is(answer: Any) -> Any:
 
 
 def _gone_on(job: LocalJob) -> list[Any]:
-    """How often a workflow has continued as new, its state, and perhaps its seed and its spans."""
+    """How many histories a run has had before, and its state.
+
+    There may follow its seed, its spans, and how many of those histories it gave up to fall back.
+    """
     return decode_value(job.state) or [0, None]

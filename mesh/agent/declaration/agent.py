@@ -87,6 +87,7 @@ class Bounds(TypedDict, total=False):
     index_text: bool
     wait_for_workers: bool
     max_queue_age: float | None
+    fallback: bool
 
 
 class Skill:
@@ -106,6 +107,7 @@ class Skill:
         is_strict: Whether any difference between a workflow and its history is an error.
         provider_wait: The number of seconds that a workflow waits for a model's provider, or None
             if its `retries` limit that.
+        fallback: Whether a failed run may be undone and begin again at another agent.
         target: The latency target of a task in seconds, or None if there is none.
         actor: The actor that the skill is a handler or a query of, or None.
         subscriptions: The subscriptions that deliver to it, by topic and name.
@@ -140,6 +142,7 @@ class Skill:
         index_text: bool = False,
         wait_for_workers: bool = False,
         max_queue_age: float | None = None,
+        fallback: bool = False,
         actor: ActorTerms | None = None,
     ) -> None:
         is_stated = slots is not WORKFLOW_SLOTS
@@ -154,6 +157,11 @@ class Skill:
             description = typed("description", description, str)
             self.backoff = None if backoff is None else backoff_of(backoff)
             self.target = _duration("target", target)
+            self.fallback = typed("fallback", fallback, bool)
+            if fallback and (actor is not None or not retries):
+                raise ValueError(
+                    "fallback=True has no effect with retries=0 or in an actor: remove it"
+                )
             self._terms = _terms_of(rate, cache, reserve, repeats)
             self._terms |= _scope_of(concurrency, per, rate)
             if retention is not None:
@@ -472,6 +480,8 @@ class Agent:
                 ``wait_for_workers`` lets calls wait while no worker can run them.
                 ``max_queue_age`` is the number of seconds after which a task that has not started
                 expires.
+                ``fallback=True`` lets a workflow that has failed after an effect run its undo
+                steps, and begin again at the next bidder. A plain skill goes there in any case.
 
         Raises:
             ValueError: The agent already has this name and version, or a limit is invalid.

@@ -3,6 +3,9 @@
 A model client marks its error. A step that fails with it says so in the last line of its message,
 from which every replay marks the error again. If a marked error escapes the handler, the attempt's
 report asks the leader to repeat the step later (`protocols/tasks/operations/provider_outages.py`).
+
+Any other error for which a provider is to blame carries a last line in the same way, by which the
+leader falls back to another agent (`protocols/tasks/state/failures.py`).
 """
 
 import math
@@ -12,7 +15,7 @@ from typing import Any, NamedTuple
 from mesh.agent.failures.error_text import CHAIN_LIMIT, ERROR_TEXT_LIMIT, shortened
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.outcome import NoRetry, RetryAfter
-from mesh.limits import OUTAGE_LINE, PROVIDER_LIMIT
+from mesh.limits import NO_ANSWER_LINE, OUTAGE_LINE, PROVIDER_LIMIT, REFUSAL_LINE
 
 PROVIDER_WAIT_S = 600.0
 """How long a workflow waits for a provider by default."""
@@ -22,7 +25,9 @@ PREFIX_ROOM = 100
 """Characters that a leader may put before an error message without cutting off its last line."""
 _MARK = "__mesh_outage__"
 _GIVEN_UP = "__mesh_given_up__"
+_FAULT = "__mesh_fault__"
 _LAST_LINE = re.compile(OUTAGE_LINE)
+_FAULT_LINE = re.compile(f"{NO_ANSWER_LINE}|{REFUSAL_LINE}")
 
 
 class Outage(NamedTuple):
@@ -41,6 +46,32 @@ def outage_at(provider: str, model: str, pause_s: float = 0) -> Outage:
 def mark(error: BaseException, outage: Outage | None) -> None:
     """Says which outage an error comes from. With None, no run waits because of it."""
     _attribute(error, "__dict__")[_MARK] = outage
+    if outage is not None:
+        blame_provider(error, outage.provider, may_pass=True)
+
+
+def blame_provider(error: BaseException, provider: str, *, may_pass: bool) -> None:
+    """Says that an error is not the fault of its request. Take the name from `outage_at`."""
+    what = "could not answer" if may_pass else "does not serve this agent"
+    _attribute(error, "__dict__")[_FAULT] = f"\nThe provider {provider} {what}."
+
+
+def blame_as_recorded(error: BaseException, message: str) -> None:
+    """Blames the provider, if the message of the failed step behind an error does."""
+    if found := _FAULT_LINE.search(message):
+        _attribute(error, "__dict__")[_FAULT] = found[0]
+
+
+def _fault_line(error: BaseException | None, depth: int = CHAIN_LIMIT) -> str:
+    if error is None or not depth:
+        return ""
+    marks: dict[str, str] = _attribute(error, "__dict__")
+    if _FAULT in marks or issubclass(type(error), NoRetry | RetryAfter):
+        return marks.get(_FAULT, "")
+    if issubclass(type(error), BaseExceptionGroup):
+        members = BaseExceptionGroup.__dict__["exceptions"].__get__(error)
+        return min(_fault_line(each, depth - 1) for each in members)
+    return _fault_line(_attribute(error, "__cause__"), depth - 1)
 
 
 def outage_of(error: BaseException | None, depth: int = CHAIN_LIMIT) -> Outage | None:
@@ -73,12 +104,22 @@ def is_given_up(error: BaseException | None, depth: int = CHAIN_LIMIT) -> bool:
     return is_itself or any(is_given_up(each, depth - 1) for each in behind)
 
 
+def with_provider(message: str, error: BaseException) -> str:
+    """Returns the message of a failed step or attempt, with what its provider has to do with it."""
+    if outage := outage_of(error):
+        return with_outage(message, outage)
+    return _with_line(message, line) if (line := _fault_line(error)) else message
+
+
 def with_outage(message: str, outage: Outage | None) -> str:
     """Returns the message of a failed step or attempt, from which `outage_in` reads the outage."""
     if outage is None:
         return message
     duration = f"{outage.pause_s} s" if outage.pause_s else "now"
-    line = f"\nThe provider {outage.provider} is unavailable for {duration}."
+    return _with_line(message, f"\nThe provider {outage.provider} is unavailable for {duration}.")
+
+
+def _with_line(message: str, line: str) -> str:
     return (
         shortened(message.rstrip().removesuffix(line), ERROR_TEXT_LIMIT - PREFIX_ROOM - len(line))
         + line

@@ -183,6 +183,7 @@ class CoroutineRunner:
                         strict=skill.is_strict,
                         provider_wait=skill.provider_wait,
                         retries=skill.retries,
+                        fallback=skill.fallback,
                     )
                 else:
                     value = await skill.function(context, **inputs)

@@ -18,7 +18,7 @@ from mesh.agent.failures.error_text import (
     text_of,
 )
 from mesh.agent.failures.foreign_loop import is_of_foreign_loop
-from mesh.agent.failures.outages import is_given_up, outage_of, with_outage
+from mesh.agent.failures.outages import is_given_up, with_provider
 from mesh.agent.masking.egress import checked_end, rejected
 from mesh.agent.masking.redaction import redactor
 from mesh.agent.outcome import (
@@ -132,7 +132,7 @@ def end_with_error(
         status=verdict.status,
         elapsed_us=(clock_ns() - started_ns) // 1000,
         error_kind=name[:KIND_LIMIT],
-        error_message=with_outage(shortened(redactor.clean(text)), outage_of(error)),
+        error_message=with_provider(shortened(redactor.clean(text)), error),
         retry_after_ms=verdict.retry_after_ms,
     )
 

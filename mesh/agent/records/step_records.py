@@ -4,7 +4,7 @@ import msgspec
 
 from mesh.agent.failures.error_groups import story_in
 from mesh.agent.failures.error_text import name_of, shortened
-from mesh.agent.failures.outages import outage_of, with_outage
+from mesh.agent.failures.outages import with_provider
 from mesh.agent.masking.redaction import redactor
 from mesh.local.errors import Refused
 from mesh.local.ipc.codec import encode_value
@@ -53,7 +53,7 @@ def failed(error: BaseException, member: BaseException | None = None) -> Noted:
     """The end of a function that raised. A group is named after `member`."""
     member = error if member is None else member
     noted = _without_value(name_of(member), story_in(error, member))
-    message = with_outage(noted.error_message, outage_of(error))
+    message = with_provider(noted.error_message, error)
     return msgspec.structs.replace(noted, error_message=message)
 
 

@@ -12,7 +12,12 @@ from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
 from mesh.agent.failures.outages import OUTAGES_SINCE, give_up, mark, outage_of
+from mesh.agent.records.step_records import NOWHERE, WARN
 from mesh.agent.workflow.fallbacks import callers, has_fallback
+from mesh.limits import HELD, HELD_WITH_FALLBACK
+from mesh.local.errors import Refused
+from mesh.local.ipc.codec import encode_value
+from mesh.local.ipc.value_encoding import decode_value
 from mesh.local.options import Backoff
 
 if TYPE_CHECKING:
@@ -87,6 +92,16 @@ class Hold:
         self._wait_s, self._retries, self._ends_at = wait_s, retries, ends_at
         self._tries, self._gives_up = 0, 0.0
 
+    async def _would_fall_back(self) -> bool:
+        """Asks the leader whether a rival would take the run, if this attempt failed now."""
+        step_runner = self._step_runner
+        label = HELD_WITH_FALLBACK if step_runner.may_begin_again else HELD
+        with step_runner.fatal(Refused):
+            told = await step_runner.children.keep(
+                step_runner.job, NOWHERE, WARN, label, encode_value("")
+            )
+        return decode_value(told.value) is True
+
     async def tries_again(self, error: Exception, seen: type[Exception] | None = None) -> bool:
         """Waits after a failed try, or returns False if its error is to be raised.
 
@@ -100,6 +115,8 @@ class Hold:
         if not self._tries:
             if self._wait_s == 0 or has_fallback(self._callers, seen or type(error)):
                 return False
+            if await self._would_fall_back():
+                step_runner.fail(error)  # A framework might turn the error into text and go on.
             share = self._ends_at and (self._ends_at - now) * ATTEMPT_SHARE
             self._gives_up = now + min(filter(None, (self._wait_s, share)), default=float("inf"))
         self._tries += 1

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, NoReturn, Protocol, TypeVar
 
 import msgspec
 
-from mesh.agent.failures.outages import Outage, mark, outage_in
+from mesh.agent.failures.outages import Outage, blame_as_recorded, mark, outage_in
 from mesh.agent.masking.egress import check_step
 from mesh.agent.outcome import Cancelled, WorkflowChanged
 from mesh.agent.records.fingerprints import Fingerprint
@@ -122,6 +122,7 @@ class StepRunner:
         revived: the places of withdrawn steps that the handler has waited for in vain.
         recording_s: how long the handler has done nothing but wait for steps to be recorded.
         may_be_undone: whether the workflow has announced undo steps.
+        may_begin_again: whether it declares ``fallback=True``.
         has_sensitive_values: whether a step of this attempt may have returned a sensitive value.
         has_lost_key: a turn has stopped waiting to get its actor's key back, so it cannot go on.
         overtaken: how often a turn has got its key back with a memory that others had changed.
@@ -171,7 +172,7 @@ class StepRunner:
         self.on_stuck: Callable[[], None] = _nothing
         self.on_ends: Callable[[], None] = _nothing
         self.recording_s = 0.0
-        self.may_be_undone = False
+        self.may_be_undone = self.may_begin_again = False
         self.has_sensitive_values = False
         self.has_lost_key = False
         self.overtaken = 0
@@ -460,6 +461,8 @@ class StepRunner:
         """Remember that an error stands for the end of a step, and return it."""
         outage = self.outage_at(place)
         mark(error, outage)
+        if (step := self.history.steps.get(place)) is not None and step.kind == NOTE:
+            blame_as_recorded(error, step.error_message)
         branches = (*self.counting.lineage(), *self.asking.lineage())
         self.causes.blame(error, place, branches, with_inner=outage is not None)
         return error

@@ -196,7 +196,7 @@ class WorkflowRun:
         return WorkflowReport(
             step_runner.history.warnings, causes, self._objection, self._is_compensating,
             recording_us=int(step_runner.recording_s * 1_000_000), deferred=self._deferred,
-            outage=self._outage,
+            outage=self._outage, may_begin_again=step_runner.may_begin_again,
         )  # fmt: skip
 
     # Undo steps.

@@ -86,7 +86,8 @@ def task(
         `"redriven_by"` (`user@peer`, or null), `"waits_for"`, `"workflow"`, `"steps"`,
         `"steps_bytes"`, `"budget"`, `"spent"`, `"spent_by"` (by skill), `"limited_ms"`,
         `"not_before"`, `"cached"`, `"warnings"` (a list of texts), `"ends_as"` (the state that a
-        workflow will end in while its undo steps run, else null), `"holds_key"` (it is suspended
+        workflow will end in while its undo steps run, `"accepted"` if it will then fall back to
+        another agent, else null), `"holds_key"` (it is suspended
         and keeps its exclusive key), `"undo_left"` (it has ended with undo steps that a redrive
         would run), `"undo_spent"` (the part of `"spent"` that undo steps caused under a budget),
         `"unread"` (the number of unread messages), `"mailbox_closed"` and more.

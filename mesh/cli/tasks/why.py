@@ -57,7 +57,9 @@ def task_lines(story: dict[str, Any]) -> list[str]:
         lines.append(f"  {_since(begin, story['settled'])}  {story['state']}{_ending(story)}")
     else:
         lines.append(f"  so far: {story['state']}{progress(story)}")
-        if story.get("ends_as"):
+        if story.get("ends_as") == "accepted":
+            lines.append("  is running its undo steps, and will then begin again at another agent")
+        elif story.get("ends_as"):
             lines.append(f"  is running its undo steps, and will then end as {story['ends_as']}")
         if story.get("waits_for") or story["state"] == "accepted":
             lines.append(f"  waits for {story.get('waits_for') or 'a free slot'}")

@@ -15,7 +15,7 @@ from genai_prices import Usage, calc_price
 
 from mesh.agent import Context, Refused
 from mesh.agent.context.observing import Messages, Observation
-from mesh.agent.failures.outages import mark, outage_at
+from mesh.agent.failures.outages import blame_provider, mark, outage_at
 from mesh.agent.outcome import ASKED_PAUSE
 from mesh.agent.workflow.model_requests import check_recorded
 from mesh.agent.workflow.step_positions import LANE, STEP
@@ -27,7 +27,7 @@ from mesh.local.values.step_summaries import MODEL
 from mesh.models.answers import ABORTED, AT_LIMIT, FILTERED, OUT_OF_CONTEXT
 from mesh.models.bounds import answer_bound
 from mesh.models.errors import ModelFailed, ModelRefused
-from mesh.models.failures import UNBILLED
+from mesh.models.failures import REFUSING, UNBILLED
 
 MILLION = 1_000_000
 ONE_HOUR = "1h"
@@ -270,6 +270,9 @@ class Meter:
             # Outside steps and durable runs, another attempt would also repeat what came before.
             if (STEP.get() or LANE.get()) and is_transient(error) and not self._is_aborted:
                 mark(error, outage_at(self._vendor, self._model, retry_after(error)))
+            elif not self._is_aborted and (is_transient(error) or status in REFUSING):
+                provider = outage_at(self._vendor, self._model).provider
+                blame_provider(error, provider, may_pass=is_transient(error))
             raise
 
     def _usd(self, usage: Usage, terms: Mapping[str, str]) -> float | None:

@@ -25,7 +25,8 @@ class Notices:
     def show(self, top: dict[str, Any], tasks: Iterable[dict[str, Any]]) -> None:
         """Take the top task of a run, and all its tasks."""
         state = top.get("ends_as")
-        said = f"This run is running its undo steps, and will then end as “{state}”."
+        then = "begin again at another agent" if state == "accepted" else f"end as “{state}”"
+        said = f"This run is running its undo steps, and will then {then}."
         self._undoing.text = said if state else ""
         rows = [
             (f"{task['task']}/{number}", (_link_to(task), warning))

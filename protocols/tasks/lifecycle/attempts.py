@@ -38,6 +38,7 @@ from protocols.tasks.messages import (
     ANEW,
     AWAY,
     BATCH_LIMIT,
+    COMPENSATED,
     MOVES,
     MOVING,
     NIL,
@@ -77,7 +78,7 @@ from protocols.tasks.placement.gate import Gate
 from protocols.tasks.placement.pools import Pools
 from protocols.tasks.placement.scheduler import Pool, Slots
 from protocols.tasks.placement.versions import needed_version
-from protocols.tasks.records import TaskSnapshot
+from protocols.tasks.records import End, TaskSnapshot
 from protocols.tasks.routing.leaders import Leaders
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.service_order import ONE_ORDER
@@ -388,6 +389,12 @@ class Attempts:
         that has undo steps is not cancelled: it learns that they are due, and winds down.
         """
         if task.ending is not None:
+            if task.falls_back:
+                end = End(
+                    task.id, state, task.ending.attempt, "", NIL, kind, message, False, -1, 0, "",
+                    is_unasked, by, signature,
+                )  # fmt: skip
+                self._outcomes.end_after_undo(task, end, now)
             return
         attempt = None if must_compensate(task) else self._call_off(task, now)
         self._outcomes.end(task, state, kind, message, now, attempt, is_unasked, by, signature)
@@ -656,6 +663,8 @@ class Attempts:
         pool = task.pool
         if outcome.workflow is not None and outcome.workflow.deferred:
             return  # Only the current attempt may change an actor's memory.
+        if any(it.status == COMPENSATED and it.number > attempt.number for it in task.history):
+            return  # Its work was undone before the run fell back.
         if self._fault(pool, outcome) is not None:
             return
         self._dirty[pool] = None

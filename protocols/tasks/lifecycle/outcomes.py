@@ -4,7 +4,8 @@ A valid result ends the task: it leaves its queue or slot, and the result is sto
 handler failure uses up a retry and waits for the backoff. The loss of a peer uses no retry: the
 task goes to the front of the queue, and losses have a limit of their own. A refusal costs nothing,
 but from the third on the task waits before it is offered again. Suspension and continue-as-new are
-not failures. `workflows/consequences.py` reads `changed`, and applies the effects on the task's
+not failures. A failed task may fall back to another agent instead, if `fallbacks.py` says so.
+`workflows/consequences.py` reads `changed`, and applies the effects on the task's
 steps and callers.
 
 A task that crashes the processes that run it is stopped. A *suspicion* is one attempt that may have
@@ -33,14 +34,25 @@ from protocols.tasks.events import (
     TasksTimed,
     Timing,
 )
+from protocols.tasks.lifecycle.fallbacks import (
+    CANNOT_REPLAY,
+    Failure,
+    Fallback,
+    fallback_for,
+    has_undone,
+    state_with_new_keys,
+)
 from protocols.tasks.lifecycle.retry_policy import RetryPolicy
 from protocols.tasks.messages import (
     ANEW,
     AWAY,
+    BEGIN,
     BEHIND,
+    COMPENSATED,
     IN_CROWD,
     LEASE_OVER,
     NIL,
+    OPEN,
     OUTDATED,
     RETURNED,
     SPENT,
@@ -66,7 +78,7 @@ from protocols.tasks.state.commit_outbox import CommitOutbox
 from protocols.tasks.state.mailbox import UNREAD, unread_in_words
 from protocols.tasks.state.people import PEOPLE, PLACE
 from protocols.tasks.state.resident_tasks import ResidentTasks
-from protocols.tasks.state.steps import Steps, is_undo
+from protocols.tasks.state.steps import Steps, size_of
 from protocols.tasks.state.strays import attach_strays
 from protocols.tasks.state.task import (
     ACCEPTED,
@@ -107,8 +119,7 @@ SILENCES_MOST = 8
 
 
 OVER, REDRIVEN, PUT, LATE, UNDO_DUE = "over", "redriven", "put", "late", "undo-due"
-CANNOT_REPLAY = ("WorkflowChanged", "InvalidInput", "PeerGone")
-"""Kinds of errors after which a workflow's undo steps cannot be found, so they are not tried."""
+FELL_BACK = "fell-back"
 KEEPS_KEY = "it was undone, so it does not run again under the same key: use a new key"
 
 
@@ -120,8 +131,9 @@ class Change(NamedTuple):
     - `PUT`: people are to answer the task.
     - `LATE`: an earlier attempt gave the result, so nobody awaits the newest one's children.
     - `UNDO_DUE`: a workflow is to run its undo steps.
+    - `FELL_BACK`: a workflow begins again at another agent.
 
-    `state` is the state for a continue-as-new.
+    `state` is the state with which a workflow continues as new or begins again.
     """
 
     task: Task
@@ -282,11 +294,15 @@ class Outcomes:
         end = task.ending
         assert end is not None, "only a workflow that is ending is compensated"
         message = end.error_message
+        if task.falls_back:
+            self.update(task, now, falls_back=False)
+            if attempt is not None and not trouble:
+                self._leave_to_rival(task, attempt, state_with_new_keys(task), now)
+                return
         if trouble:
             self.warn(task, (trouble,), now)
         # Under the same id, a new task would repeat the idempotency keys of work that was undone.
-        is_undone = any(map(is_undo, steps_of(task).by_place))
-        keeps_key = end.is_unasked and bool(task.key) and is_undone
+        keeps_key = end.is_unasked and bool(task.key) and has_undone(task)
         if remark := trouble or (KEEPS_KEY if keeps_key else ""):
             first, newline, rest = message.partition("\n")
             message = (
@@ -469,14 +485,23 @@ class Outcomes:
         breaker = task.pool.breaker_of(attempt.peer)
         if status == SPENT:
             self._breakers.succeeded(breaker, 1, now.monotonic_ns)
+        elif status == "timeout" and not had_usual_time(task, attempt):
+            self._breakers.inconclusive(breaker)
+        elif not attempt.lot.startswith(QUOTED):  # A breaker would bar the peer's other agents.
+            self._breakers.failed(breaker, status == CRASHED, attempt.started, now.monotonic_ns)
+        fallback = fallback_for(
+            self._store, task, attempt, Failure(status, kind, message, after_ms)
+        )
+        if fallback is not None and not fallback.obstacle:
+            self._fall_back(task, attempt, kind, fallback, now)
+            return
+        if fallback is not None and status != "timeout":
+            self.warn(task, (f"it did not fall back to another agent: {fallback.obstacle}",), now)
+        if status == SPENT:
             self._tell_failed(task, attempt, False)
             state = DEAD if task.envelope.retries else FAILED
             self.end(task, state, kind, message, now, attempt)
             return
-        if status == "timeout" and not had_usual_time(task, attempt):
-            self._breakers.inconclusive(breaker)
-        elif not attempt.lot.startswith(QUOTED):  # A breaker would bar the peer's other agents.
-            self._breakers.failed(breaker, status == CRASHED, attempt.started, now.monotonic_ns)
         if status in RETRIED_STATUSES:
             task.failures += 1
             if self._retries.allows_retry(task):
@@ -494,6 +519,47 @@ class Outcomes:
                 return
         self._tell_failed(task, attempt, False)
         self.end(task, FAILED, kind, message, now, attempt)
+
+    def would_fall_back(self, task: Task, attempt: Attempt, failure: Failure) -> bool:
+        """Return whether `failed` would leave a task to another agent."""
+        fallback = fallback_for(self._store, task, attempt, failure)
+        return fallback is not None and not fallback.obstacle
+
+    def _fall_back(
+        self, task: Task, attempt: Attempt, kind: str, fallback: Fallback, now: Now
+    ) -> None:
+        """Leave a task to another agent, now or after its undo steps."""
+        task.failures += not fallback.is_free
+        self._tell_failed(task, attempt, True)
+        steps = steps_of(task)
+        if fallback.has_effects and UNDO not in steps.by_place and task.id in self._store.children:
+            # Its children have to stop, and to undo their work, before the next agent begins.
+            undo = StepSnapshot(UNDO, BEGIN, "undo steps", OPEN, begun_wall_ns=now.wall_ns)
+            steps.put(undo)
+            self._store.steps_bytes += size_of(undo)
+            self._outbox.record(task, StepsRecorded(now.wall_ns, task.id, (undo,)))
+        if must_compensate(task):
+            self.update(task, now, falls_back=True)
+            self.end(task, DEAD, kind, attempt.message, now, attempt)
+        else:
+            state = state_with_new_keys(task) if fallback.has_effects else steps.state
+            self._leave_to_rival(task, attempt, state, now)
+
+    def _leave_to_rival(self, task: Task, attempt: Attempt, state: msgspec.Raw, now: Now) -> None:
+        """Queue a task without its history. The ranking prefers agents that have not failed."""
+        attempt.ended_wall = self._ended_as(task).ended_wall = now.wall_ns
+        self._wait(task, MILLISECOND_NS, now)
+        self._record(task, attempt)
+        if task.steps is not None and task.envelope.is_workflow:
+            self.update(task, now, ending=None)
+            self.changed.append(Change(task, FELL_BACK, task.steps, state))
+        elif task.steps is not None:
+            self.changed.append(Change(task, attempt.status, task.steps))
+
+    def end_after_undo(self, task: Task, end: End, now: Now) -> None:
+        """Stop a workflow that was to fall back. It ends like this after its undo steps."""
+        end = msgspec.structs.replace(end, error_message=end.error_message[:MESSAGE_LIMIT])
+        self.update(task, now, ending=end, falls_back=False)
 
     def lost(self, task: Task, why: str, now: Now) -> None:
         """Give up the current attempt as lost."""
@@ -810,7 +876,7 @@ class Outcomes:
             task.failures = task.losses = task.refusals = 0
         elif ending.status == REFUSED:
             task.refusals += 1
-        else:
+        elif ending.status != COMPENSATED:
             task.failures += 1
         if ending.status == AWAY and task.steps is not None:
             task.steps.awaited = ending.awaited

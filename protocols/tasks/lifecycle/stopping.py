@@ -174,7 +174,8 @@ class Stopping(Part):
         for place in reversed(steps.open):
             child = store.tasks.get(steps.by_place[place].child)
             if child is not None and (task.id, place) in store.askers.get(child.id, ()):
-                is_told = is_undo(place) or child.ending or child.bounds.turn
+                is_ending = child.ending and not child.falls_back
+                is_told = is_undo(place) or is_ending or child.bounds.turn
                 if task.state in FINISHED or not is_told:
                     places.append(place)
         return places

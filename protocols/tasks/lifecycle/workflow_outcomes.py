@@ -14,6 +14,7 @@ import msgspec
 from mesh.limits import UNDECODABLE
 from protocols.errors import Refused
 from protocols.machine import Now
+from protocols.tasks.lifecycle.fallbacks import Failure
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.messages import (
     ANEW,
@@ -77,6 +78,13 @@ class WorkflowOutcomes:
                     objection=report.objection,
                 )  # fmt: skip
                 self.store_parts(task, report, now, is_whole=False)
+                attempt.may_begin_again = report.may_begin_again
+                failure = Failure(
+                    outcome.status, outcome.error_kind, outcome.error_message,
+                    outcome.retry_after_ms,
+                )  # fmt: skip
+                if self._outcomes.would_fall_back(task, attempt, failure):
+                    return False
                 if self.take_outage(task, attempt, outcome, now):
                     return True
                 self.drop_stale_reads(task, now)

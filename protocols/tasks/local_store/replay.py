@@ -9,7 +9,7 @@ from protocols.tasks.fingerprints import fingerprint
 from protocols.tasks.ids import LOCAL
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.stopping import UNCLAIMED
-from protocols.tasks.messages import DONE
+from protocols.tasks.messages import DONE, SPENT
 from protocols.tasks.paging.recovery import Recovery
 from protocols.tasks.placement.versions import Versions
 from protocols.tasks.records import (
@@ -191,7 +191,9 @@ class JournalReplay:
 
     def _end_attempt(self, task: Task, ending: Ending, wall: int) -> None:
         self._outcomes.restore_ending(task, ending, wall)
-        is_own = ending.status in OWN_STATUSES and not task.envelope.is_workflow
+        is_own = (
+            ending.status in (*OWN_STATUSES, "rejected", SPENT) and not task.envelope.is_workflow
+        )
         if is_own and task.steps is not None:
             self._store.clear_steps(task, None, self._now.monotonic_ns)
 

@@ -9,20 +9,26 @@ from protocols.scores import MILLION, score_of
 from protocols.tasks.awards import LOST, WON, ScoredBid
 from protocols.tasks.messages import ANEW, AWAY, RETURNED
 from protocols.tasks.placement.absent_hosts import AbsentHosts
-from protocols.tasks.placement.bound_runs import UNNAMED, had_unnamed_rival, is_bound, recorder_of
+from protocols.tasks.placement.bound_runs import (
+    BEGUN_ELSEWHERE,
+    UNNAMED,
+    had_unnamed_rival,
+    is_bound,
+    recorder_of,
+)
 from protocols.tasks.placement.price_book import DISCREDITED
 from protocols.tasks.placement.queue import Queue
 from protocols.tasks.placement.ranking import FAILED_BEFORE
 from protocols.tasks.placement.track_records import TrackRecords
 from protocols.tasks.skills.catalogue import Catalogue
-from protocols.tasks.state.task import RETRIED_STATUSES, Task
+from protocols.tasks.state.failures import failures_by_agent
+from protocols.tasks.state.task import Task
 
 UNKNOWN_US = 1_000
 """What a task is taken to last if nobody has claimed or measured a duration."""
 AHEAD_US, AHEAD_MOST = 8_000, 8
 """Short tasks are sent ahead to a slot, up to this much work and this many tasks."""
 MULTIPLIER_LEAST, MULTIPLIER_MOST = MILLION // 2, 4 * MILLION
-BEGUN_ELSEWHERE = "another agent has begun the run"
 WAIT_MOST_US = 2**62
 TRUSTED_LEAST = MILLION // 3
 """An agent whose correction is lower ranks behind the others, however cheap it is. This takes the
@@ -137,7 +143,10 @@ class Bidders:
                 bidder = self.of(task, peer, quote) if peer in hosts else None
                 has_price = quote.answer == "bid" and not (quote.is_unknown and task.bid_limits)
                 if only and not is_same_agent(only, quote.bidder):
-                    others.append(ScoredBid(name, quote.agent, BEGUN_ELSEWHERE, units=0))
+                    is_there = bool(bidder and bidder.load.slots)
+                    others.append(
+                        ScoredBid(name, quote.agent, _barred(task, quote, is_there), units=0)
+                    )
                 elif bidder and bidder.load.slots and (has_price or not needs_price):
                     offers.append((bidder, quote))
                 else:
@@ -219,13 +228,20 @@ class _Place(NamedTuple):
     busyness: float
 
 
+def _barred(task: Task, quote: Quote, is_there: bool) -> str:
+    """Return the outcome of a quote for a run that has begun at another agent."""
+    if quote.answer != "bid" or not is_there:
+        return "abstained" if quote.answer == "abstained" else "made no bid"
+    limits = task.bid_limits
+    return (limits and limits.objection(quote.cost, quote.confidence)) or BEGUN_ELSEWHERE
+
+
 def _failures(task: Task, peer: bytes, quote: Quote) -> tuple[int, int]:
     """Count the attempts that an agent has failed at any peer, and those that went wrong here."""
-    of_agent = here = 0
+    may_move = bool(quote.agent and task.history) and task.ending is None
+    of_agent, here = failures_by_agent(task).get(quote.agent, 0) if may_move else 0, 0
     for attempt in reversed(task.history):
         if attempt.started_wall < task.redriven_wall or attempt.status in (ANEW, AWAY):
             break
-        if quote.agent and task.ending is None and is_same_agent(attempt.lot, quote.bidder):
-            of_agent += attempt.status in RETRIED_STATUSES
         here += (attempt.peer, attempt.lot) == (peer, quote.bidder) and attempt.message != RETURNED
     return of_agent, here

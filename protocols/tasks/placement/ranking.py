@@ -14,7 +14,8 @@ from protocols.scores import MILLION
 from protocols.signals import LotResult, Seller, Shortlist
 from protocols.tasks.awards import LOST, PRICE, WON, Award, ScoredBid
 from protocols.tasks.bounds import BidLimits
-from protocols.tasks.state.task import RETRIED_STATUSES, Task
+from protocols.tasks.state.failures import FAILED_STATUSES
+from protocols.tasks.state.task import Task
 
 MARGIN = 8
 """A score is clearly worse than another if it exceeds it by more than one part in this many."""
@@ -40,7 +41,7 @@ def needs_of(task: Task, now: int) -> Needs:
     failed = [
         (attempt.peer, attempt.claim and attempt.claim[0])
         for attempt in task.history[-FAILURES_LIMIT:]
-        if attempt.status in RETRIED_STATUSES and attempt.started_wall >= task.redriven_wall
+        if attempt.status in FAILED_STATUSES and attempt.started_wall >= task.redriven_wall
     ]
     if now < task.avoid_until:
         failed += [(peer, None) for peer in task.avoid]

@@ -10,7 +10,7 @@ it has a free slot, and gives the job back (`worker/replaced_entries.py`).
     otherwise                                       the task takes the new state, in its place
 
 A run that has begun keeps its state. It is compared again, and may end as superseded, after a
-redrive, and after a wait for a provider or a stale read if it has had no effect (`effects.py`).
+redrive, and after a wait for a provider or a stale read if it has had no effect.
 
 A key that changes all the time could lose its place for ever. After `MISSES_LIMIT` such losses in a
 row, its task keeps the bid, limit or budget, and goes back only if the entry is withdrawn.
@@ -33,13 +33,13 @@ from protocols.tasks.messages import REPLACED
 from protocols.tasks.options import Envelope
 from protocols.tasks.placement.scheduler import Pool
 from protocols.tasks.placement.versions import Versions
-from protocols.tasks.reactions.effects import may_have_had_effects
 from protocols.tasks.reactions.key_state import KeyState, is_rewritten, start, take_back
 from protocols.tasks.reactions.share import Share
 from protocols.tasks.rows.led_partitions import LedPartitions
 from protocols.tasks.skill_specs import KnownSkill, fault_of
 from protocols.tasks.skills.catalogue import Catalogue
 from protocols.tasks.skills.declarations import strangers_among
+from protocols.tasks.state.effects import may_have_had_effects
 from protocols.tasks.state.task import CANCELLED, REFUSED, Task
 from protocols.wire import encode
 

@@ -48,7 +48,8 @@ def _strays_of(store: ResidentTasks, task: Task) -> Iterator[tuple[str, Task]]:
             is_loose = askers == [(caller, "")] or (
                 has_returned and len(askers) == 1 and askers[0][0] == caller
             )
-            if child.state in UNFINISHED and child.ending is None and is_loose:
+            goes_on = child.ending is None or child.falls_back
+            if child.state in UNFINISHED and goes_on and is_loose:
                 seen.add(child.id)
                 yield caller, child
             elif child.state == DONE and all(asker == caller for asker, _ in askers):

@@ -118,6 +118,7 @@ class Attempt:
         "is_resent",
         "is_restored",
         "lot",
+        "may_begin_again",
         "message",
         "number",
         "patience",
@@ -169,6 +170,8 @@ class Attempt:
         """When it is cancelled for keeping the undo steps waiting, or 0."""
         self.adrift_until = 0
         """If its peer has lost it, until when its remote worker may bring it to another one."""
+        self.may_begin_again = False
+        """Its worker has reported that its workflow declares ``fallback=True``."""
         self.has_moved = False
         self.is_heard = False
         self.is_held_up = False
@@ -422,6 +425,18 @@ class Task:
     def ending(self) -> End | None:
         """How a workflow will end after its undo steps, or None if they are not due."""
         return None if self.steps is None else self.steps.status.ending
+
+    @property
+    def falls_back(self) -> bool:
+        """Whether it runs its undo steps in order to begin again at another agent."""
+        return self.steps is not None and self.steps.status.falls_back
+
+    @property
+    def ends_as(self) -> str:
+        """The state in which a workflow will be after the undo steps that it runs, or ""."""
+        if self.ending is None or self.state not in UNFINISHED:
+            return ""
+        return ACCEPTED if self.falls_back else self.ending.state
 
     @property
     def is_clearing(self) -> bool:

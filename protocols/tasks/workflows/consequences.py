@@ -12,6 +12,7 @@ from mesh.limits import UNDECODABLE
 from protocols.machine import Now
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.outcomes import (
+    FELL_BACK,
     LATE,
     OVER,
     PUT,
@@ -160,11 +161,19 @@ class Consequences(Part):
             if task.state == WAITING and any(place not in steps.open for place in steps.awaited):
                 self._open_steps.go_on(task)
         elif change.what == ANEW:
-            self._clear(task, change.state, now)
-            record = StepsRecorded(now.wall_ns, task.id, (), True, change.state)
-            self._outbox.record(task, record)
+            self._begin_anew(task, change.state, now)
+        elif change.what == FELL_BACK:
+            if task.state in UNFINISHED:
+                # The next agent gets the messages that this one had received.
+                receives = [it for it in steps_of(task).by_place.values() if it.kind == RECEIVE]
+                self._withdrawals.withdraw(task, receives, now)
+                self._begin_anew(task, change.state, now)
         elif not task.envelope.is_workflow:
             self._clear(task, None, now)
+
+    def _begin_anew(self, task: Task, state: msgspec.Raw, now: Now) -> None:
+        self._clear(task, state, now)
+        self._outbox.record(task, StepsRecorded(now.wall_ns, task.id, (), True, state))
 
     def _put(self, task: Task, now: Now) -> None:
         """Open the single step of a task that people answer: its question."""

@@ -13,12 +13,13 @@ from itertools import islice
 
 import msgspec
 
-from mesh.limits import UNDECODABLE, merged_tags
+from mesh.limits import HELD, HELD_WITH_FALLBACK, UNDECODABLE, merged_tags
 from protocols.errors import Refused
 from protocols.machine import MILLISECOND_NS, Now
 from protocols.tasks.actors.turn_steps import TurnSteps
 from protocols.tasks.commands import TaskSpec
 from protocols.tasks.ids import keyed_id
+from protocols.tasks.lifecycle.fallbacks import OUTAGE
 from protocols.tasks.lifecycle.fork_groups import ForkGroups
 from protocols.tasks.lifecycle.outcomes import Outcomes
 from protocols.tasks.lifecycle.submission import InputRefused, Submissions, key_conflict
@@ -80,7 +81,7 @@ from protocols.tasks.workflows.step_replies import StepReplies
 from protocols.tasks.workflows.withdrawals import Withdrawals
 from protocols.tasks.workflows.worker_versions import WorkerVersions
 from protocols.versions import ActiveVersion
-from protocols.wire import TextField
+from protocols.wire import TextField, encode
 
 DRAINING_MS = 1_000
 Wanted = tuple[bytes, str, int, int]
@@ -349,8 +350,13 @@ class StepRequests(Part):
             warning = msgspec.msgpack.decode(step.body, type=TextField)
         except UNDECODABLE as error:
             raise ValueError(f"a warning does not decode: {error}") from None
-        self._outcomes.warn(task, (warning,), now)
-        told = (StepTold(step.place, WARN, step.label, DONE),)
+        value = NIL
+        if step.label not in (HELD, HELD_WITH_FALLBACK):
+            self._outcomes.warn(task, (warning,), now)
+        elif (attempt := task.current) is not None:
+            attempt.may_begin_again = step.label == HELD_WITH_FALLBACK
+            value = msgspec.Raw(encode(self._outcomes.would_fall_back(task, attempt, OUTAGE)))
+        told = (StepTold(step.place, WARN, step.label, DONE, value),)
         answer = StepsTold(task.id, message.attempt, message.number, told)
         self._outbox.send_about(task, link, answer)
 

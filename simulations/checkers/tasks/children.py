@@ -9,7 +9,7 @@ Invariants:
     joined-not-doubled: after a loss a handler's equal calls have the children that they had before;
         after its own error none of them. At a workflow's place stands one child.
     retries-do-not-multiply: an error that no retry of a child could help brings no second child,
-        and no further attempt, unless that is for undo steps.
+        and no further attempt, unless that is for undo steps, or another agent had bid for it.
     unclaimed-stops: an open child that a plain handler's new attempt has not asked for is stopped
         in time.
     returned-run-on: what a handler called, and did not await before it returned, is not stopped,
@@ -35,6 +35,7 @@ from mesh.selection import Selection, selection_in
 from protocols.blackboard.events import EntriesChanged
 from protocols.board_view import Extent
 from protocols.machine import MILLISECOND_NS, SECOND_NS, Instant
+from protocols.tasks.awards import decoded_award
 from protocols.tasks.events import (
     AttemptsFailed,
     AttemptsStarted,
@@ -45,6 +46,7 @@ from protocols.tasks.events import (
     TasksSettled,
 )
 from protocols.tasks.messages import DONE, SPENT, StepsTold
+from protocols.tasks.placement.bound_runs import BEGUN_ELSEWHERE
 from protocols.tasks.skill_specs import reactions_in
 from protocols.tasks.state.task import CANCELLED, DEAD, EXPIRED, FAILED
 from protocols.tasks.workflows.consequences import SUPERSEDED
@@ -244,7 +246,9 @@ class ChildrenFollow:
     def _may_begin(self, world: World, task: str, kept: Kept) -> None:
         """No attempt follows one that was spent, as far as the custodian heard how it ended."""
         is_heard = kept.spent and kept.ends.get(kept.spent, LOST) not in (LOST, "cancelled")
-        if is_heard and not kept.redriven_at:
+        if is_heard and _had_rival(world, task, kept.spent):
+            kept.spent = 0
+        elif is_heard and not kept.redriven_at:
             if not world.workflows.is_workflow(task):
                 raise Violation(
                     f"retries-do-not-multiply: {task} is tried again after {kept.spent}"
@@ -574,3 +578,13 @@ class ChildrenFollow:
                         f"stopped-everywhere: {task}/{attempt} runs at {peer.name}, and was "
                         f"{kept.state} {(world.now - kept.ended_at) // SECOND_NS} s ago"
                     )
+
+
+def _had_rival(world: World, task: str, attempt: int) -> bool:
+    """Return whether an attempt's award lists an agent to which its task may fall back."""
+    attempts = [it for _, view in world.views(task) for it in view.history if it.attempt == attempt]
+    return any(
+        bid.agent != award.bids[0].agent and (bid.score >= 0 or bid.outcome == BEGUN_ELSEWHERE)
+        for award in filter(None, [decoded_award(each.award) for each in attempts])
+        for bid in award.bids
+    )

@@ -4,6 +4,7 @@ import asyncio
 import json
 from contextlib import aclosing
 from functools import partial
+from itertools import product
 
 import agents
 import httpx2
@@ -15,7 +16,7 @@ from langgraph.func import entrypoint, task
 from langgraph.graph import START, MessagesState, StateGraph
 from langgraph.prebuilt import ToolNode
 
-from mesh import Agent, Context
+from mesh import Agent, Bid, Context
 from mesh.agent import current_context
 from mesh.integrations.langgraph import MeshSaver, run_graph, stream_graph
 from mesh.integrations.openai_agents import run_agent
@@ -469,3 +470,26 @@ def test_a_payment_beside_the_failed_request_is_made_once(provider, are_tools):
     with hosting(ask) as mesh:
         outlast(mesh, provider, mesh.client.submit("chat", user="u"))
     assert paid == [1]
+
+
+@pytest.mark.parametrize(
+    ("client", "status"),
+    [*product(PLAIN, (402, 503)), ("parallel nodes", 503), ("in an agents-sdk tool", 503)],
+)
+def test_a_run_does_not_wait_if_another_agent_has_bid(provider, client, status):
+    cheap, dear, provider.end = Agent("cheap"), Agent("dear"), status
+
+    @cheap.workflow(name="chat")
+    async def asking(ctx: Context) -> str:
+        return await EVERY[client]()
+
+    @dear.workflow(name="chat")
+    async def knowing(ctx: Context) -> str:
+        return "known"
+
+    cheap.quote("chat")(lambda: Bid(cost=1))
+    dear.quote("chat")(lambda: Bid(cost=20))
+    with local_mesh([cheap, dear]) as mesh:
+        told = ended(mesh, mesh.client.submit("chat"))
+    assert (told["result"], len(told["history"])) == ("known", 2), told["warnings"]
+    assert told["history"][0]["message"].splitlines()[-1].startswith("The provider")

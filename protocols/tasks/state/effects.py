@@ -30,10 +30,11 @@ _summary = msgspec.msgpack.Decoder(_Summary)
 
 def may_have_had_effects(steps: Steps) -> bool:
     """Return whether a run has done more than read, wait, and ask models or people."""
-    return steps.state != NIL or not all(map(_is_harmless, steps.by_place.values()))
+    return steps.state != NIL or not all(map(is_harmless, steps.by_place.values()))
 
 
-def _is_harmless(step: StepSnapshot) -> bool:
+def is_harmless(step: StepSnapshot) -> bool:
+    """Return whether a step only reads, waits, or asks a model or people."""
     if step.kind != NOTE:
         return step.kind in (SLEEP, ASK) or step.place == UNDO
     is_function = bool(step.fingerprint) and not step.fingerprint.startswith(REQUEST_FINGERPRINT)

@@ -1,0 +1,210 @@
+"""Decides whether a failed attempt leaves its task to the next bidder. `outcomes.py` does the rest.
+
+    the error is final, or there is no rival or retry     the failure takes its usual course
+    a plain task                                          it goes to the rival
+    a workflow that has had no effect                     the same, without its history
+    any other workflow that declares ``fallback=True``    the same, after its undo steps
+
+The rivals are those in the attempt's award, so a new leader decides alike. See
+docs/internals/runs.md, "Falling back".
+
+Invariants:
+    few-fallbacks: a task falls back only with a retry, or for the first failure of an agent's
+        provider, and has at most `FALLBACKS_LIMIT` failures before that.
+"""
+
+from typing import NamedTuple
+
+import msgspec
+
+from mesh.limits import DECLINED, NO_RETRY
+from protocols.tasks.awards import decoded_award
+from protocols.tasks.messages import ASK, BEGIN, CALL, DONE, NIL, NOTE, OPEN, RECEIVE, SPENT, UNDO
+from protocols.tasks.placement.bound_runs import BEGUN_ELSEWHERE
+from protocols.tasks.records import StepSnapshot
+from protocols.tasks.state.effects import is_harmless
+from protocols.tasks.state.failures import (
+    failed_attempts,
+    failures_by_agent,
+    is_outage,
+    is_providers_fault,
+    winner_of,
+)
+from protocols.tasks.state.resident_tasks import ResidentTasks
+from protocols.tasks.state.steps import is_undo
+from protocols.tasks.state.task import DEAD, FAILED, RETRIED_STATUSES, Attempt, Task, steps_of
+from protocols.wire import encode
+
+FALLBACKS = "protocols.tasks.records.WorkflowStatus:falls_back"
+FALLBACKS_LIMIT = 16
+CANNOT_REPLAY = ("WorkflowChanged", "InvalidInput", "PeerGone")
+"""Kinds of errors after which a workflow's undo steps cannot be found, so they are not tried."""
+GUARDRAILS = ("GuardrailTripwireTriggered", "ContentFilterError", "ModelRefusalError")
+"""How the names of the errors end with which frameworks report a guardrail or a declined prompt."""
+
+_state = msgspec.msgpack.Decoder(list[msgspec.Raw])
+
+
+class Failure(NamedTuple):
+    """How an attempt has ended, as in `Outcome`."""
+
+    status: str
+    kind: str
+    message: str
+    retry_after_ms: int = 0
+
+
+OUTAGE = Failure("failed", "", "\nThe provider of a model could not answer.")
+"""Stands for a request that would wait for its provider inside its attempt."""
+
+
+class Fallback(NamedTuple):
+    """What is to be done about a failure for which there is a rival.
+
+    Attributes:
+        obstacle: Why the run cannot fall back after all, or "".
+        is_free: It uses no retry.
+        has_effects: The run needs new keys, and its children have to be stopped.
+    """
+
+    obstacle: str = ""
+    is_free: bool = False
+    has_effects: bool = False
+
+
+def fallback_for(
+    store: ResidentTasks, task: Task, attempt: Attempt, failure: Failure
+) -> Fallback | None:
+    """Return how a task falls back after its current attempt, or None if it does not."""
+    if not (attempt.award and task.envelope.retries and store.version.allows(FALLBACKS)):
+        return None
+    if task.ending is not None or task.bounds.turn is not None or _is_final(task, failure):
+        return None
+    if failure.status == "timeout" and attempt.has_advanced:
+        return None  # A retry goes on from there.
+    earlier = [each for each in failed_attempts(task) if each is not attempt]
+    is_first = winner_of(attempt) not in map(winner_of, earlier)
+    is_free = is_first and is_providers_fault(failure.message)
+    if len(earlier) >= FALLBACKS_LIMIT or not (is_free or task.failures < task.envelope.retries):
+        return None
+    if not _has_rival(task, attempt, failure):
+        return None
+    if not task.envelope.is_workflow:
+        return Fallback(is_free=is_free)
+    effects = [each for each in steps_of(task).by_place.values() if _has_effect(store, each)]
+    return Fallback(_obstacle(store, task, attempt, effects), is_free, bool(effects))
+
+
+def _is_final(task: Task, failure: Failure) -> bool:
+    """Return whether no rival may try, or the usual retry is the right thing."""
+    status, kind, message, retry_after_ms = failure
+    if is_providers_fault(message):
+        return False
+    if status == "rejected":
+        return not (kind == "InvalidOutput" or _is_rejected_input(kind, message))
+    if not task.envelope.is_workflow:
+        # A retry goes to the next bidder anyway.
+        steps = steps_of(task).by_place.values()
+        return status in RETRIED_STATUSES or any(map(_has_ended_for_good, steps))
+    if status not in ("failed", "timeout", SPENT) or retry_after_ms:
+        return True
+    if kind in CANNOT_REPLAY or kind.endswith(GUARDRAILS):
+        return True
+    by_place, causes = steps_of(task).by_place, steps_of(task).status.causes
+    return any(_has_ended_for_good(by_place[place]) for place in causes if place in by_place)
+
+
+def _is_rejected_input(kind: str, message: str) -> bool:
+    """Return whether a model could not take an input that another one might."""
+    return kind == "ModelRefused" and DECLINED not in message
+
+
+def _has_ended_for_good(step: StepSnapshot) -> bool:
+    """Return whether the application has said that a step must not be tried again."""
+    kind, message = step.error_kind, step.error_message
+    if step.state != FAILED or is_providers_fault(message) or _is_rejected_input(kind, message):
+        return False
+    return step.kind == CALL or bytes(step.value) == NO_RETRY or kind.endswith(GUARDRAILS)
+
+
+def _has_rival(task: Task, attempt: Attempt, failure: Failure) -> bool:
+    """Return whether another agent has bid, and has not failed.
+
+    After a failure that will not pass, it is worth waiting for an agent that only had an outage.
+    """
+    award, limits, own = decoded_award(attempt.award), task.bid_limits, winner_of(attempt)
+    weights, most = failures_by_agent(task), 0 if is_outage(failure.message) else 1
+    for bid in () if award is None else award.bids:
+        is_within = bid.score >= 0 and not (limits and limits.objection(bid.cost, bid.confidence))
+        has_bid = is_within or bid.outcome == BEGUN_ELSEWHERE
+        if has_bid and bid.agent != own and weights.get(bid.agent, 0) <= most:
+            return True
+    return False
+
+
+def _has_effect(store: ResidentTasks, step: StepSnapshot) -> bool:
+    """Return whether a step has done what a rival must not simply do again."""
+    if step.kind == CALL:
+        child = store.tasks.get(step.child)
+        if child is None or child.envelope.is_workflow or child.envelope.stands_for:
+            return True
+        return step.state not in (DEAD, FAILED) or not child.envelope.retries
+    if step.kind == NOTE and (step.is_repeatable is False or step.error_kind == "OutcomeUnknown"):
+        return True
+    if step.kind in (NOTE, RECEIVE) and step.state != DONE:
+        return False
+    return step.kind == ASK or not is_harmless(step)
+
+
+def _obstacle(
+    store: ResidentTasks, task: Task, attempt: Attempt, effects: list[StepSnapshot]
+) -> str:
+    steps = steps_of(task)
+    if steps.status.fork_group is not None or any(it.is_inherited for it in steps.history(0)):
+        return "it shares work through a fork"
+    if steps.status.mailbox_closed_at is not None:
+        return "it has closed its mailbox"
+    if not effects and UNDO not in steps.open:
+        return ""
+    if _has_continued_as_new(steps.state):
+        return "it has continued as new, and its earlier work cannot be undone"
+    for step in effects:
+        child = store.tasks.get(step.child or step.source)
+        if step.place.startswith("=") or (child is not None and child.key):
+            return f"its step {step.label} has a key, which would be the same for the next agent"
+    if effects and not attempt.may_begin_again:
+        verb = "has begun" if effects[0].kind == BEGIN or effects[0].state == OPEN else "has run"
+        return (
+            f"its step {effects[0].label} {verb}, and may have had an effect. If the run can be "
+            "undone or repeated, declare fallback=True"
+        )
+    return ""
+
+
+def has_undone(task: Task) -> bool:
+    """Return whether any undo step of a run is on record."""
+    return any(map(is_undo, steps_of(task).by_place))
+
+
+def _has_continued_as_new(state: msgspec.Raw) -> bool:
+    return _counts(state)[0] != _counts(state)[1]
+
+
+def _counts(state: msgspec.Raw) -> tuple[int, int]:
+    """Return how many histories a run has had before, and how many of those it has given up."""
+    try:
+        match [] if state == NIL else _state.decode(state):
+            case []:
+                return 0, 0
+            case [times, _, _, _, given_up]:
+                decode = msgspec.msgpack.decode
+                return decode(times, type=int), decode(given_up, type=int)
+    except (msgspec.MsgspecError, RecursionError):
+        pass
+    return 1, 0
+
+
+def state_with_new_keys(task: Task) -> msgspec.Raw:
+    """Return the state of a run that begins again. Workers derive keys and receipts from it."""
+    times = _counts(steps_of(task).state)[0] + 1
+    return msgspec.Raw(encode([times, None, task.id, "", times]))

@@ -1,0 +1,53 @@
+"""Tells which agents have failed at a task, and whether their models' providers were at fault.
+
+A worker names the provider in the last line of an error's message (`mesh/agent/failures/`), so the
+cause is stored with each attempt and each step.
+"""
+
+import re
+from collections.abc import Iterator
+
+from mesh.limits import NO_ANSWER_LINE, OUTAGE_LINE, REFUSAL_LINE
+from protocols.tasks.awards import decoded_award
+from protocols.tasks.messages import ANEW, SPENT
+from protocols.tasks.state.task import RETRIED_STATUSES, Attempt, Task
+
+FAILED_STATUSES = (*RETRIED_STATUSES, "rejected", SPENT)
+"""The statuses of an attempt at which its agent has failed."""
+
+_outage = re.compile(f"{OUTAGE_LINE}|{NO_ANSWER_LINE}")
+_refusal = re.compile(REFUSAL_LINE)
+
+
+def is_outage(message: str) -> bool:
+    """Return whether an error comes from a provider, and may pass by itself."""
+    return _outage.search(message) is not None
+
+
+def is_providers_fault(message: str) -> bool:
+    """Return whether an error comes from a provider's outage, or from credit, a key or a quota."""
+    return is_outage(message) or _refusal.search(message) is not None
+
+
+def winner_of(attempt: Attempt) -> str:
+    """Return the name under which an attempt's agent has bid, as in `ScoredBid.agent`."""
+    award = decoded_award(attempt.award)
+    return "" if award is None else award.bids[0].agent
+
+
+def failed_attempts(task: Task) -> Iterator[Attempt]:
+    """Yield the failures since a task was accepted, redriven or continued as new, newest first."""
+    for attempt in reversed(task.history):
+        if attempt.started_wall < task.redriven_wall or attempt.status == ANEW:
+            return
+        if attempt.status in FAILED_STATUSES:
+            yield attempt
+
+
+def failures_by_agent(task: Task) -> dict[str, int]:
+    """Return how much speaks against each agent that has failed. An outage counts half."""
+    weights: dict[str, int] = {}
+    for attempt in failed_attempts(task):
+        agent = winner_of(attempt)
+        weights[agent] = weights.get(agent, 0) + 2 - is_outage(attempt.message)
+    return weights

@@ -1,0 +1,466 @@
+"""Work goes to the next bidder when an agent or its provider fails."""
+
+import json
+from contextlib import contextmanager
+
+import httpx2
+import pytest
+
+from mesh import Agent, Bid, Context, Model, NoRetry
+from mesh.agent import current_context
+from protocols.tasks.lifecycle.fallbacks import FALLBACKS, FALLBACKS_LIMIT
+from protocols.versions import INTRODUCED
+from tests.support.local_mesh.workflow_rig import (
+    answer,
+    do,
+    do_slowly,
+    effects,
+    ended,
+    local_mesh,
+    restart_all,
+    result,
+)
+
+
+@pytest.fixture(autouse=True)
+def statuses(monkeypatch):
+    """By model, the status with which its provider answers. Otherwise a model says its name."""
+    statuses = {}
+
+    def respond(request):
+        name = json.loads(request.content)["model"]
+        status = statuses.get(name, 200)
+        if status not in (200, "declined"):
+            return httpx2.Response(status, json={"error": {"message": "no"}})
+        finish = "stop" if status == 200 else "content_filter"
+        choice = {"index": 0, "finish_reason": finish, "message": {"content": name}}
+        return httpx2.Response(200, json={"choices": [choice]})
+
+    async def in_this_thread(function, *arguments, **_):
+        return function(*arguments)
+
+    transport = httpx2.MockTransport(respond)
+    monkeypatch.setattr(httpx2.AsyncClient, "_transport_for_url", lambda *_: transport)
+    monkeypatch.setattr("anyio.sleep", lambda seconds: current_context()._pause(seconds))  # noqa: SLF001
+    monkeypatch.setattr("anyio.to_thread.run_sync", in_this_thread)
+    monkeypatch.setattr(
+        "openai._base_client.asyncify", lambda it: lambda *given: in_this_thread(it, *given)
+    )
+    return statuses
+
+
+async def ask(ctx, name):
+    return await Model(name, url="http://127.0.0.1:9/v1", max_tokens=5).ask("Who are you?")
+
+
+def rival(name, cost, work, kind="workflow", is_standing=False, **options):
+    agent = Agent(name)
+
+    async def job(ctx: Context) -> str:
+        return await work(ctx, name)
+
+    (agent.on("in/", **options) if kind == "on" else getattr(agent, kind)(**options))(job)
+    if is_standing:
+        agent.bid(lambda offer: Bid(cost=cost))
+    else:
+        agent.quote("job")(lambda: None if cost is None else Bid(cost=cost))
+    return agent
+
+
+@contextmanager
+def market(work, names=("cheap", "dear"), peers=1, others=(), **options):
+    agents = [rival(name, 1 + 20 * at, work, **options) for at, name in enumerate(names)]
+    with local_mesh([*agents, *others], peers) as mesh:
+        mesh.run(5)
+        yield mesh
+
+
+def winners(told):
+    return [each["award"]["bids"][0]["agent"] for each in told["history"]]
+
+
+def outcome(mesh, **options):
+    told = ended(mesh, mesh.client.options(**options).submit("job"))
+    return told["result"] if told["state"] == "done" else told["state"]
+
+
+# Failures of providers.
+
+
+@pytest.mark.parametrize("kind", ["skill", "workflow"])
+@pytest.mark.parametrize("status", [400, 401, 402, 429, 503])
+def test_a_healthy_rival_answers_without_a_wait(statuses, kind, status):
+    statuses["cheap"] = status
+    with market(ask, kind=kind) as mesh:
+        told = ended(mesh, mesh.client.submit("job"))
+    assert (told["result"], winners(told)) == ("dear", ["cheap", "dear"])
+    assert ("The provider" in told["history"][0]["message"]) == (status != 400)
+
+
+@pytest.mark.parametrize("kind", ["skill", "workflow"])
+def test_standing_prices_fall_back_too(statuses, kind):
+    statuses["cheap"] = 402
+    hosts = {
+        "peer-2": rival("cheap", 1, ask, kind, is_standing=True),
+        "peer-3": rival("dear", 20, ask, kind, is_standing=True),
+    }
+    with local_mesh(hosts, 3) as mesh:
+        mesh.run(5)
+        told = ended(mesh, mesh.client.submit("job"))
+    assert (told["result"], winners(told)) == ("dear", ["cheap", "dear"])
+
+
+@pytest.mark.parametrize(("broken", "end"), [(4, "agent-4"), (FALLBACKS_LIMIT + 1, "failed")])
+def test_refusals_use_no_retries_but_have_a_limit(statuses, broken, end):
+    names = [f"agent-{number}" for number in range(broken + 1)]
+    statuses |= dict.fromkeys(names[:-1], 402)
+    with market(ask, names, kind="skill", retries=1) as mesh:
+        assert outcome(mesh) == end
+
+
+def test_a_run_returns_to_wait_for_an_outage_if_the_rival_has_no_credit(statuses):
+    statuses |= {"cheap": 503, "dear": 402}
+    with market(ask) as mesh:
+        run = mesh.client.submit("job")
+        mesh.run(100)
+        del statuses["cheap"]
+        told = ended(mesh, run)
+    assert (told["result"], winners(told)[:4]) == ("cheap", ["cheap", "dear", "cheap", "cheap"])
+
+
+async def charge_and_ask(ctx, name):
+    await ctx.step(do, f"{name} charges")
+    ctx.compensate(do, f"{name} refunds")
+    return await ask(ctx, name)
+
+
+def test_a_run_that_may_not_fall_back_waits_for_its_provider(statuses):
+    statuses["cheap"] = 503
+    with market(charge_and_ask) as mesh:
+        run = mesh.client.submit("job")
+        mesh.run(100)
+        statuses.clear()
+        assert result(mesh, run) == "cheap"
+    assert effects() == ["cheap charges"]
+
+
+@pytest.mark.parametrize("options", [{}, {"max_cost": 5}])
+def test_a_run_that_has_slept_is_not_undone_for_an_agent_that_cannot_take_it(statuses, options):
+    async def work(ctx, name):
+        await ctx.sleep(60)
+        return await charge_and_ask(ctx, name)
+
+    statuses["cheap"] = 503
+    other = rival("dear", 20 if options else None, work, fallback=True)
+    with market(work, ["cheap"], others=[other], fallback=True) as mesh:
+        run = mesh.client.options(**options).submit("job")
+        mesh.run(160)
+        statuses.clear()
+        assert result(mesh, run) == "cheap"
+    assert effects() == ["cheap charges"]
+
+
+# What falls back by itself.
+
+
+def broken(name: str) -> str:
+    if name == "cheap":
+        raise ConnectionError("it is down")
+    return name
+
+
+def forbidden(name: str) -> str:
+    if name == "cheap":
+        raise type("Declined", (NoRetry,), {})("the card is stolen")
+    return name
+
+
+async def reads(ctx, name):
+    await ctx.board.get(name)
+    await ctx.sleep(60)
+    return broken(await ask(ctx, name))
+
+
+async def raising_step(ctx, name):
+    return await ctx.step(broken, name)
+
+
+async def failing_child(ctx, name):
+    return await ctx.call("help", name=name)
+
+
+async def hanging(ctx, name):
+    if name == "cheap":
+        await ctx.step(do_slowly, "hangs")
+    return name
+
+
+async def wrong_type(ctx, name):
+    return 7 if name == "cheap" else name
+
+
+@pytest.mark.parametrize("work", [reads, raising_step, failing_child, hanging, wrong_type])
+def test_a_run_without_effects_goes_to_the_next_bidder(agent, work):
+    agent.skill(name="help")(broken)
+    with market(work, others=[agent], timeout=8, strict=True) as mesh:
+        told = ended(mesh, mesh.client.submit("job"))
+    assert (told["result"], told["warnings"]) == ("dear", [])
+
+
+def test_agents_that_have_failed_are_not_tried_again_after_a_suspension():
+    async def work(ctx, name):
+        await ctx.sleep(60)
+        return name if name == "third" else broken("cheap")
+
+    with market(work, ["first", "second", "third"]) as mesh:
+        assert outcome(mesh) == "third"
+    with market(work, ["first", "second", "third"], retries=1) as mesh:
+        assert outcome(mesh) == "dead", "each fallback uses a retry"
+
+
+def test_a_reaction_reaches_the_next_bidder():
+    async def work(ctx, name):
+        await ctx.board.put("out", broken(await ask(ctx, name)))
+        return name
+
+    with market(work, kind="on") as mesh:
+        mesh.client.board.put("in/1", 1)
+        mesh.run_until(lambda: mesh.client.board.get("out") == "dear")
+
+
+async def effect(ctx, name):
+    await ctx.step(do, name)
+    return broken(name)
+
+
+async def write(ctx, name):
+    await ctx.board.put("seen", name)
+    return broken(name)
+
+
+async def unrepeatable(ctx, name):
+    return await ctx.options(repeatable=False).step(broken, name)
+
+
+async def child(ctx, name):
+    await ctx.call("help", name="dear")
+    return broken(name)
+
+
+@pytest.mark.parametrize("fallback", [False, True])
+@pytest.mark.parametrize("work", [effect, write, unrepeatable, child])
+def test_a_run_with_an_effect_falls_back_only_if_it_says_so(agent, work, fallback):
+    agent.skill(name="help")(broken)
+    with market(work, others=[agent], fallback=fallback) as mesh:
+        told = ended(mesh, mesh.client.submit("job"))
+    if fallback:
+        assert told["result"] == "dear"
+    else:
+        assert (told["state"], set(winners(told))) == ("dead", {"cheap"})
+        assert "declare fallback=True" in told["warnings"][0]
+
+
+# What never falls back.
+
+
+async def no_retry(ctx, name):
+    return forbidden(name)
+
+
+async def no_retry_in_step(ctx, name):
+    return await ctx.step(forbidden, name)
+
+
+async def no_retry_in_child(ctx, name):
+    return await ctx.call("help", name=name)
+
+
+async def no_retry_from_refusal(ctx, name):
+    try:
+        return await ask(ctx, "poor")
+    except Exception as error:
+        raise NoRetry("nobody else may see this") from error
+
+
+async def guardrail(ctx, name):
+    await ask(ctx, name)
+    raise type("InputGuardrailTripwireTriggered", (Exception,), {})
+
+
+async def declined(ctx, name):
+    return await ask(ctx, "prudish")
+
+
+async def over_budget(ctx, name):
+    async with ctx.reserve(tokens=100):
+        return name
+
+
+async def keyed(ctx, name):
+    await ctx.options(key="once").call("help", name="dear")
+    return broken(name)
+
+
+async def continued(ctx, name):
+    return await effect(ctx, name) if ctx.state else ctx.go_on(1)
+
+
+@pytest.mark.parametrize(
+    ("kind", "work"),
+    [
+        *[
+            (kind, work)
+            for kind in ("skill", "workflow")
+            for work in (no_retry, no_retry_in_child, no_retry_from_refusal, declined, over_budget)
+        ],
+        *[("workflow", work) for work in (no_retry_in_step, guardrail, keyed, continued)],
+    ],
+)
+def test_a_final_error_or_work_that_cannot_begin_again_stays(agent, statuses, kind, work):
+    statuses |= {"poor": 402, "prudish": "declined"}
+    agent.skill(name="help")(forbidden)
+    budget = {"tokens": 10} if work is over_budget else None
+    with market(work, others=[agent], kind=kind, fallback=True) as mesh:
+        told = ended(mesh, mesh.client.options(budget=budget).submit("job"))
+    assert (told["state"] in ("dead", "failed"), set(winners(told))) == (True, {"cheap"})
+
+
+@pytest.mark.parametrize("kind", ["skill", "workflow"])
+def test_without_retries_or_before_the_upgrade_nothing_falls_back(statuses, monkeypatch, kind):
+    statuses["cheap"] = 402
+    with market(ask, kind=kind) as mesh:
+        assert outcome(mesh, retries=0) == "failed"
+    monkeypatch.setitem(INTRODUCED, FALLBACKS, 99)
+    with market(ask, kind=kind) as mesh:
+        assert outcome(mesh) in ("failed", "dead")
+
+
+def test_an_option_that_could_have_no_effect_is_refused():
+    with pytest.raises(ValueError, match="fallback=True has no effect"):
+        rival("cheap", 1, ask, fallback=True, retries=0)
+
+
+# Beginning again.
+
+
+def own_key() -> str:
+    return current_context().idempotency_key
+
+
+async def order(ctx, name):
+    await ctx.step(do, f"{name} charges")
+    ctx.compensate(do_slowly, f"{name} refunds")
+    await ctx.board.increment("orders")
+    ctx.compensate(do, f"{name} unbooks")
+    return broken(name)
+
+
+UNDONE = ["cheap charges", "cheap unbooks", "cheap refunds"]
+
+
+@pytest.mark.parametrize(("peers", "fault"), [(1, ""), (1, "restart"), (3, "restart"), (3, "loss")])
+@pytest.mark.parametrize("after", ["cheap refunds", "dear charges"])
+def test_a_run_is_undone_before_it_begins_again(peers, fault, after):
+    with market(order, peers=peers, fallback=True, strict=True) as mesh:
+        run = mesh.client.submit("job")
+        mesh.run_until(lambda: after in effects())
+        assert mesh.client.task(run.id)["ends_as"] == ("accepted" if after in UNDONE else None)
+        if fault == "restart":
+            restart_all(mesh)
+        elif fault:
+            mesh.kill(mesh.client.task(run.id)["custodian"])
+        assert result(mesh, run) == "dear"
+        mesh.run(5)
+        assert mesh.client.board.get("orders") == 2, "the second write has its own receipt"
+    assert list(dict.fromkeys(effects())) == [*UNDONE, "dear charges"]
+    assert effects() == sorted(effects(), key=[*UNDONE, "dear charges"].index)
+
+
+@pytest.mark.parametrize("has_effect", [False, True])
+def test_keys_are_new_only_after_an_effect_and_stay_so(has_effect):
+    keys = {}
+
+    async def work(ctx, name):
+        def note():
+            keys.setdefault(name, (handlers, own_key()))
+            return name if has_effect else broken(name)
+
+        handlers = ctx.idempotency_key
+        if ctx.state:
+            return handlers
+        broken(await ctx.step(note))
+        return ctx.go_on(1)
+
+    agents = [rival("cheap", 1, work, fallback=True), rival("dear", 20, work, fallback=True)]
+    with local_mesh(agents) as mesh:
+        assert outcome(mesh) == keys["dear"][0]
+    assert len({*keys["cheap"], *keys["dear"]}) == (4 if has_effect else 2)
+
+
+@pytest.mark.parametrize("end", ["cancelled", "expired"])
+def test_a_run_that_is_stopped_during_its_undo_steps_does_not_begin_again(end):
+    with market(order, fallback=True) as mesh:
+        run = mesh.client.options(deadline=5 if end == "expired" else 60).submit("job")
+        mesh.run_until(lambda: "cheap refunds" in effects())
+        if end == "cancelled":
+            run.cancel()
+        assert ended(mesh, run)["state"] == end
+    assert effects() == UNDONE
+
+
+def test_a_run_whose_undo_step_fails_does_not_begin_again():
+    async def work(ctx, name):
+        await ctx.step(do, name)
+        ctx.compensate(forbidden, name)
+        return broken(name)
+
+    with market(work, fallback=True) as mesh:
+        told = ended(mesh, mesh.client.submit("job"))
+    assert (told["state"], effects()) == ("dead", ["cheap"])
+    assert "the undo step 1 failed" in told["error"]["message"]
+
+
+def test_children_undo_their_work_before_the_next_agent_calls_new_ones(agent):
+    @agent.workflow
+    async def hold(ctx: Context, name: str) -> None:
+        await ctx.step(do, f"{name} holds")
+        ctx.compensate(do_slowly, f"{name} lets go")
+        ctx.compensate(do_slowly, f"{name} prepares")
+        await ctx.sleep(1000)
+
+    async def work(ctx, name):
+        await ctx.submit("hold", name=name)
+        await ctx.sleep(2)
+        return broken(name)
+
+    with market(work, others=[agent], fallback=True) as mesh:
+        assert outcome(mesh) == "dear"
+        assert effects() == ["cheap holds", "cheap prepares", "cheap lets go", "dear holds"]
+
+
+@pytest.mark.parametrize("peers", [1, 3])
+def test_the_next_agent_gets_the_messages_and_asks_its_own_questions(peers):
+    async def work(ctx, name):
+        said = await ctx.receive("word")
+        await ctx.ask("May I?")
+        return f"{broken(name)} {said}"
+
+    with market(work, peers=peers, fallback=True) as mesh:
+        run = mesh.client.submit("job")
+        mesh.client.send(run.id, "word", "hello")
+        answer(mesh, "May I?", True)
+        mesh.run(5)
+        restart_all(mesh)
+        answer(mesh, "May I?", True)
+        assert result(mesh, run) == "dear hello"
+
+
+def test_both_agents_draw_from_one_budget():
+    async def work(ctx, name):
+        async with ctx.reserve(tokens=6):
+            await ctx.step(lambda: current_context().spend(tokens=6))
+        return broken(name)
+
+    with market(work, fallback=True) as mesh:
+        told = ended(mesh, mesh.client.options(budget={"tokens": 10}).submit("job"))
+    assert (told["error"]["kind"], winners(told)[-1]) == ("BudgetExceeded", "dear")
