@@ -153,7 +153,7 @@ def _has_effect(store: ResidentTasks, step: StepSnapshot) -> bool:
         return True
     if step.kind in (NOTE, RECEIVE) and step.state != DONE:
         return False
-    return step.kind == ASK or not is_harmless(step)
+    return step.kind == ASK or not is_harmless(step, counts_failed=False)
 
 
 def _obstacle(

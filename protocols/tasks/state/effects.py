@@ -15,6 +15,13 @@ MODEL_REQUESTS = ("model", "stream")
 
 class _Operation(msgspec.Struct, array_like=True):
     kind: str
+    name: msgspec.Raw = NIL
+    scope: msgspec.Raw = NIL
+    is_own: msgspec.Raw = NIL
+    ago_us: msgspec.Raw = NIL
+    elapsed_us: msgspec.Raw = NIL
+    clock: msgspec.Raw = NIL
+    error: str = ""
 
 
 class _Summary(msgspec.Struct, array_like=True):
@@ -33,8 +40,11 @@ def may_have_had_effects(steps: Steps) -> bool:
     return steps.state != NIL or not all(map(is_harmless, steps.by_place.values()))
 
 
-def is_harmless(step: StepSnapshot) -> bool:
-    """Return whether a step only reads, waits, or asks a model or people."""
+def is_harmless(step: StepSnapshot, counts_failed: bool = True) -> bool:
+    """Return whether a step only reads, waits, or asks a model or people.
+
+    Unless `counts_failed`, the tools and nodes that raised before it are left out.
+    """
     if step.kind != NOTE:
         return step.kind in (SLEEP, ASK) or step.place == UNDO
     is_function = bool(step.fingerprint) and not step.fingerprint.startswith(REQUEST_FINGERPRINT)
@@ -49,4 +59,5 @@ def is_harmless(step: StepSnapshot) -> bool:
     if not summary.is_internal:
         return step.label in MODEL_REQUESTS and kinds == {"model"}
     # An integration also records steps for its own books, and those have no operation.
-    return kinds.isdisjoint(("tool", "node"))
+    done = {each.kind for each in summary.operations if counts_failed or not each.error}
+    return done.isdisjoint(("tool", "node"))

@@ -32,7 +32,7 @@ def is_providers_fault(message: str) -> bool:
 def winner_of(attempt: Attempt) -> str:
     """Return the name under which an attempt's agent has bid, as in `ScoredBid.agent`."""
     award = decoded_award(attempt.award)
-    return "" if award is None else award.bids[0].agent
+    return attempt.agent if award is None else award.bids[0].agent
 
 
 def failed_attempts(task: Task) -> Iterator[Attempt]:

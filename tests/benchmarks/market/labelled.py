@@ -11,10 +11,10 @@ import string
 from pathlib import Path
 from typing import NamedTuple
 
-TUNING, REPORTED = 100, 300
+TUNING, REPORTED = 60, 200
 """How many tasks of each kind there are."""
-PARAGRAPH_WORDS = 100
-"""Longer paragraphs are left out, to save processor time."""
+WORDS_MOST = 25
+"""Longer texts are left out, to save processor time."""
 SENTIMENTS = ("negative", "positive")
 TOPICS = ("world", "sports", "business", "technology")
 
@@ -37,7 +37,8 @@ class Labelled(NamedTuple):
 def read_tasks(folder: Path) -> tuple[list[Labelled], list[Labelled]]:
     """Return the tuning tasks and the reported tasks, with the kinds in turn."""
     tuning, reported = [], []
-    for tasks in (_questions(folder), _sentiments(folder), _topics(folder)):
+    for every in (_questions(folder), _sentiments(folder), _topics(folder)):
+        tasks = [task for task in every if len(task.text.split()) <= WORDS_MOST]
         texts = list(dict.fromkeys(task.text for task in tasks))
         random.Random(0).shuffle(texts)
         order = {text: index for index, text in enumerate(texts)}
@@ -55,12 +56,19 @@ def _in_turn(kinds: list[list[Labelled]]) -> list[Labelled]:
 def _questions(folder: Path) -> list[Labelled]:
     articles = json.loads((folder / "xquad.en.json").read_text())["data"]
     return [
-        Labelled(it["id"], "question", text, it["question"], (), it["answers"][0]["text"])
+        Labelled(it["id"], "question", text, it["question"], (), answer["text"])
         for article in articles
         for paragraph in article["paragraphs"]
-        if len((text := paragraph["context"]).split()) <= PARAGRAPH_WORDS
         for it in paragraph["qas"]
+        for answer in it["answers"][:1]
+        if answer["text"] in (text := _sentence_at(paragraph["context"], answer["answer_start"]))
     ]
+
+
+def _sentence_at(text: str, position: int) -> str:
+    starts = [0, *(found.end() for found in re.finditer(r"(?<=[a-z0-9)][.?!]) (?=[A-Z])", text))]
+    end = min([start for start in starts if start > position], default=len(text))
+    return text[max(start for start in starts if start <= position) : end].strip()
 
 
 def _sentiments(folder: Path) -> list[Labelled]:

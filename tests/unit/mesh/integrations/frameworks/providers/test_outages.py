@@ -474,14 +474,17 @@ def test_a_payment_beside_the_failed_request_is_made_once(provider, are_tools):
 
 @pytest.mark.parametrize(
     ("client", "status"),
-    [*product(PLAIN, (402, 503)), ("parallel nodes", 503), ("in an agents-sdk tool", 503)],
+    [*product(PLAIN, (402, 503)), ("parallel nodes", 503), ("in a tool", 503)],
 )
 def test_a_run_does_not_wait_if_another_agent_has_bid(provider, client, status):
     cheap, dear, provider.end = Agent("cheap"), Agent("dear"), status
 
     @cheap.workflow(name="chat")
     async def asking(ctx: Context) -> str:
-        return await EVERY[client]()
+        if client != "in a tool":
+            return await EVERY[client]()
+        async with chatbots.client_of(URL) as http:
+            return (await run_agent(chatbots.sdk_bot(http, own_client), "look")).final_output
 
     @dear.workflow(name="chat")
     async def knowing(ctx: Context) -> str:
